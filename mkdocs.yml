@@ -13,6 +13,7 @@ validation:
 
 theme:
   name: material
+  favicon: assets/icon.svg
   font: false  # nothing is fetched from other hosts
   icon:
     logo: material/check-network-outline
@@ -39,8 +40,28 @@ markdown_extensions:
   - pymdownx.superfences
   - toc: { permalink: true, toc_depth: 3 }
 
+extra_css:
+  - assets/site.css
+
 plugins:
   - search
+  - mkdocstrings:
+      handlers:
+        python:
+          paths: [api, checkers, harness, simulation, workloads]
+          options:
+            docstring_style: null
+            filters: ["!^_"]
+            members_order: source
+            merge_init_into_class: true
+            show_if_no_docstring: true
+            show_root_heading: true
+            show_signature_annotations: true
+            show_source: false
+
+hooks:
+  - scripts/site_reference.py
+  - scripts/site_links.py
 
 nav:
   - Start:
@@ -50,23 +71,43 @@ nav:
       - Suites and CI jobs: ci.md
       - Hunt for bugs: hunt.md
       - Use the simulated cluster: simulation.md
+      - Check a saved history: histories.md
       - Recover a member: recovery.md
 
   - Reference:
+      - Command line: reference/cli.md
+      - Runs and settings: reference/runs.md
+      - pytest plugin: reference/pytest.md
       - Targets: targets.md
+      - Workloads: reference/workloads.md
       - Faults: faults.md
+      - Checks: reference/checks.md
       - Guarantees: guarantees.md
       - Transaction checks: transactions.md
       - API coverage: coverage.md
       - Conformance: conformance.md
-      - Flags: flags.md
-      - Metrics: metrics.md
-      - Data files: utl.md
+      - Python API:
+          - reference/python/testing.md
+          - reference/python/simulation.md
+          - reference/python/workloads.md
+          - reference/python/faults.md
+          - reference/python/checks.md
+          - reference/python/porcupine.md
+      - The node:
+          - Flags: flags.md
+          - Metrics: metrics.md
+          - Data files: utl.md
 
   - Explanation:
+      - What a verdict means: explanation/verdicts.md
+      - How the node works: explanation/node.md
       - Architecture: architecture.md
       - Upstream's tests on the node: upstream-tests.md
       - Speed of the node: performance.md
       - Speed of the checkers: checkers-benchmark.md
 
   - Findings: findings.md
+
+  - Project:
+      - CHANGELOG.md
+      - CONTRIBUTING.md
