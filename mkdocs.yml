@@ -36,6 +36,7 @@ markdown_extensions:
   - admonition
   - attr_list
   - md_in_html
+  - pymdownx.betterem: { smart_enable: all }  # an asterisk after a word is a footnote mark
   - pymdownx.highlight
   - pymdownx.superfences
   - toc: { permalink: true, toc_depth: 3 }
@@ -54,6 +55,7 @@ plugins:
             filters: ["!^_"]
             members_order: source
             merge_init_into_class: true
+            show_attribute_values: false
             show_if_no_docstring: true
             show_root_heading: true
             show_signature_annotations: true
@@ -65,7 +67,7 @@ hooks:
 
 nav:
   - Start:
-      - index.md
+      - Overview: index.md
 
   - How-to:
       - Suites and CI jobs: ci.md

@@ -25,7 +25,7 @@ from gauntlet.simulation.testing import simulated_cluster
 from gauntlet.workloads.registry import BUILT_IN
 
 MARK = re.compile(r"^<!-- generated: (.+) -->$", re.MULTILINE)
-TYPED = re.compile(r"(`[^`]+`|(?<![\w-])--[a-z][\w-]*)")  # code, and the names of options
+TYPED = re.compile(r"(`[^`]+`|(?<![\w-])--[a-z][\w=-]*)")  # code, and the names of options
 
 
 def on_page_markdown(markdown: str, **_: object) -> str:
