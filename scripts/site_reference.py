@@ -7,7 +7,6 @@ here names a command, fixture, workload, check or metric, so new ones appear by 
 from __future__ import annotations
 
 import asyncio
-import dataclasses
 import html
 import inspect
 import json
@@ -20,7 +19,7 @@ from types import SimpleNamespace
 import click
 from click.testing import CliRunner
 from gauntlet.harness import cli, pytest_plugin
-from gauntlet.harness.plan import Plan
+from gauntlet.harness.testing import Settings
 from gauntlet.simulation.testing import simulated_cluster
 from gauntlet.workloads.registry import BUILT_IN
 
@@ -110,10 +109,10 @@ def mark_arguments() -> Iterator[str]:
     """The fields of a plan, each with the help of the option of `gauntlet run` that sets it."""
     options = {param.name: param for param in cli.main.commands["run"].params}
     rows = []
-    for field in dataclasses.fields(Plan):
-        if option := options.get(field.name):
-            default = "drawn" if field.name == "seed" else f"`{field.default!r}`"
-            rows.append((f"`{field.name}`", default, prose(option.help)))
+    for name, value in Settings().plan.to_json().items():
+        if option := options.get(name):
+            default = "drawn" if name == "seed" else f"`{value!r}`"
+            rows.append((f"`{name}`", default, prose(option.help)))
     yield table(("argument", "default", "meaning"), rows)
 
 
