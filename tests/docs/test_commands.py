@@ -40,8 +40,7 @@ INSTEAD: dict[str, tuple[str, str]] = {
     "tox -e mutants": ("", "many minutes"),
     "tox -e kills": ("", "many minutes"),
     "pytest tests/reference": ("pytest -q tests/reference/formats", "tox runs the rest"),
-    "gauntlet run --target etcd:tests/mutants/stale_reads.py --workload register"
-    " --faults isolate,pause --clients 12": (
+    "gauntlet run --mutant stale-reads --workload register --faults isolate,pause --clients 12": (
         "",
         "tests/mutants runs it",
     ),

@@ -1,11 +1,10 @@
 """gauntlet on a mutant in simulated time: simulated.py MUTANT run --target simulated ..., or simulate ...
 
-MUTANT is a module of this folder, or a rule of one_rule.py.
+MUTANT is a rule of one_rule.py.
 """
 
 from __future__ import annotations
 
-import importlib
 import sys
 from pathlib import Path
 
@@ -15,9 +14,5 @@ if __name__ == "__main__":
     sys.path.insert(0, str(Path(__file__).parent))
     import one_rule
 
-    name = sys.argv[1]
-    if name in one_rule.NAMES:
-        one_rule.NAMES[name]()
-    else:
-        importlib.import_module(name)
+    one_rule.NAMES[sys.argv[1]]()
     sys.exit(call(sys.argv[2:]))

@@ -19,17 +19,20 @@ import time
 from pathlib import Path
 
 import pytest
+from gauntlet.harness import plan
+from gauntlet.harness.testing import Settings, run_once
+from gauntlet.reference import mutants
 
 HERE = Path(__file__).resolve().parent
 LIMIT = 60.0  # seconds for a whole run, by the issue that asked for it
 
 # Each mutant with the faults that expose it, and for how many seconds.
 MUTANTS = {
-    "stale_reads": ("isolate", 8),
-    "early_acknowledgement": ("kill", 8),
-    "short_log_vote": ("stale-candidate", 12),
-    "lost_apply": ("none", 4),
-    "reused_revisions": ("kill", 8),
+    "stale-reads": ("isolate", 8),
+    "early-acknowledgement": ("kill", 8),
+    "short-log-vote": ("stale-candidate", 12),
+    "lost-apply": ("none", 4),
+    "reused-revisions": ("kill", 8),
 }
 
 # Check -> its mutants, with the workload that shows them. The first of each is tried in the short form.
@@ -55,28 +58,28 @@ RULES = {
     "queue": {"sort_ignored": "queue", "compares_ignored": "queue", "write_lost": "queue"},
 }
 # What only a loss of power shows, which no real cluster has.
-DURABILITY = ("missing_sync", "unsynced_database", "unsynced_directory", "state_before_entries")
+DURABILITY = ("missing-sync", "unsynced-database", "unsynced-directory", "state-before-entries")
 # Of one_rule.py, what only a member or a watcher shows that was away.
 CATCHING_UP = ("snapshot_without_leases", "catch_up_misses_one")
 SEEDS = [11, 12, 13, 14, 15]
 CONTROL_SEEDS = list(range(101, 121))
 
 
-def launcher(directory: Path, script: Path, name: str = "") -> Path:
+def launcher(directory: Path, script: Path, name: str) -> Path:
     """An executable that stands in for `etcd` and starts the mutant with this interpreter."""
-    path = directory / (name or script.stem)
+    path = directory / name
     path.write_text(f'#!/bin/sh\nexec "{sys.executable}" "{script}" {name} "$@"\n')
     path.chmod(path.stat().st_mode | stat.S_IXUSR)
     return path
 
 
 def gauntlet_run(
-    target: str, faults: str, seconds: int, seed: int, out: Path
+    mutant: str, faults: str, seconds: int, seed: int, out: Path
 ) -> tuple[int, dict[str, object], float]:
     """Exit code, results, and seconds for the whole run."""
     command = [
         *(sys.executable, "-m", "gauntlet.harness", "run"),
-        *("--target", target, "--faults", faults, "--seed", str(seed), "--out", str(out)),
+        *("--mutant", mutant, "--faults", faults, "--seed", str(seed), "--out", str(out)),
         *("--toxiproxy", "embedded", "--duration", str(seconds), "--rate", "250"),
     ]
     started = time.monotonic()
@@ -90,11 +93,10 @@ def gauntlet_run(
 
 def check_mutant(name: str, seed: int, directory: Path, tries: int = 1) -> float:
     """The mutant is caught; each further try lasts twice as long. Returns the seconds of the last."""
-    target = f"etcd:{launcher(directory, HERE / f'{name}.py')}"
     faults, seconds = MUTANTS[name]
     for number in range(tries):
         out = directory / f"run{number}"
-        status, results, took = gauntlet_run(target, faults, seconds << number, seed, out)
+        status, results, took = gauntlet_run(name, faults, seconds << number, seed, out)
         if status == 1:
             break
     assert status == 1, f"{name} with seed {seed} was not caught: exit {status}"
@@ -119,13 +121,30 @@ def is_found(check: str, name: str, command: list[str | Path], out: Path) -> boo
 
 
 def check_control(faults: str, seconds: int, seed: int, directory: Path) -> None:
-    status, results, _ = gauntlet_run("reference", faults, seconds, seed, directory / "run")
+    status, results, _ = gauntlet_run("", faults, seconds, seed, directory / "run")
     assert status == 0, f"the control failed with seed {seed}: {results.get('verdict')}"
     shutil.rmtree(directory / "run")
 
 
+def test_the_harness_offers_every_mutant_and_each_is_tested() -> None:
+    assert plan.MUTANTS == tuple(mutants.MUTANTS) == (*MUTANTS, *DURABILITY)
+
+
+def test_a_mutant_has_a_known_name_and_needs_our_node() -> None:
+    with pytest.raises(plan.PlanError, match="stale-reads"):
+        plan.Plan(mutant="stale-read")
+    with pytest.raises(plan.PlanError, match="own node"):
+        plan.Plan(mutant="stale-reads", target="etcd:3.7.4")
+
+
+def test_a_simulated_mutant_ends_with_its_cluster(tmp_path: Path) -> None:
+    sound = plan.SIMULATED.changed({"workload": "register", "faults": "none", "duration": 2, "rate": 200})
+    assert run_once(Settings(sound.changed({"mutant": "lost-apply"})), tmp_path / "a").verdict == "invalid"
+    run_once(Settings(sound), tmp_path / "b").check()
+
+
 @pytest.mark.chaos
-@pytest.mark.parametrize("name", ["stale_reads", "lost_apply"])
+@pytest.mark.parametrize("name", ["stale-reads", "lost-apply"])
 def test_a_mutant_is_caught(name: str, tmp_path: Path) -> None:
     check_mutant(name, SEEDS[0], tmp_path, tries=4)
 
@@ -162,8 +181,10 @@ def test_the_control_passes(tmp_path: Path) -> None:
 )
 def test_the_simulator_finds_a_mutant(name: str, tmp_path: Path) -> None:
     """With default options, by trying one seed after the other. docs/simulation.md says how long it takes."""
+    shipped = ("-m", "gauntlet.harness", "simulate", "--mutant", name)
     command = [
-        *(sys.executable, str(HERE / "simulated.py"), name, "simulate"),
+        sys.executable,
+        *(shipped if name in plan.MUTANTS else (str(HERE / "simulated.py"), name, "simulate")),
         *("--first", "1", "--seeds", "200", "--no-shrink", "--out", str(tmp_path)),
     ]
     done = subprocess.run(command, capture_output=True, text=True, timeout=1800, check=False)

@@ -17,8 +17,6 @@ from gauntlet.harness.hunt.findings import Findings
 from gauntlet.harness.plan import SIMULATED
 from porcupine.search import Verdict
 
-MUTANTS = Path(__file__).resolve().parents[1] / "mutants"
-
 DIGESTS = """
 import sys, tempfile
 from pathlib import Path
@@ -78,8 +76,8 @@ def test_the_plan_repeats_itself_by_its_command() -> None:
 @pytest.mark.campaign
 def test_a_finding_is_made_small_and_repeats(tmp_path: Path) -> None:
     """On a mutant that answers reads without asking the leader."""
-    command = [sys.executable, str(MUTANTS / "simulated.py"), "stale_reads", "simulate"]
-    options = ["--workload", "register", "--out", str(tmp_path)]
+    command = [sys.executable, "-m", "gauntlet.harness", "simulate"]
+    options = ["--mutant", "stale-reads", "--workload", "register", "--out", str(tmp_path)]
     many = [*command, "--seeds", "20", "--first", "1", "--jobs", "2", *options]
     done = subprocess.run(many, capture_output=True, text=True, timeout=900, check=False)
     assert done.returncode == 1, done.stdout + done.stderr

@@ -25,7 +25,7 @@ from gauntlet.harness.cli_errors import fail, in_a_line
 from gauntlet.harness.cli_utl import utl
 from gauntlet.harness.config import read_config
 from gauntlet.harness.interrupt import EXIT_CODE
-from gauntlet.harness.plan import SIMULATED, Plan
+from gauntlet.harness.plan import MUTANTS, SIMULATED, Plan
 from gauntlet.harness.rundir import RUNS
 
 TARGETS = (
@@ -74,6 +74,13 @@ cluster = partial(option, group="Cluster")
 load = partial(option, group="Load")
 faulty = partial(option, group="Faults")
 output = partial(option, group="Output")
+mutated = cluster(
+    "--mutant",
+    metavar="NAME",
+    default=_DEFAULT.mutant,
+    help=f"Give Gauntlet's own node a bug, to see it found: {', '.join(MUTANTS)}.",
+    **_offered(lambda _incomplete: [(name, "") for name in MUTANTS]),
+)
 judged_too = load(
     "--check",
     "checks",
@@ -140,6 +147,7 @@ def _defaults_of_the_project(context: click.Context, _param: click.Parameter, ig
     help=f"What to test: {TARGETS}",
     **_offered(completion.targets),
 )
+@mutated
 @cluster("--nodes", metavar="N", default=_DEFAULT.nodes, help="Members of the cluster.")
 @cluster(
     "--flag",
@@ -325,6 +333,7 @@ def hunt(**values: Any) -> int:
 @click.option("--shrink/--no-shrink", default=True, help="Make findings small, which takes some more runs.")
 @click.option("--jobs", metavar="N", type=int, help="Seeds at a time; as many as cores when not given.")
 @click.option("--story", is_flag=True, help="With --seed: a line for every change of every member.")
+@mutated
 @cluster("--nodes", metavar="N", default=SIMULATED.nodes, help="Members of the cluster.")
 @cluster("--flag", "flags", metavar="FLAG", multiple=True, help="One more flag for members. Repeatable.")
 @cluster("--env", metavar="NAME=VALUE", multiple=True, help="One more variable for members. Repeatable.")

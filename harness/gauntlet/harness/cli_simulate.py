@@ -7,11 +7,15 @@ import sys
 from pathlib import Path
 from typing import Any
 
+from gauntlet.harness.cli_result import show_result
 from gauntlet.harness.hunt.draw import with_seed
 from gauntlet.harness.observer import Observer
 from gauntlet.harness.plan import SIMULATED, Plan
+from gauntlet.harness.run import RunResult
+from gauntlet.harness.rundir import RunDirectory
 from gauntlet.harness.simulate import campaign, keep
 from porcupine.search import Verdict
+from rich.console import Console
 
 FOUND = 1
 
@@ -51,10 +55,13 @@ def simulate(
 
 def _one(plan: Plan, out: Path, story: bool) -> int:
     outcome = keep(plan, out, Teller(story))
-    print(f"{outcome.verdict.value.upper()}: {outcome}")
-    print(f"{outcome.seconds:.3f} virtual seconds, hash {outcome.digest}")
-    print(f"report       {outcome.directory}")
-    print(f"repeat with  {plan.command()}")
+    if outcome.directory is None:  # the cluster did not come up
+        print(f"{outcome.verdict.value.upper()}: {outcome}")
+        print(f"repeat with  {plan.command()}")
+    else:
+        directory = RunDirectory(outcome.directory)
+        show_result(Console(), RunResult(directory, directory.read_results()))
+        print(f"simulated    {outcome.seconds:.3f} virtual seconds, hash {outcome.digest}")
     if outcome.symptoms:
         return FOUND
     return 0 if outcome.verdict is Verdict.VALID else 2

@@ -14,6 +14,11 @@ from gauntlet.harness.errors import HarnessError, unknown
 
 DEFAULT_FAULTS = "all"
 LEAST_DURATION = 0.5  # seconds
+# The names in gauntlet.reference.mutants, which the harness does not import.
+MUTANTS = (
+    *("stale-reads", "early-acknowledgement", "short-log-vote", "lost-apply", "reused-revisions"),
+    *("missing-sync", "unsynced-database", "unsynced-directory", "state-before-entries"),
+)
 
 
 class PlanError(HarnessError, ValueError):
@@ -27,6 +32,7 @@ class NotPossible(PlanError):
 @dataclass(frozen=True, slots=True)
 class Plan:
     target: str = "reference"
+    mutant: str = ""  # a bug that our own node is given on purpose
     nodes: int = 3
     workload: str = "mixed"
     faults: str = DEFAULT_FAULTS
@@ -74,6 +80,10 @@ class Plan:
             raise PlanError(f"--{'tls' if self.tls else 'auth'} is for members that Gauntlet starts")
         if self.tls and self.target == "simulated":
             raise PlanError("--tls is for members that are processes, not for --target simulated")
+        if self.mutant and self.mutant not in MUTANTS:
+            raise PlanError(unknown("mutant", self.mutant, MUTANTS))
+        if self.mutant and self.target not in ("reference", "simulated"):
+            raise PlanError("--mutant is for Gauntlet's own node: --target reference or simulated")
         if not self.prefix or self.prefix.endswith("/"):
             raise PlanError(
                 f"the key prefix must be a word that does not end in a slash, not {self.prefix!r}"

@@ -186,6 +186,8 @@ class LiveDisplay(Display):
 def title(plan: Plan) -> str:
     members = f"{plan.nodes} member{'s' if plan.nodes > 1 else ''}"
     cluster = plan.target if plan.target.startswith("endpoints:") else f"{plan.target}, {members}"
+    if plan.mutant:
+        cluster += f", mutant {plan.mutant}"
     return f"{plan.workload} on {cluster}; faults {plan.faults}; seed {plan.seed}"
 
 

@@ -179,6 +179,7 @@ def target_options(plan: Plan, members: Path, observer: Observer | None = None) 
         seed=plan.seed,
         short_log=bool(plan.phases) or SnapshotRecovery in parse_faults(plan.faults),
         story=observer is not None and observer.story,
+        mutant=plan.mutant,
         nodes=plan.nodes,
         spares=max(kind.spares for kind in kinds),
         toxiproxy=plan.toxiproxy,

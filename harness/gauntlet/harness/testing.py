@@ -46,7 +46,9 @@ from porcupine.search import Verdict
 T = TypeVar("T")
 
 DURATION = 10.0  # seconds of load where nothing else is said; tests should be short
-OF_THE_CLUSTER = frozenset(("target", "nodes", "toxiproxy", "flags", "env", "tls", "auth", "credentials"))
+OF_THE_CLUSTER = frozenset(
+    ("target", "mutant", "nodes", "toxiproxy", "flags", "env", "tls", "auth", "credentials")
+)
 
 
 @dataclass(frozen=True, slots=True)

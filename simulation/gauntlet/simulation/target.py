@@ -11,7 +11,7 @@ import dataclasses
 import json
 from collections import Counter
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 
 from gauntlet.harness.channel import Dial, wire_channel
 from gauntlet.harness.rundir import SIMULATION
@@ -31,6 +31,7 @@ from gauntlet.harness.targets.base import (
     TargetOptions,
 )
 from gauntlet.harness.targets.unsynced import in_words
+from gauntlet.reference.mutants import mutated
 from gauntlet.reference.server.flags import UsageError
 from gauntlet.reference.server.release import VERSION
 from gauntlet.simulation.cluster import CLIENT_PORT, LINK_PORT, Cluster, address, peer_url
@@ -172,6 +173,7 @@ class SimulatedTarget(Target):
         self._simulated: dict[str, SimulatedMember] = {}
         self._cluster: Cluster | None = None
         self._time: VirtualTime | None = None
+        self._mutation = ExitStack()
 
     @property
     def cluster(self) -> Cluster:
@@ -185,6 +187,8 @@ class SimulatedTarget(Target):
 
     async def start(self) -> None:
         cluster = self._cluster = self._make_cluster()
+        if self.options.mutant:
+            self._mutation.enter_context(mutated(self.options.mutant))
         self._time = VirtualTime(cluster.world, cluster.clients)
         self._time.begin()
         self._links = SimulatedLinks(cluster.network)
@@ -221,10 +225,11 @@ class SimulatedTarget(Target):
 
     async def stop(self) -> None:
         cluster, self._cluster = self._cluster, None
-        if cluster is not None:
-            if self._keep:
-                self._write(cluster)
-            cluster.close()
+        with self._mutation:
+            if cluster is not None:
+                if self._keep:
+                    self._write(cluster)
+                cluster.close()
         self._links = None
         if self._time is not None:
             self._time.end()

@@ -80,6 +80,8 @@ def _page(run: RunFiles, around: Record | None, share: int) -> str:
     seed = f"seed {plan.get('seed')}" if plan else None
     # Of a program's path only its name.
     target = str(plan.get("target", "")).rpartition("/")[2]
+    if plan.get("mutant"):
+        target += f", mutant {plan['mutant']}"
     parts = [target, plan.get("workload"), seed, clock(plan.get("started"))]
     title = f"{said.verdict}: {said.sentence}"
     footer = f"From the run directory {run.path.name}. Judge it again: gauntlet recheck {run.path}"

@@ -61,6 +61,7 @@ class TargetOptions:
     seed: int = 0  # where the target itself draws something
     short_log: bool = False  # so that a member that was away for seconds needs a snapshot
     story: bool = False  # whether simulated members `say` every change of theirs
+    mutant: str = ""  # a bug that our own node is given on purpose
     toxiproxy: str = "auto"
     proxied: bool = True  # False: local processes talk directly, and no link can be broken
     flags: tuple[str, ...] = ()

@@ -10,7 +10,7 @@ from gauntlet.harness.targets.cluster import LocalCluster
 from gauntlet.harness.targets.commands import CommandCluster
 from gauntlet.harness.targets.containers import ContainerCluster
 from gauntlet.harness.targets.endpoints import EndpointsTarget
-from gauntlet.harness.targets.programs import REFERENCE, parse_programs
+from gauntlet.harness.targets.programs import REFERENCE, Reference, parse_programs
 
 SIMULATED = "gauntlet.simulation.target"
 
@@ -19,7 +19,7 @@ def create_target(spec: str, options: TargetOptions) -> Target:
     """`reference`, `simulated`, `etcd:VERSION`, `etcd:/path/to/etcd`, `command:...`,
     `docker:IMAGE`, `endpoints:HOST:PORT,...`; nothing starts yet."""
     if spec == REFERENCE:
-        return LocalCluster(spec, options, parse_programs(spec, options.nodes))
+        return LocalCluster(spec, options, [Reference(options.mutant)] * options.nodes)
     if spec == "simulated":
         return _simulated(spec, options)
     kind, colon, rest = spec.partition(":")

@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 
 REFERENCE = "reference"
 MODULE = "gauntlet.reference.server.main"
+_MUTANTS = "gauntlet.reference.mutants"
 _FOLLOWS = 3, 7  # the release of members that our node can be with
 _WHOLE_LOG = "--snapshot-count=1000000000"  # entries
 
@@ -101,8 +102,9 @@ class Reference(Program):
     This is the one place in the harness that knows how to start `gauntlet-etcd`; it imports nothing of it.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, mutant: str = "") -> None:
         super().__init__(REFERENCE)
+        self._module = (_MUTANTS, mutant) if mutant else (MODULE,)
 
     @property
     def release(self) -> tuple[int, int] | None:
@@ -117,7 +119,7 @@ class Reference(Program):
             raise TargetError(f"the reference node is not installed: there is no module {MODULE}")
 
     def command(self, plan: MemberPlan) -> Sequence[str]:
-        return [sys.executable, "-m", MODULE, *plan.etcd_flags()]
+        return [sys.executable, "-m", *self._module, *plan.etcd_flags()]
 
 
 class Etcd(Program):
