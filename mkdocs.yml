@@ -68,8 +68,18 @@ hooks:
 nav:
   - Start:
       - Overview: index.md
+      - Tutorial: tutorial.md
 
   - How-to:
+      - how-to/test-a-service.md
+      - how-to/test-a-cluster-in-ci.md
+      - how-to/test-your-store.md
+      - how-to/read-a-report.md
+      - how-to/write-a-workload.md
+      - how-to/write-a-fault.md
+      - how-to/write-a-check.md
+      - how-to/benchmark-two-versions.md
+      - how-to/run-the-node.md
       - Suites and CI jobs: ci.md
       - Hunt for bugs: hunt.md
       - Use the simulated cluster: simulation.md

@@ -1,9 +1,15 @@
-"""Every command and sample of README.md and CONTRIBUTING.md, run in order in a fresh clone, as by a newcomer.
+"""Every command and sample of the README, CONTRIBUTING, the tutorial and the how-to pages, run in order.
 
-A fenced block says what it is: `sh` is run line by line, `python` is run, `toml` are settings that pytest
-or a run takes, `text` is what was printed. Commands in the running text count too. What is run in another
-way here, or not at all, stands in INSTEAD with the reason; whatever else is written into these files is run
-as it is.
+Each page gets one shell. The README, CONTRIBUTING and the tutorial begin in a fresh clone and install it;
+how-to pages begin in an empty folder, with that installation. How a page is read:
+
+- A block with `title="NAME"` is saved as that file.
+- `sh` is run command by command. Each must succeed, or end as its comment `# exit code N` says.
+- `python` without a title is run; `toml` without one are settings that pytest or a run must take.
+- `text` is what the commands before it printed (see `is_printed`).
+- `<!-- slow -->` on the line before a block leaves it to `tox -e upstream`, which runs the whole page.
+- Commands in the running text count too. What is run in another way, or not at all, stands in INSTEAD.
+- Every port of 127.0.0.1 is replaced by a free one.
 """
 
 from __future__ import annotations
@@ -11,21 +17,37 @@ from __future__ import annotations
 import configparser
 import os
 import re
+import select
+import shlex
 import shutil
-import socket
+import signal
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
+from typing import NamedTuple
 
 import pytest
 import support
 
 TOP = Path(__file__).resolve().parents[2]
-DOCUMENTS = ["README.md", "CONTRIBUTING.md"]
+HOW_TO = sorted(str(path.relative_to(TOP)) for path in TOP.glob("docs/how-to/**/*.md"))
+DOCUMENTS = ["README.md", "CONTRIBUTING.md", "docs/tutorial.md", *HOW_TO]
 PROGRAMS = ("etcdctl", "gauntlet", "gauntlet-etcd", "git", "pip", "pre-commit", "pytest", "python", "tox")
 SECONDS = 900.0  # for one command; nothing takes so long
-PIECE = re.compile(r"^```(?P<kind>\w*)\n(?P<block>.*?)^```$|`(?P<inline>[^`\n]+)`", re.MULTILINE | re.DOTALL)
+PIECE = re.compile(
+    r'(?P<slow>^<!-- slow -->\n)?^```(?P<kind>\w*)(?: title="(?P<title>[^"]+)")?\n(?P<block>.*?)^```$'
+    r"|`(?P<inline>[^`\n]+)`",
+    re.MULTILINE | re.DOTALL,
+)
+# In the running text these are names of commands, which must exist.
+NAMED = re.compile(r"gauntlet (run|simulate|hunt|bench|conformance|check|recheck|utl)")
+# What a member that names no ports would take, so that they are replaced like any other.
+DEFAULT_PORTS = (
+    " --listen-client-urls http://127.0.0.1:2379 --advertise-client-urls http://127.0.0.1:2379"
+    " --listen-peer-urls http://127.0.0.1:2380"
+)
 
 SAMPLE = "test_sample.py"
 NEEDS_GO = "builds with Go, for minutes"
@@ -68,6 +90,8 @@ INSTEAD: dict[str, tuple[str, str]] = {
     "gauntlet conformance --target reference --against etcd:3.7.4": ("", NEEDS_ETCD),
     "gauntlet utl snapshot save backup.db --endpoints 127.0.0.1:2379": ("", NEEDS_ETCD),
     "gauntlet utl snapshot status backup.db -w table": ("", NEEDS_ETCD),
+    "gauntlet-etcd --name m1 --data-dir m1.etcd": ("", "docs/how-to/run-the-node.md runs it"),
+    "etcdctl put greeting hello && etcdctl get greeting": ("", NEEDS_ETCD),
     "gauntlet hunt --target etcd:3.7.4 --for 30m": ("", NEEDS_ETCD),
     "gauntlet check FILE --model NAME": (
         f"gauntlet check {NEWEST}/history.jsonl --model etcd",
@@ -82,154 +106,199 @@ INSTEAD: dict[str, tuple[str, str]] = {
 }
 
 
-def pieces(document: str) -> Iterator[tuple[str, str]]:
-    """Kind and text of each block and command, in order; a command that comes again is left out."""
+class Piece(NamedTuple):
+    """A command, or a block that is none. `title`: the file it is saved as."""
+
+    kind: str
+    text: str
+    title: str | None = None
+    slow: bool = False
+    exit_code: int = 0
+
+
+def pieces(document: str) -> Iterator[Piece]:
+    """In the order of the page; a command that the running text repeats is left out."""
     seen = set()
     for found in PIECE.finditer((TOP / document).read_text(encoding="utf-8")):
-        kind, text = found["kind"], found["block"]
-        if found["inline"] is not None:
-            words = found["inline"].split()
-            if (len(words) < 2 and words != ["tox"]) or words[0] not in PROGRAMS:
-                continue
-            kind, text = "sh", found["inline"]
-        for part in text.splitlines() if kind == "sh" else [text]:
-            command = part.partition("  #")[0].strip() if kind == "sh" else part
-            if command and command not in seen:
+        if inline := found["inline"]:
+            if inline not in seen and (inline == "tox" or (" " in inline and inline.split()[0] in PROGRAMS)):
+                seen.add(inline)
+                yield Piece("sh", f"{inline} --help" if NAMED.fullmatch(inline) else inline)
+        elif found["kind"] == "sh" and not found["title"]:
+            for line in filter(None, re.sub(r"\\\n\s*", "", found["block"]).splitlines()):
+                command, _, comment = map(str.strip, line.partition("  #"))
+                code = re.search(r"exit code (\d)", comment)
                 seen.add(command)
-                yield kind, command
+                yield Piece("sh", command, slow=bool(found["slow"]), exit_code=int(code[1]) if code else 0)
+        else:
+            yield Piece(found["kind"], found["block"], found["title"], bool(found["slow"]))
+
+
+def is_printed(line: str, printed: str, seeded: bool) -> bool:
+    """Does a printed line begin like this one, up to its first colon? A number stands for any number, and
+    `...` for any text. Of indented details, and of runs without a seed, only the first word counts."""
+    begin = "".join(line.partition(": ")[:2]) if seeded and not line[0].isspace() else line.split()[0]
+    pattern = re.sub(r"\d+", r"\\d+", ".*".join(map(re.escape, begin.split("..."))))
+    return re.search(rf"^\s*{pattern}", printed, re.MULTILINE) is not None
 
 
 class Newcomer:
-    """A shell in a fresh clone whose environment lasts from one command to the next, with a bare Python."""
+    """One shell, whose folder, variables and background jobs last from one command to the next."""
 
-    def __init__(self, folder: Path) -> None:
-        self.clone = folder / "clone"
-        subprocess.run(["git", "clone", "--quiet", str(TOP), str(self.clone)], check=True)
-        self._kept = folder / "environment"
-        self._servers: list[subprocess.Popen[bytes]] = []
-        self._port, peer_port = support.free_ports(2)
-        client, peer = f"http://127.0.0.1:{self._port}", f"http://127.0.0.1:{peer_port}"
-        etcd = support.find_etcd()
-        self._environment = {
-            **{name: value for name, value in os.environ.items() if not name.startswith(("PYTEST", "TOX"))},
-            # Members started by hand keep off etcd's own ports, which may be taken.
-            "ETCD_LISTEN_CLIENT_URLS": client,
-            "ETCD_ADVERTISE_CLIENT_URLS": client,
-            "ETCD_LISTEN_PEER_URLS": peer,
-            "ETCD_INITIAL_ADVERTISE_PEER_URLS": peer,
-            "ETCD_INITIAL_CLUSTER": f"m1={peer}",
-            "ETCDCTL_ENDPOINTS": client,
-            "PIP_NO_COMPILE": "1",  # most of what is installed is never imported here
-        }
-        if etcd is not None:
-            self._environment["PATH"] += f":{etcd.parent}"
+    def __init__(self, folder: Path, output: Path) -> None:
+        self._output = output
+        self._ports: dict[str, int] = {}
+        self._free = list(support.free_ports(16))
+        own = {name: value for name, value in os.environ.items() if not name.startswith(("PYTEST", "TOX"))}
+        own["PIP_NO_COMPILE"] = "1"  # most of what is installed is never imported here
+        if etcd := support.find_etcd():
+            own["PATH"] += f":{etcd.parent}"
+        self._shell = subprocess.Popen(
+            ["bash"],
+            cwd=folder,
+            env=own,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+            start_new_session=True,
+        )
+        self.run("export ETCDCTL_ENDPOINTS=127.0.0.1:2379")
 
-    def has(self, program: str) -> bool:
-        return shutil.which(program, path=self._environment["PATH"]) is not None
+    def save(self, name: str, text: str) -> None:
+        self.run(f"printf %s {shlex.quote(text)} > {name}")
 
-    def run(self, command: str) -> str:
+    def run(self, command: str, exit_code: int = 0) -> str:
         """What it prints. Short runs on a slow machine may prove nothing, and are tried again."""
+        if "--listen" not in command:
+            command = re.sub(r"^gauntlet-etcd(?= )", rf"\g<0>{DEFAULT_PORTS}", command)
+        command = re.sub(r"(?<=127\.0\.0\.1:)\d+", self._port, command)
         for _ in range(4):
             status, output = self._run(command)
-            if status == 0 or "proves nothing" not in output:
+            if status == exit_code or "proves nothing" not in output or "INVALID" in output:
                 break
-        assert status == 0, f"{command!r} ended with {status}"
+        assert status == exit_code, f"{command!r} ended with {status}"
         return output
+
+    def _port(self, named: re.Match[str]) -> str:
+        if named[0] not in self._ports:
+            self._ports[named[0]] = self._free.pop()
+        return str(self._ports[named[0]])
 
     def _run(self, command: str) -> tuple[int, str]:
         print(f"$ {command}", flush=True)
-        script = f"{command}\nstatus=$?\nenv -0 > '{self._kept}'\nexit $status"
-        done = subprocess.run(
-            ["bash", "-c", script],
-            cwd=self.clone,
-            env=self._environment,
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            text=True,
-            timeout=SECONDS,
-            check=False,
-        )
-        print(done.stdout, flush=True)
-        kept = self._kept.read_text(encoding="utf-8").rstrip("\0").split("\0")
-        self._environment = dict(entry.split("=", 1) for entry in kept)
-        return done.returncode, done.stdout
+        line = f"eval {shlex.quote(command)} < /dev/null > '{self._output}' 2>&1; echo $?"
+        print(line, file=self._shell.stdin, flush=True)
+        ended, _, _ = select.select([self._shell.stdout], [], [], SECONDS)
+        output = self._output.read_text(encoding="utf-8")
+        print(output, flush=True)
+        assert ended, f"{command!r} did not end"
+        return int(ended[0].readline()), output
 
-    def serve(self, command: str) -> None:
-        """Starts a program that runs until it is told to stop, and waits until it listens."""
-        print(f"$ {command} &", flush=True)
-        with (self.clone / "server.log").open("wb") as log:
-            self._servers.append(
-                subprocess.Popen(
-                    ["bash", "-c", f"exec {command}"],
-                    cwd=self.clone,
-                    env=self._environment,
-                    stdin=subprocess.DEVNULL,
-                    stdout=log,
-                    stderr=log,
-                )
-            )
-        support.wait_until(self._served, f"{command} to listen")
-
-    def _served(self) -> bool:
-        with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", self._port)) == 0
+    def follow(self, document: str, slow: bool) -> None:
+        """Does what the page says. `slow`: with the blocks that are marked so."""
+        printed = ""  # since the last block of output
+        for piece in pieces(document):
+            if piece.slow and not slow:
+                continue
+            if piece.title:
+                self.save(piece.title, piece.text)
+            elif piece.kind == "text":
+                for line in filter(str.strip, piece.text.splitlines()):
+                    assert is_printed(line, printed, seeded=document != "README.md"), f"not printed: {line}"
+                printed = ""
+            elif piece.kind == "python":
+                self.save(SAMPLE, piece.text)
+                printed = self.run(f"python {SAMPLE}")
+            elif piece.kind == "toml":
+                self.run("mkdir -p own")
+                self.save("own/pyproject.toml", piece.text)
+                if "[tool.pytest" in piece.text:
+                    self.run(f"cp {SAMPLE} own && pytest --strict-config --collect-only own")
+                else:
+                    self.run("(cd own && gauntlet run --target reference --duration 4)")
+            else:
+                command = piece.text
+                if command in INSTEAD and not document.startswith("docs/"):
+                    command, why = INSTEAD[command]
+                    print(f"# {piece.text}: {why}")
+                if command:
+                    printed += self.run(command, piece.exit_code)
 
     def close(self) -> None:
-        for server in self._servers:
-            server.terminate()
-            server.wait(30)
+        os.killpg(self._shell.pid, signal.SIGKILL)
+        self._shell.communicate()
 
 
-@pytest.fixture
-def newcomer(tmp_path: Path) -> Iterator[Newcomer]:
+@pytest.fixture(scope="module")
+def environment(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A virtual environment with nothing but pytest, until the first page installs Gauntlet."""
+    folder = tmp_path_factory.mktemp("environment")
+    subprocess.run([sys.executable, "-m", "venv", "--upgrade-deps", folder], check=True)
+    subprocess.run([folder / "bin" / "pip", "install", "--quiet", "--no-compile", "pytest"], check=True)
+    return folder
+
+
+def pages() -> Iterator[object]:
+    for document in DOCUMENTS:
+        name = Path(document).stem
+        shared = [] if document == "CONTRIBUTING.md" else [pytest.mark.xdist_group("pages")]
+        yield pytest.param(document, False, id=name, marks=[pytest.mark.chaos, *shared])
+        if any(piece.slow for piece in pieces(document)):
+            yield pytest.param(document, True, id=f"{name}-whole", marks=[pytest.mark.upstream, *shared])
+
+
+@pytest.mark.parametrize(("document", "slow"), list(pages()))
+def test_a_newcomer_can_follow(
+    document: str, slow: bool, tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
     if shutil.which("git") is None or not (TOP / ".git").exists():
         pytest.skip("this is not a clone")
-    found = Newcomer(tmp_path)
-    yield found
-    found.close()
+    if slow and support.find_etcd() is None:
+        pytest.skip(NEEDS_ETCD)
+    with closing(Newcomer(tmp_path, tmp_path / "output")) as newcomer:
+        if document != "CONTRIBUTING.md":  # which makes an environment of its own
+            programs = request.getfixturevalue("environment") / "bin"
+            newcomer.run(f". '{programs}/activate'")
+        if document in HOW_TO:
+            newcomer.run(f"test -e '{programs}/gauntlet' || pip install --quiet '{TOP}'")
+            newcomer.run("mkdir empty && cd empty")
+        else:
+            newcomer.run(f"git clone --quiet '{TOP}' clone && cd clone")
+        newcomer.follow(document, slow)
 
 
-@pytest.mark.chaos
+@pytest.mark.parametrize(
+    ("page", "complaint"),
+    [
+        ("```sh\nfalse\n```", "ended with 1"),
+        ("```sh\ntrue  # exit code 1\n```", "ended with 0"),
+        ("```sh\necho 'INVALID: a'\n```\n```text\nVALID: a\n```", "not printed"),
+        ('```sh title="a.sh"\nexit 7\n```\n<!-- slow -->\n```sh\nsh a.sh\n```', "ended with 7"),
+    ],
+    ids=["command", "exit code", "output", "file"],
+)
+def test_a_wrong_page_is_noticed(page: str, complaint: str, tmp_path: Path) -> None:
+    (tmp_path / "page.md").write_text(page, encoding="utf-8")
+    with (
+        closing(Newcomer(tmp_path, tmp_path / "output")) as newcomer,
+        pytest.raises(AssertionError, match=complaint),
+    ):
+        newcomer.follow(str(tmp_path / "page.md"), slow=True)
+
+
 @pytest.mark.parametrize("document", DOCUMENTS)
-def test_everything_works_in_a_fresh_clone(document: str, newcomer: Newcomer) -> None:
-    if document == "README.md":  # CONTRIBUTING makes an environment of its own
-        newcomer.run(f"{sys.executable} -m venv --upgrade-deps ../bare && . ../bare/bin/activate")
-        newcomer.run("pip install --quiet pytest")
-    printed = ""
-    for kind, text in pieces(document):
-        command, why = INSTEAD.get(text, (text, ""))
-        if why:
-            print(f"# {text}: {why}")
-        if kind == "text":
-            shown = {line.split()[0] for line in text.splitlines()}
-            assert shown <= {line.split()[0] for line in printed.splitlines() if line.strip()}
-        elif kind == "python":
-            (newcomer.clone / SAMPLE).write_text(text, encoding="utf-8")
-            printed = newcomer.run(f"python {SAMPLE}")
-        elif kind == "toml":
-            own = newcomer.clone / "own"
-            own.mkdir(exist_ok=True)
-            (own / "pyproject.toml").write_text(text, encoding="utf-8")
-            if "[tool.pytest" in text:
-                newcomer.run(f"cp {SAMPLE} own && pytest --strict-config --collect-only own")
-            else:
-                newcomer.run("(cd own && gauntlet run --target reference --duration 4)")
-        elif command.startswith("gauntlet-etcd "):
-            newcomer.serve(command)
-        elif command.startswith("etcdctl ") and not newcomer.has("etcdctl"):
-            print(f"# {command}: there is no etcdctl")
-        elif command:
-            printed += newcomer.run(command)
-
-
-def test_every_block_says_what_it_is() -> None:
-    found = {(document, kind) for document in DOCUMENTS for kind, _ in pieces(document)}
-    assert {kind for _, kind in found} <= {"sh", "python", "toml", "text"}, found
+def test_no_block_is_passed_over(document: str) -> None:
+    assert "```" not in PIECE.sub("", (TOP / document).read_text(encoding="utf-8"))
+    found = list(pieces(document))
+    for number, piece in enumerate(found):
+        assert piece.kind in ("sh", "python", "toml", "text")
+        if piece.title not in (None, "pyproject.toml"):
+            later = [each.text for each in found[number + 1 :] if each.kind == "sh"]
+            assert any(Path(piece.title).stem in each for each in later), f"nothing runs {piece.title}"
 
 
 def test_no_exception_outlives_its_command() -> None:
-    commands = {text for document in DOCUMENTS for _, text in pieces(document)}
+    commands = {piece.text for document in ("README.md", "CONTRIBUTING.md") for piece in pieces(document)}
     assert INSTEAD.keys() <= commands
 
 
