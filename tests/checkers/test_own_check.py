@@ -46,6 +46,7 @@ def test_it_judges_beside_the_others() -> None:
     assert found.details["labels"] == {"long value": 1}
     assert found.explanation is not None
     assert found.explanation["operations"] == [0]
+    assert found.explanation["headline"] == "b'a' is too long"
     assert find("sizes_of_values:Sizes").about == "No value that is read is longer than a kilobyte."
 
 

@@ -62,4 +62,7 @@ def judged(name: str, kind: type[Check], run: Run) -> CheckResult:
         where = f"{Path(last.filename).name}, line {last.lineno}"
         why = f"{type(error).__name__}: {error} ({where})"
         return CheckResult(name, Verdict.UNKNOWN, f"the check failed: {why}", {FAILED: why})
-    return tally.result(name, f"looked {sum(tally.checked.values())} times", {}, run.faults)
+    result = tally.result(name, f"looked {sum(tally.checked.values())} times", {}, run.faults)
+    if result.explanation is not None:  # only its author knows what the rule is about
+        result.explanation["headline"] = result.explanation["text"].removesuffix(".")
+    return result

@@ -85,7 +85,8 @@ def tell(explanation: dict[str, Any], run: Run) -> None:
     named = [operation for operation in every if operation.id in wanted]
     told = [_told(operation, run.faults) for operation in named[:MOST_TOLD]]
     explanation["story"] = told
-    explanation["headline"] = headline(explanation, named, run.history)
+    if "headline" not in explanation:
+        explanation["headline"] = headline(explanation, named, run.history)
     if "faults" not in explanation:
         during = list(dict.fromkeys(fault for each in told for fault in each["faults"]))
         explanation["faults"] = during

@@ -57,9 +57,10 @@ async def _campaign(
 
         telling = asyncio.create_task(every(seconds, progress))
         await search.seek((with_seed(plan, seed) for seed in seeds), lambda: keep_going or not findings.found)
-        if shrink:
-            await search.examine(lambda: True)
         telling.cancel()
+        if shrink and findings.found:
+            say("making the findings small, which takes some dozen runs each")
+            await search.examine(lambda: True)
     return findings
 
 
