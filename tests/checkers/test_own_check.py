@@ -1,4 +1,4 @@
-"""The check in README.md, and broken ones beside it: found by their module, no end of the others."""
+"""The check of the how-to page, and broken ones beside it: found by their module, no end of the others."""
 
 from __future__ import annotations
 
@@ -11,9 +11,8 @@ from gauntlet.checkers.registry import UnknownCheck, find, judge
 from history_lines import answer, call, kv, run_of
 from porcupine.search import Verdict
 
-README = Path(__file__).resolve().parents[2] / "README.md"
-_, _, SECTION = README.read_text(encoding="utf-8").partition("\n## A check of your own\n")
-SAMPLE = SECTION.partition("```python\n")[2].partition("```")[0]
+PAGE = Path(__file__).resolve().parents[2] / "docs" / "how-to" / "write-a-check.md"
+SAMPLE = PAGE.read_text(encoding="utf-8").partition('title="sizes.py"\n')[2].partition("```")[0]
 BROKEN = """
 
 class Broken(Sizes):
