@@ -1,66 +1,66 @@
-"""The jobs of docs/ci.md, run step by step as by a stranger: from a wheel, in an empty folder."""
+"""The jobs that `gauntlet init` writes, run step by step as by a runner: in a checkout, with a new Python."""
 
 from __future__ import annotations
 
-import os
-import re
-import subprocess
 import sys
 import xml.etree.ElementTree as ElementTree
-from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 import yaml
+from user_shell import shell
 
-TOP = Path(__file__).resolve().parents[2]
-ONE = "client"  # test of the suite; the others take the same way, and half a minute each
-SECONDS = 900.0  # for one step; nothing takes so long
-
-
-def jobs() -> Iterator[tuple[dict[str, str], list[str], list[str]]]:
-    """Variables, commands, and what is kept."""
-    page = (TOP / "docs" / "ci.md").read_text(encoding="utf-8")
-    github, gitlab = map(yaml.safe_load, re.findall(r"^```yaml\n(.*?)^```$", page, re.MULTILINE | re.DOTALL))
-    steps: list[dict[str, Any]] = github["jobs"]["gauntlet"]["steps"]
-    kept = [step["with"]["path"] for step in steps if "upload-artifact" in step.get("uses", "")]
-    yield github["env"], [step["run"] for step in steps if "run" in step], kept
-    job = gitlab["gauntlet"]
-    yield (
-        job["variables"],
-        ["\n".join(job["script"])],
-        [*job["artifacts"]["paths"], job["artifacts"]["reports"]["junit"]],
-    )
+pytestmark = [pytest.mark.chaos, pytest.mark.xdist_group("ci-jobs")]
 
 
-@pytest.mark.chaos
-def test_the_jobs_run(tmp_path: Path) -> None:
-    def run(command: str, folder: Path, **variables: str) -> None:
-        print(f"$ {command}", flush=True)
-        own = {name: value for name, value in os.environ.items() if not name.startswith(("PYTEST", "TOX"))}
-        subprocess.run(
-            ["bash", "-e", "-c", command],
-            cwd=folder,
-            env={**own, "PATH": f"{tmp_path}/python/bin:{os.environ['PATH']}", **variables},
-            timeout=SECONDS,
-            check=True,
-        )
+@pytest.fixture(scope="module")
+def python(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The programs of an environment that begins without Gauntlet."""
+    folder = tmp_path_factory.mktemp("python")
+    shell(f"{sys.executable} -m venv --upgrade-deps .", folder)
+    return folder / "bin"
 
-    run(f"{sys.executable} -m venv --upgrade-deps python", tmp_path)
-    run(f"pip wheel --quiet --no-deps --wheel-dir . {TOP}", tmp_path)
-    (wheel,) = tmp_path.glob("*.whl")
-    for number, (variables, commands, kept) in enumerate(jobs()):
-        folder = tmp_path / f"job{number}"
-        folder.mkdir()
-        given = {**variables, "GAUNTLET": str(wheel), "TARGET": "reference", "PYTEST_ADDOPTS": f"-k {ONE}"}
-        assert given.keys() == {*variables, "PYTEST_ADDOPTS"}
-        for command in commands:
-            run(command, folder, **given)
-        assert kept
-        assert all((folder / path).exists() for path in kept)
-        (case,) = ElementTree.parse(folder / "gauntlet-runs" / "junit.xml").getroot().iter("testcase")
-        assert case.attrib["name"] == f"test_run[{ONE}]"
-        properties = {each.attrib["name"]: each.attrib["value"] for each in case.iter("property")}
-        report = Path(properties["gauntlet_directory"], "report.html").relative_to(folder / "gauntlet-runs")
-        assert report.as_posix() in (folder / "gauntlet-runs" / "index.html").read_text(encoding="utf-8")
+
+def checkout(folder: Path, ci: str) -> Path:
+    """What git keeps of a repository that ignores wheels, and whose own tests need what the job lacks."""
+    (folder / ".gitignore").write_text("*.whl\n")
+    (folder / "conftest.py").write_text("import not_installed\n")
+    (folder / "pytest.ini").write_text("[pytest]\naddopts = --cov\n")
+    shell(f"git init -q; gauntlet init --ci {ci}; git add .; git checkout-index -a --prefix=job/", folder)
+    return folder / "job"
+
+
+def seed_of_the_run(junit: Path, kept: Path, test: str) -> str:
+    """Asserts that this test ran, and that its report is among the artifacts. A job runs one test here: the
+    others take the same way, and half a minute each."""
+    (case,) = ElementTree.parse(junit).getroot().iter("testcase")
+    assert case.attrib["name"] == test
+    properties = {each.attrib["name"]: each.attrib["value"] for each in case.iter("property")}
+    report = Path(properties["gauntlet_directory"], "report.html").relative_to(kept)
+    assert report.as_posix() in (kept / "index.html").read_text(encoding="utf-8")
+    return properties["gauntlet_seed"]
+
+
+def test_github(tmp_path: Path, python: Path) -> None:
+    folder, summary = checkout(tmp_path, "github"), tmp_path / "summary.md"
+    workflow = yaml.safe_load((folder / ".github/workflows/gauntlet.yml").read_text())
+    actions = {}
+    for step in workflow["jobs"]["gauntlet"]["steps"]:
+        if "run" in step:
+            shell(step["run"], folder, python, PYTEST_ADDOPTS="-k client", GITHUB_STEP_SUMMARY=str(summary))
+        else:
+            actions[step["uses"].partition("@")[0]] = step.get("with")
+    assert (folder / actions["actions/setup-python"]["cache-dependency-path"]).is_file()
+    kept = folder / actions["actions/upload-artifact"]["path"]
+    assert seed_of_the_run(kept / "junit.xml", kept, "test_run[client]") in summary.read_text()
+
+
+def test_gitlab(tmp_path: Path, python: Path) -> None:
+    folder, test = checkout(tmp_path, "gitlab"), "test_registers_stay_linearizable"
+    (included,) = yaml.safe_load((folder / ".gitlab-ci.yml").read_text())["include"]
+    job = yaml.safe_load((folder / included["local"]).read_text())["gauntlet"]
+    assert list(job["variables"].values()) == [f"$CI_PROJECT_DIR/{path}" for path in job["cache"]["paths"]]
+    shell("\n".join(job["script"]), folder, python, PYTEST_ADDOPTS=f"-k {test}")
+    summary = shell("\n".join(job["after_script"]), folder, python)
+    (kept,) = job["artifacts"]["paths"]
+    assert seed_of_the_run(folder / job["artifacts"]["reports"]["junit"], folder / kept, test) in summary

@@ -283,6 +283,38 @@ def runs(folder: Path, as_json: bool) -> int:
 
 
 @main.command()
+@click.argument(
+    "repository", metavar="[DIR]", type=click.Path(exists=True, file_okay=False, path_type=Path), default="."
+)
+@option(
+    "--target",
+    metavar="TARGET",
+    default=_DEFAULT.target,
+    help=f"What to test: {TARGETS}",
+    **_offered(completion.targets),
+)
+@option(
+    "--ci",
+    type=click.Choice(["github", "gitlab"]),
+    help="Which job to write. When not given: gitlab if there is a .gitlab-ci.yml, else github.",
+)
+@option(
+    "--install-from",
+    "source",
+    metavar="SOURCE",
+    help="What the job gives pip to install Gauntlet, such as git+URL@TAG. Else a wheel is written too.",
+)
+def init(**values: Any) -> int:
+    """Write a first test and a CI job into your repository.
+
+    DIR is the top of the repository, the current folder when it is not given. No file is overwritten.
+    """
+    from gauntlet.harness.init import command
+
+    return command.init(**values)
+
+
+@main.command()
 @cluster(
     "--target",
     metavar="TARGET",

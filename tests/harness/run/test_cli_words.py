@@ -51,6 +51,7 @@ COMMANDS = [
     "run",
     "recheck",
     "report",
+    "init",
     "hunt",
     "simulate",
     "check",

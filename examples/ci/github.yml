@@ -1,0 +1,1 @@
+../../harness/gauntlet/harness/init/templates/github.yml

@@ -1,0 +1,1 @@
+"""`gauntlet init`: a first test and a CI job for another repository."""

@@ -1,0 +1,80 @@
+"""What `gauntlet init` writes and prints.
+
+All but the job goes into the folder chaos. It has pytest settings of its own, so that the job needs neither
+the repository's conftest.py nor its plugins.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.init import wheel
+from gauntlet.harness.targets import TargetOptions, create_target
+
+TEMPLATES = Path(__file__).with_name("templates")
+JOBS = {"github": ".github/workflows/gauntlet.yml", "gitlab": ".gitlab/gauntlet.yml"}
+PIPELINE = ".gitlab-ci.yml"
+
+# What a runner must have, for each kind of target that Gauntlet does not bring with it.
+NEEDS = {
+    "etcd": "that etcd: a step that builds it or, for a released version, Go",
+    "command": "that program: add a step that builds or installs it",
+    "docker": "Docker, that image, and a step `gauntlet tools install toxiproxy`, which needs Go",
+    "endpoints": "a route to that cluster, and its credentials in etcdctl's variables",
+}
+
+
+def init(repository: Path, target: str, ci: str | None, source: str | None) -> int:
+    """Writes the files that are not there yet. `ci` is a key of JOBS, or None to tell by the repository;
+    `source` is what pip installs Gauntlet from, or None for a wheel that is written too.
+
+    HarnessError for a file that cannot be written and, before any is, for a malformed target.
+    """
+    create_target(target, TargetOptions(Path(), toxiproxy="IMAGE"))  # else docker: looks for a server here
+    ci = ci or ("gitlab" if (repository / PIPELINE).exists() else "github")
+    for name, content in dict(_files(target, ci, source)).items():
+        path = repository / name
+        print(f"wrote  {path}" if _create(path, content) else f"kept   {path} (it exists)")
+    print("\nRun `pytest chaos` at the top of the repository, then commit these files.")
+    if ci == "gitlab" and JOBS[ci].encode() not in (repository / PIPELINE).read_bytes():
+        print(f"Add `- local: {JOBS[ci]}` under `include:` in {PIPELINE}.")
+    if needs := NEEDS.get(target.partition(":")[0]):
+        print(f"For {target}, the job needs {needs}.")
+    else:
+        print(f"The target {target} is Gauntlet's own node. Name yours in chaos/pytest.ini.")
+    return 0
+
+
+def _files(target: str, ci: str, source: str | None) -> Iterator[tuple[str, bytes]]:
+    """Path in the repository, and content."""
+    yield "chaos/test_faults.py", (TEMPLATES / "test_faults.py.txt").read_bytes()
+    yield "chaos/pytest.ini", _lines("[pytest]", f"gauntlet_target = {target}", "gauntlet_out = runs")
+    yield "chaos/.gitignore", _lines("/runs/", "!*.whl")
+    if source is None:
+        name, content = wheel.pack()
+        yield f"chaos/{name}", content
+        source = f"./chaos/{name}"
+    containers = ["testcontainers"] if target.startswith("docker:") else []
+    yield "chaos/requirements.txt", _lines(source, "pytest>=8", *containers)
+    yield JOBS[ci], (TEMPLATES / f"{ci}.yml").read_bytes()
+    if ci == "gitlab":
+        yield PIPELINE, _lines("include:", f"  - local: {JOBS[ci]}")
+
+
+def _lines(*lines: str) -> bytes:
+    return "".join(f"{line}\n" for line in lines).encode()
+
+
+def _create(path: Path, content: bytes) -> bool:
+    """False when something has that name already."""
+    if path.exists() or path.is_symlink():
+        return False
+    try:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        with path.open("xb") as file:
+            file.write(content)
+    except OSError as error:
+        raise HarnessError(f"cannot write {error.filename or path}: {error.strerror}") from error
+    return True

@@ -1,0 +1,43 @@
+# Runs the tests in chaos/ and one of Gauntlet's suites. The target is in chaos/pytest.ini.
+name: etcd under faults
+on:
+  pull_request:
+  workflow_dispatch:
+  schedule:
+    - cron: "0 3 * * *"
+permissions:
+  contents: read
+jobs:
+  gauntlet:
+    runs-on: ubuntu-latest
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.13"
+          cache: pip
+          cache-dependency-path: chaos/requirements.txt
+      - name: Cache the programs that Gauntlet builds
+        uses: actions/cache@v4
+        with:
+          path: ~/.cache/gauntlet
+          key: gauntlet-${{ runner.os }}-${{ runner.arch }}-${{ hashFiles('chaos/pytest.ini') }}
+      - name: Install Gauntlet
+        run: pip install -r chaos/requirements.txt
+      # If the target is your own program or image, build it here.
+      - name: Run the tests
+        run: |
+          if [ "$GITHUB_EVENT_NAME" = schedule ]; then suite=standard; else suite=smoke; fi
+          pytest -c chaos/pytest.ini ./chaos --pyargs gauntlet.workloads.suites \
+            --gauntlet-suite "$suite" --junitxml chaos/runs/junit.xml
+      - name: Write the job summary
+        if: ${{ !cancelled() }}
+        run: |
+          { echo '```text'; gauntlet runs chaos/runs; echo '```'; } >> "$GITHUB_STEP_SUMMARY"
+      - name: Keep the reports
+        if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: gauntlet-runs
+          path: chaos/runs

@@ -1,0 +1,30 @@
+# Runs the tests in chaos/ and one of Gauntlet's suites. The target is in chaos/pytest.ini.
+gauntlet:
+  image: python:3.13
+  timeout: 45 minutes
+  variables:
+    # GitLab caches only what is inside the project's directory.
+    PIP_CACHE_DIR: $CI_PROJECT_DIR/.cache/pip
+    GAUNTLET_CACHE: $CI_PROJECT_DIR/.cache/gauntlet
+  cache:
+    key:
+      files:
+        - chaos/requirements.txt
+        - chaos/pytest.ini
+    paths:
+      - .cache/pip
+      - .cache/gauntlet
+  script:
+    - pip install -r chaos/requirements.txt
+    # If the target is your own program or image, build it here.
+    - if [ "$CI_PIPELINE_SOURCE" = schedule ]; then suite=standard; else suite=smoke; fi
+    - pytest -c chaos/pytest.ini ./chaos --pyargs gauntlet.workloads.suites
+      --gauntlet-suite "$suite" --junitxml chaos/runs/junit.xml
+  after_script:
+    - gauntlet runs chaos/runs
+  artifacts:
+    when: on_failure # the JUnit report is uploaded in any case
+    paths:
+      - chaos/runs
+    reports:
+      junit: chaos/runs/junit.xml
