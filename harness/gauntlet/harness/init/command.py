@@ -32,7 +32,8 @@ def init(repository: Path, target: str, ci: str | None, source: str | None) -> i
 
     HarnessError for a file that cannot be written and, before any is, for a malformed target.
     """
-    create_target(target, TargetOptions(Path(), toxiproxy="IMAGE"))  # else docker: looks for a server here
+    toxiproxy = "IMAGE" if target.startswith("docker:") else "auto"  # this machine need not have one
+    create_target(target, TargetOptions(Path(), toxiproxy=toxiproxy))
     ci = ci or ("gitlab" if (repository / PIPELINE).exists() else "github")
     for name, content in dict(_files(target, ci, source)).items():
         path = repository / name
