@@ -11,7 +11,7 @@ import pytest
 from porcupine import Budget, History, Operation, Outcome, check
 from porcupine.models import Register
 
-README = Path(__file__).resolve().parents[2] / "README.md"
+PAGE = Path(__file__).resolve().parents[2] / "docs" / "histories.md"
 BEGIN = 1_765_974_000_000_000_000  # clocks do not begin at 0
 
 
@@ -59,9 +59,9 @@ def test_valid_and_unknown() -> None:
     assert str(unknown).startswith("UNKNOWN: not decided: ")
 
 
-def test_the_sample_of_the_readme() -> None:
+def test_the_sample_of_the_documentation() -> None:
     """It is run, and prints what is shown below it."""
-    text = README.read_text(encoding="utf-8")
+    text = PAGE.read_text(encoding="utf-8")
     (sample,) = (code for code in re.findall(r"```python\n(.*?)```", text, re.DOTALL) if "porcupine" in code)
     ran = subprocess.run([sys.executable, "-c", sample], capture_output=True, text=True, timeout=120)
     assert ran.returncode == 0, ran.stderr

@@ -34,6 +34,11 @@ import support
 TOP = Path(__file__).resolve().parents[2]
 HOW_TO = sorted(str(path.relative_to(TOP)) for path in TOP.glob("docs/how-to/**/*.md"))
 DOCUMENTS = ["README.md", "CONTRIBUTING.md", "docs/tutorial.md", *HOW_TO]
+AFTER_README = [
+    "docs/reference/runs.md",
+    "docs/histories.md",
+]  # in its shell: they need its clone and its run
+WITH_EXCEPTIONS = ["README.md", "CONTRIBUTING.md", *AFTER_README]  # where INSTEAD applies
 PROGRAMS = ("etcdctl", "gauntlet", "gauntlet-etcd", "git", "pip", "pre-commit", "pytest", "python", "tox")
 SECONDS = 900.0  # for one command; nothing takes so long
 PIECE = re.compile(
@@ -58,6 +63,8 @@ NEWEST = "$(ls -d gauntlet-runs/*/ | tail -n 1)"  # a run that was tried again h
 INSTEAD: dict[str, tuple[str, str]] = {
     "pip install tox && tox": ("pip install --quiet tox && tox list", "tox runs this test"),
     "tox": ("", "tox runs this test"),
+    "tox -e docs": ("", "tox runs it"),
+    "pip install /path/to/gauntlet pytest": ("", "the first command has installed this clone"),
     "tox -e upstream": ("", NEEDS_ETCD),
     "tox -e mutants": ("", "many minutes"),
     "tox -e kills": ("", "many minutes"),
@@ -66,38 +73,13 @@ INSTEAD: dict[str, tuple[str, str]] = {
         "",
         "tests/mutants runs it",
     ),
-    "gauntlet tools install etcd@3.6.14": ("", NEEDS_GO),
     "gauntlet tools install etcd@3.7.4": ("", NEEDS_GO),
     "gauntlet tools install toxiproxy": ("", NEEDS_GO),
     "gauntlet recheck DIR": (f"gauntlet recheck {NEWEST}", "DIR is any run"),
-    "gauntlet run --workload visits:Visits": (
-        f"gauntlet run --workload {SAMPLE.removesuffix('.py')}:Visits --faults none --duration 5",
-        "the sample has another name here",
-    ),
-    "gauntlet run --check sizes:Sizes": (
-        f"gauntlet run --check {SAMPLE.removesuffix('.py')}:Sizes --workload kv --faults none --duration 5",
-        "the sample has another name here",
-    ),
-    "gauntlet check DIR --model sizes:Sizes": ("", "tests/checkers/test_own_check.py runs it"),
-    "pytest --gauntlet-target etcd:/path/to/etcd --gauntlet-seed 7": (
-        f"pytest --gauntlet-target reference --gauntlet-seed 7 {SAMPLE}",
-        "there may be no etcd",
-    ),
-    "pytest --pyargs gauntlet.workloads.suites --gauntlet-target reference": (
-        "",
-        "tests/docs/test_ci.py runs it",
-    ),
-    "gauntlet conformance --target reference --against etcd:3.7.4": ("", NEEDS_ETCD),
-    "gauntlet utl snapshot save backup.db --endpoints 127.0.0.1:2379": ("", NEEDS_ETCD),
-    "gauntlet utl snapshot status backup.db -w table": ("", NEEDS_ETCD),
-    "gauntlet-etcd --name m1 --data-dir m1.etcd": ("", "docs/how-to/run-the-node.md runs it"),
-    "etcdctl put greeting hello && etcdctl get greeting": ("", NEEDS_ETCD),
-    "gauntlet hunt --target etcd:3.7.4 --for 30m": ("", NEEDS_ETCD),
     "gauntlet check FILE --model NAME": (
         f"gauntlet check {NEWEST}/history.jsonl --model etcd",
         "FILE and NAME are any",
     ),
-    "gauntlet simulate --seeds 1000": ("gauntlet simulate --seeds 4", "minutes"),
     "pip install ./checkers/native": ("", "needs cargo; tox -e native"),
     "gauntlet bench --target reference --target etcd:3.7.4": (
         "gauntlet bench --rounds 1 --seconds 0.2 --load put --in-flight 10 --rates none",
@@ -218,7 +200,7 @@ class Newcomer:
                     self.run("(cd own && gauntlet run --target reference --duration 4)")
             else:
                 command = piece.text
-                if command in INSTEAD and not document.startswith("docs/"):
+                if command in INSTEAD and document in WITH_EXCEPTIONS:
                     command, why = INSTEAD[command]
                     print(f"# {piece.text}: {why}")
                 if command:
@@ -264,7 +246,8 @@ def test_a_newcomer_can_follow(
             newcomer.run("mkdir empty && cd empty")
         else:
             newcomer.run(f"git clone --quiet '{TOP}' clone && cd clone")
-        newcomer.follow(document, slow)
+        for page in [document, *AFTER_README] if document == "README.md" else [document]:
+            newcomer.follow(page, slow)
 
 
 @pytest.mark.parametrize(
@@ -298,7 +281,7 @@ def test_no_block_is_passed_over(document: str) -> None:
 
 
 def test_no_exception_outlives_its_command() -> None:
-    commands = {piece.text for document in ("README.md", "CONTRIBUTING.md") for piece in pieces(document)}
+    commands = {piece.text for document in WITH_EXCEPTIONS for piece in pieces(document)}
     assert INSTEAD.keys() <= commands
 
 
