@@ -123,3 +123,4 @@ nav:
   - Project:
       - CHANGELOG.md
       - CONTRIBUTING.md
+      - SECURITY.md
