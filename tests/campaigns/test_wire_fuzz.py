@@ -23,6 +23,7 @@ from typing import Any
 
 import psutil
 import pytest
+import requests
 import support
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient, Stream
@@ -104,7 +105,7 @@ class Good:
     def __init__(self, endpoint: str, number: int, stop: asyncio.Event) -> None:
         self.client = EtcdClient(endpoint)
         self.prefix = b"good/%03d/" % number
-        self.waits: list[float] = []
+        self.waits: list[tuple[float, float]] = []  # from when, and how long
         self.stop = stop
 
     async def run(self, offset: float) -> None:
@@ -132,16 +133,16 @@ class Good:
         clock = asyncio.get_running_loop().time
         begun = clock()
         put = await self.client.put(key, value, timeout=DEADLINE)
-        self.waits.append(clock() - begun)
+        self.waits.append((begun, clock() - begun))
         begun = clock()
         event = await watch.receive(timeout=DEADLINE)
-        self.waits.append(clock() - begun)
+        self.waits.append((begun, clock() - begun))
         assert event is not None
         seen = [(item.kv.key, item.kv.value, item.kv.mod_revision) for item in event.events]
         assert seen == [(key, value, put.header.revision)]
         begun = clock()
         answer = await self.client.get(key, timeout=DEADLINE)
-        self.waits.append(clock() - begun)
+        self.waits.append((begun, clock() - begun))
         assert [(pair.value, pair.mod_revision) for pair in answer.kvs] == [(value, put.header.revision)]
 
 
@@ -233,18 +234,22 @@ async def fuzz(folder: Path, seconds: float, seed: str, kinds: list[str], p99: f
             )
             printed, _ = await hostile.communicate()
             assert hostile.returncode == 0
-            shares = json.loads(printed)
+            shares, phases = json.loads(printed).values()
             await until(
                 lambda: not left_open(gauge, shares), lambda: f"{left_open(gauge, shares)} to be closed"
             )
             after = [len(good.waits) for good in goods]
             await rounds(goods, ALONE)
             stop.set()
-        alone, beside = [], []
+        alone = []
         for good, *marks in zip(goods, begun, before, after, strict=True):
-            alone += good.waits[marks[0] : marks[1]] + good.waits[marks[2] :]
-            beside += good.waits[marks[1] : marks[2]]
-        report(shares, sorted(alone), sorted(beside), gauge, p99)
+            alone += [wait for _, wait in good.waits[marks[0] : marks[1]] + good.waits[marks[2] :]]
+        beside = {
+            name: [wait for good in goods for at, wait in good.waits if began <= at + wait and at < ended]
+            for name, (began, ended) in phases.items()
+        }
+        print(f"{await requests_served(node):,} requests")
+        report(shares, alone, beside, gauge, p99)
         assert [each.process.returncode for each in nodes] == [None] * len(nodes)
         assert await leading(nodes) == (node, term), "the leader was deposed"
         assert (await keeper.get(b"gauge", timeout=DEADLINE)).count == 1
@@ -253,23 +258,32 @@ async def fuzz(folder: Path, seconds: float, seed: str, kinds: list[str], p99: f
         assert b'"level":"error"' not in each.log.read_bytes()
 
 
-def report(shares: dict[str, Any], alone: list[float], beside: list[float], gauge: Gauge, p99: float) -> None:
-    """`alone` and `beside` the hostile clients: what the good ones waited, in order."""
+async def requests_served(node: Node) -> int:
+    """The messages that reached a service, by the member's own count."""
+    page = await asyncio.to_thread(requests.get, f"http://127.0.0.1:{node.plain}/metrics", timeout=DEADLINE)
+    counts = [line for line in page.text.splitlines() if line.startswith("grpc_server_msg_received_total")]
+    return int(sum(float(line.split()[-1]) for line in counts))
+
+
+def report(
+    shares: dict[str, Any], alone: list[float], beside: dict[str, list[float]], gauge: Gauge, p99: float
+) -> None:
+    """What the good clients waited `alone`, and `beside` the hostile ones of each phase."""
     for kind, had in shares.items():
         connections, refused, megabytes = had["connections"], had["refused"], had["sent"] / 1e6
         print(f"{kind:22} {connections:7,} connections, {refused:7,} cut off, {megabytes:9,.1f} MB")
         assert connections, f"{kind} never had a connection"
-    found = []
-    for name, waits in (("alone", alone), ("beside them", beside)):
-        half, most = (waits[int(len(waits) * share)] for share in (0.5, 0.99))
-        found.append(most)
+    found = {}
+    for name, waits in {"alone": alone, **beside}.items():
+        half, found[name] = (sorted(waits)[int(len(waits) * share)] for share in (0.5, 0.99))
         print(
-            f"{len(waits):,} operations of {CLIENTS} clients {name}: "
-            f"p50 {1000 * half:.1f} ms, p99 {1000 * most:.1f} ms, longest {1000 * waits[-1]:.1f} ms"
+            f"{name:22} {len(waits):7,} good operations: "
+            f"p50 {1000 * half:.1f} ms, p99 {1000 * found[name]:.1f} ms, longest {1000 * max(waits):.1f} ms"
         )
     print(gauge.verdict())
-    allowed = p99 * max(1.0, found[0] / P99_ALONE)
-    assert found[1] < allowed, f"p99 is {1000 * found[1]:.1f} ms, and may be {1000 * allowed:.1f} ms"
+    allowed = p99 * max(1.0, found["alone"] / P99_ALONE)
+    slow = [name for name in beside if found[name] >= allowed]
+    assert not slow, f"p99 may be {1000 * allowed:.1f} ms"
 
 
 @pytest.mark.campaign

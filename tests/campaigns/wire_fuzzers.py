@@ -5,7 +5,7 @@
 Each kind has a few workers; each worker opens a connection, does its worst until it is cut off or has had
 its share, and comes again. A worker draws from its own generator, `Random(f"{SEED}:{kind}:{number}")`.
 The keys that are written begin with `fuzz/`, `hog/` or `bulk/`; nothing that is sent reaches others' keys.
-Prints one JSON object: by kind what a `Share` holds.
+Prints one JSON object: `shares`, by kind what a `Share` holds, and `phases`, who was at work when.
 """
 
 from __future__ import annotations
@@ -675,7 +675,7 @@ async def seed(worker: Worker) -> None:
 @dataclass
 class Share:
     """What a kind had: connections, how many of them were cut off, bytes sent, and for the ports of both ends
-    when they were last connected."""
+    when they were last connected. Times are those of `time.monotonic`."""
 
     connections: int = 0
     refused: int = 0
@@ -683,28 +683,36 @@ class Share:
     ends: list[tuple[int, int, float]] = field(default_factory=list)
 
 
-async def campaign(ports: tuple[int, int], seconds: float, chosen: str, names: list[str]) -> dict[str, Share]:
-    """By kind."""
+async def campaign(
+    ports: tuple[int, int], seconds: float, chosen: str, names: list[str]
+) -> dict[str, object]:
+    """For half of the time one kind after the other, then all together."""
     await seed(Worker(seed, random.Random(chosen), ports))
-    workers = [
-        Worker(fuzz, random.Random(f"{chosen}:{fuzz.__name__}:{number}"), ports)
+    kinds = {
+        fuzz.__name__: [
+            Worker(fuzz, random.Random(f"{chosen}:{fuzz.__name__}:{number}"), ports)
+            for number in range(WORKERS)
+        ]
         for fuzz in FUZZERS
-        for number in range(WORKERS)
         if not names or fuzz.__name__ in names
-    ]
-    await asyncio.gather(*(worker.run(seconds) for worker in workers))
-    shares: dict[str, Share] = {}
-    for worker in workers:
-        share = shares.setdefault(worker.fuzz.__name__, Share())
+    }
+    everybody = [worker for workers in kinds.values() for worker in workers]
+    phases = {}
+    for name, workers in (*kinds.items(), ("all together", everybody)):
+        began = time.monotonic()
+        await asyncio.gather(*(worker.run(seconds / 2 * len(workers) / len(everybody)) for worker in workers))
+        phases[name] = (began, time.monotonic())
+    shares = {name: Share() for name in kinds}
+    for worker in everybody:
+        share = shares[worker.fuzz.__name__]
         share.connections += worker.connections
         share.refused += worker.refused
         share.sent += worker.sent
         share.ends += [(*ports, when) for ports, when in worker.ends.items()]
-    return shares
+    return {"shares": {name: asdict(share) for name, share in shares.items()}, "phases": phases}
 
 
 if __name__ == "__main__":
     os.nice(10)  # what it costs others to make all this is not what is measured
-    plain, secure, limit, chosen_seed, *kinds = sys.argv[1:]
-    found = asyncio.run(campaign((int(plain), int(secure)), float(limit), chosen_seed, kinds))
-    print(json.dumps({kind: asdict(share) for kind, share in found.items()}))
+    plain, secure, limit, chosen_seed, *wanted = sys.argv[1:]
+    print(json.dumps(asyncio.run(campaign((int(plain), int(secure)), float(limit), chosen_seed, wanted))))

@@ -28,7 +28,7 @@ from gauntlet.reference.raft.types import Message, Snapshot
 # How long a member that was removed stays, in seconds: the others should learn that it was committed, and so
 # should those who wait here.
 REMOVED_LINGER = 1.0
-LONGEST_CYCLE = 0.02
+LONGEST_CYCLE = 0.01
 
 
 class Driver:
@@ -207,7 +207,8 @@ class Driver:
     def _written(self, effects: Effects) -> None:
         if not self.ended:
             self._guard(partial(self._finish, effects))
-            self.turn()
+            # Not `turn`, of which one may be due: two would each ask for their next, and so would a third.
+            self._guard(self._cycle)
 
     def _finish(self, effects: Effects) -> None:
         node = self.node

@@ -240,7 +240,11 @@ class Node:
         if len(data) > self.config.max_request_bytes:
             on_applied(Applied(error=errors.REQUEST_TOO_LARGE))
             return
-        self.proposals.add(data, Request(name, body, caller), on_applied, self._clock(), as_leader)
+        request = Request(name, body, caller)
+        if name != "put" and not as_leader and self.machine.is_long(request):
+            self.proposals.add_long(data, request, on_applied, self._clock())
+        else:
+            self.proposals.add(data, request, on_applied, self._clock(), as_leader)
         self.wake()
 
     def propose_conf_change(self, change: ConfChange, on_applied: OnApplied) -> Callable[[], None]:

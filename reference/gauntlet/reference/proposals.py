@@ -4,6 +4,8 @@ Rules (etcd 3.7.4):
 
 - A proposal waits here until there is a leader and leadership stands still; all that wait go to raft as one
   message.
+- Ours: of those about very many keys one is in the log at a time, behind all others that wait. Whatever
+  comes after such an entry waits until it is applied, and should not wait for ten.
 - It is answered when its entry is applied. An entry is known by its bytes, which hold an id of their own.
 - After the request time-out the answer says why there is none. A proposal that has not been handed to raft
   by then never is; one that has may still be applied, so the error is indefinite.
@@ -14,6 +16,7 @@ Rules (etcd 3.7.4):
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
 
 from gauntlet.api import errors
@@ -53,6 +56,8 @@ class Proposals:
         self._queue: list[bytes] = []
         self._as_leader: list[bytes] = []
         self._changes: list[ConfChange] = []
+        self._long: deque[bytes] = deque()
+        self._last_long = (b"", 0)  # that was let go, and the term then: another leader may not have it
 
     def __len__(self) -> int:
         return len(self.unanswered)
@@ -67,6 +72,10 @@ class Proposals:
     ) -> None:
         self.unanswered[data] = Proposal(request, on_applied, now)
         (self._as_leader if as_leader else self._queue).append(data)
+
+    def add_long(self, data: bytes, request: Request, on_applied: OnApplied, now: float) -> None:
+        self.unanswered[data] = Proposal(request, on_applied, now)
+        self._long.append(data)
 
     def add_change(self, change: ConfChange, on_applied: OnApplied, now: float) -> None:
         self.unanswered[change.id] = Proposal(_CHANGE, on_applied, now)
@@ -83,6 +92,9 @@ class Proposals:
             self._step_down()
         if not raft.leader:
             return
+        if self._long and not (self._last_long[0] in self.unanswered and self._last_long[1] == raft.term):
+            self._last_long = (self._long[0], raft.term)
+            self._queue.append(self._long.popleft())
         try:
             if self._queue or self._as_leader:
                 raft.propose_entries(self._as_leader + self._queue)
@@ -108,6 +120,7 @@ class Proposals:
         ended = [self.unanswered.pop(key) for key in late]
         self._queue = [data for data in self._queue if data in self.unanswered]
         self._as_leader = [data for data in self._as_leader if data in self.unanswered]
+        self._long = deque(data for data in self._long if data in self.unanswered)
         for proposal in ended:
             proposal.on_applied(Applied(error=reason(proposal.started)))
 
@@ -115,6 +128,7 @@ class Proposals:
         """Answers everybody, as a member that stops must."""
         unanswered, self.unanswered = self.unanswered, {}
         self._queue, self._as_leader, self._changes = [], [], []
+        self._long.clear()
         for proposal in unanswered.values():
             proposal.on_applied(Applied(error=error))
 

@@ -158,7 +158,7 @@ def test_a_client_that_shuts_its_half_is_not_waited_for_without_end(serve: Any, 
         responder.on_close(lambda: events.append("closed"))
 
     async def go() -> None:
-        async with serve(handler, HttpLimits(stall_timeout=0.05)) as server:
+        async with serve(handler, HttpLimits(half_closed_timeout=0.05)) as server:
             _, writer = await server.raw()
             writer.write(GET)
             writer.write_eof()

@@ -154,3 +154,25 @@ def test_a_snapshot_takes_the_place_of_an_entry_half_applied(world: MakeWorld) -
     assert half[0]
     cluster.tick(20)
     assert len(hashes(cluster)) == 1
+
+
+def test_a_put_waits_for_one_long_entry_at_most(world: MakeWorld) -> None:
+    cluster, leader = filled(world, 3)
+    answered: list[str] = []
+    looks = pb.TxnRequest(compare=[pb.Compare(**ALL, result=pb.Compare.GREATER)], success=[put])
+    for _ in range(5):
+        leader.node.propose("txn", looks, lambda result: answered.append(result.error or "long"))
+    leader.turn()
+    leader.node.propose("put", pb.PutRequest(key=b"a"), lambda result: answered.append(result.error or "put"))
+    cluster.settle()
+    assert answered == ["long", "put", *["long"] * 4]
+
+
+def test_writes_meanwhile_do_not_give_it_more_of_each_turn(world: MakeWorld) -> None:
+    cluster, leader = filled(world, 1)
+    leader.node.propose("delete_range", delete, lambda _: None)
+    halfway(cluster, leader)
+    while leader.node.applying and len(leader.node.machine.store.index) > 1:
+        leader.node.propose("put", pb.PutRequest(key=b"a"), lambda _: None)
+        leader.turn()
+        assert len(leader.calls.soon) <= 1

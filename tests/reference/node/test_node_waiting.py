@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from itertools import count
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from gauntlet.api import errors
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.wire.turns import SHARE, Turns
+from gauntlet.api.wire.types import Context
 from gauntlet.reference import membership
 from gauntlet.reference.services.base import Service
 from gauntlet.reference.services.guard import Guard
@@ -203,7 +205,7 @@ def test_reads_that_are_released_together_do_not_take_more_than_a_turn_has(world
         served += 1
 
     for _ in range(10):
-        service.when_linearizable(serve, lambda answer: None)
+        service.when_linearizable(Context(), serve, lambda answer: None)
     cluster.settle()
     turns = [served]
     while later:
@@ -211,3 +213,22 @@ def test_reads_that_are_released_together_do_not_take_more_than_a_turn_has(world
         turns.append(served - sum(turns))
     assert sum(turns) == 10
     assert max(turns) <= 2
+
+
+def test_a_released_read_is_not_served_for_a_client_that_has_gone_or_takes_no_answers(
+    world: MakeWorld,
+) -> None:
+    cluster = world(1)
+    node = cluster.leader().node
+    service = Service(node, Guard(node))
+    served: list[str] = []
+    put_off: list[Callable[[], None]] = []
+    gone, slow = Context(), Context()
+    slow.output = SimpleNamespace(behind=True, put_off=put_off.append)
+    service.when_linearizable(gone, lambda: served.append("gone"), lambda answer: None)
+    service.when_linearizable(slow, lambda: served.append("slow"), lambda answer: None)
+    gone.cancel()
+    cluster.settle()
+    assert not served
+    put_off.pop()()
+    assert served == ["slow"]

@@ -53,8 +53,8 @@ WINDOWS_A_FRAME = 1000
 """So many windows are moved in the time that a frame is paid for."""
 FRAMES_A_LOOK = 4
 """Frames between two looks at the time."""
-LITTLE = 1000
-"""So many bytes are read whatever the time: it takes as long to let them wait."""
+LITTLE, FEW_FRAMES = 1000, 12
+"""So many bytes, or frames of them, are read whatever the time: it takes as long to let them wait."""
 
 Accept = Callable[["Connection", int, Head, bool], object]
 
@@ -347,7 +347,7 @@ class Connection:
         turns = self.turns
         if last >= LITTLE and not turns.begin():
             return 0
-        look = FRAMES_A_LOOK
+        look = FRAMES_A_LOOK if last >= LITTLE else FEW_FRAMES
         while position <= last:
             if look == 0:
                 if turns.spent():

@@ -45,6 +45,7 @@ from gauntlet.api.wire.http_types import (
 from gauntlet.api.wire.turns import Turns
 
 LINGER_SECONDS = 0.5
+HEAD_BYTES_A_STEP = 16 << 10
 _END_OF_HEAD = re.compile(rb"\n\r?\n")
 # A percent sign in a path that is not followed by two hexadecimal digits.
 _BAD_ESCAPE = re.compile(rb"%(?![0-9a-fA-F]{2})")
@@ -453,7 +454,8 @@ class HttpServerProtocol(asyncio.Protocol):
         """For as long as a client may be waited for that cannot be heard."""
         if self._patience is not None:
             self._patience.cancel()
-        self._patience = self._loop.call_later(self.limits.stall_timeout, self._stalled, self._request)
+        seconds = self.limits.half_closed_timeout if self._eof else self.limits.stall_timeout
+        self._patience = self._loop.call_later(seconds, self._stalled, self._request)
 
     def _stalled(self, request: Request | None) -> None:
         self._patience = None
@@ -482,11 +484,11 @@ class Head:
 
     def take(self, buffer: bytearray) -> None:
         """Takes the head's bytes from the front of the buffer. HttpParserError when it is none."""
-        end = len(buffer)
+        end = min(len(buffer), HEAD_BYTES_A_STEP)
         straddling = _END_OF_HEAD.search(self._last + buffer[:2]) if self._last else None
         if straddling is not None:
             end = straddling.end() - len(self._last)
-        elif (found := _END_OF_HEAD.search(buffer)) is not None:
+        elif (found := _END_OF_HEAD.search(buffer, 0, end)) is not None:
             end = found.end()
         piece = bytes(buffer[:end])
         del buffer[:end]

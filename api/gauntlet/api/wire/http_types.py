@@ -146,8 +146,10 @@ class HttpLimits:
     ahead_bytes: int = 64 << 10
     """How much may arrive behind a request that is being answered before the connection is no longer read."""
     stall_timeout: float = 20.0
-    """How long one answer may take while the client cannot be heard: too much waits behind it, or the
-    client's half has ended. Then the connection is cut."""
+    """How long one answer may take while so much waits behind it that the client cannot be heard."""
+    half_closed_timeout: float = 1.0
+    """How long it may take once the client's half has ended, which mostly means that the client has gone; Go
+    cancels the request at once. Then the connection is cut."""
 
 
 NO_SNIFF = ("X-Content-Type-Options", "nosniff")

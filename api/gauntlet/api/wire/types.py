@@ -41,6 +41,17 @@ def _at_once(work: Callable[[], None]) -> None:
     work()
 
 
+class Output(Protocol):
+    """The answers of a connection that its client has not taken yet."""
+
+    @property
+    def behind(self) -> bool:
+        """Whether they are so many that no more should be made."""
+
+    def put_off(self, work: Callable[[], None], /) -> None:
+        """Does `work` once the client has taken them, or never if it leaves."""
+
+
 class Context:
     """One incoming call, as its handler sees it.
 
@@ -49,7 +60,8 @@ class Context:
     there under that name. Values of `-bin` names are base64 text. It is shared between calls: do not change
     it. `peer` is the remote `host:port`, empty for a Unix socket. `deadline` is in the event loop's time,
     None when the client set none. `cancelled` is True once the call is over without having been answered.
-    `request_bytes`: the size of a unary call's request.
+    `request_bytes`: the size of a unary call's request. `output`: of its connection, where that carries
+    several calls at once.
 
     `in_line(work)` is for work that takes much time or memory: a connection has one of them at a time. It is
     done once the answer before it is made and the client has taken most of what it was sent, or never if the
@@ -63,6 +75,7 @@ class Context:
         "deadline",
         "in_line",
         "metadata",
+        "output",
         "peer",
         "request_bytes",
     )
@@ -79,6 +92,7 @@ class Context:
         self.deadline = deadline
         self.cancelled = False
         self.request_bytes = 0
+        self.output: Output | None = None
         self.in_line: Callable[[Callable[[], None]], None] = _at_once
         self._transport_info = transport_info
         self._callbacks: list[Callable[[], None]] | None = None

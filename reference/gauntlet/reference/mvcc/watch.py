@@ -68,7 +68,7 @@ _FROM_KEY = b"\x00"
 _PUT = mvccpb.Event.PUT
 
 # The most watchers that one commit, or one turn of `sync`, serves.
-WATCHERS_PER_TURN = 512
+WATCHERS_PER_TURN = 128
 # About how many events one turn of `sync` gives to all of them together.
 EVENTS_PER_TURN = 20_000
 # Changes of one commit that watchers are told of at once.

@@ -116,7 +116,9 @@ class AuthService(Service):
         name, password = request.name, request.password
         request.password = ""
         context.in_line(
-            lambda: self.when_linearizable(lambda: self._check_password(name, password, reply), reply)
+            lambda: self.when_linearizable(
+                context, lambda: self._check_password(name, password, reply), reply
+            )
         )
 
     def _check_password(self, name: str, password: str, reply: Reply) -> None:

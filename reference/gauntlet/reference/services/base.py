@@ -93,16 +93,26 @@ class Service:
         self.fill(response.header)
         return response
 
-    def when_linearizable(self, serve: Callable[[], None], reply: Reply) -> None:
-        """Calls `serve` once the member has caught up with what the leader had committed when asked."""
+    def when_linearizable(self, context: Context, serve: Callable[[], None], reply: Reply) -> None:
+        """Calls `serve` once the member has caught up with what the leader had committed when asked. Reads
+        are released by the hundred: each waits for time in a turn, and for its client to take the answers
+        before it."""
+
+        def answer() -> None:
+            if context.cancelled:
+                return
+            if context.output is not None and context.output.behind:
+                context.output.put_off(partial(self.guard.attempt, serve, reply))
+            else:
+                self.guard.attempt(serve, reply)
 
         def release(error: RpcError | None) -> None:
             if error is not None:
                 reply(error)
             elif self.turns.begin():
-                self.guard.attempt(serve, reply)
+                answer()
             else:
-                self.turns.later(partial(self.guard.attempt, serve, reply))
+                self.turns.later(answer)
 
         self.node.read(release)
 

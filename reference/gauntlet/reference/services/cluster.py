@@ -79,7 +79,7 @@ class ClusterService(Service):
             self.guard.require_user(context, answer, reply)
 
         if request.linearizable:
-            self.when_linearizable(authorized, reply)
+            self.when_linearizable(context, authorized, reply)
         else:
             authorized()
 

@@ -44,7 +44,7 @@ class DowngradeService(Service):
             reply(errors.CLUSTER_VERSION_UNAVAILABLE)
         else:
             enable = request.action == pb.DowngradeRequest.ENABLE
-            self.when_linearizable(lambda: self._validated(context, target, enable, reply), reply)
+            self.when_linearizable(context, lambda: self._validated(context, target, enable, reply), reply)
 
     def _validated(self, context: Context, target: Version, enable: bool, reply: Reply) -> None:
         cluster = self.node.machine.cluster

@@ -39,7 +39,7 @@ class KvService(Service):
         if request.serializable:
             self._answer_range(context, request, reply)
         else:
-            self.when_linearizable(partial(self._answer_range, context, request, reply), reply)
+            self.when_linearizable(context, partial(self._answer_range, context, request, reply), reply)
 
     def _answer_range(self, context: Context, request: pb.RangeRequest, reply: Reply) -> None:
         if not self._auth.enabled:
@@ -121,7 +121,7 @@ class KvService(Service):
         if checks.is_serializable(request):
             serve()
         else:
-            self.when_linearizable(serve, reply)
+            self.when_linearizable(context, serve, reply)
 
     def _propose(self, context: Context, request: Request, reply: Reply) -> None:
         def propose() -> None:
