@@ -253,7 +253,7 @@ class StateMachine:
     def _over_quota(self, cost: int) -> RpcError | None:
         """The answer to a request that adds `cost` bytes. While no alarm is up, etcd carries it out and then
         answers that it was too much; the alarm follows."""
-        return errors.NO_SPACE if cost and self.backend.sizes().file + cost >= self._quota else None
+        return errors.NO_SPACE if cost and self.backend.file_size() + cost >= self._quota else None
 
     def _follow(self, changes: list[Change]) -> Steps[None]:
         """Lets leases and watchers follow a revision."""

@@ -83,6 +83,9 @@ class Backend(Protocol):
     def sizes(self) -> Sizes:
         """Of the database that keeps this, with what it has not got yet."""
 
+    def file_size(self) -> int:
+        """`sizes().file`, which every write asks for."""
+
     def commit(self, index: int, term: int) -> None:
         """Everything up to the entry (index, term) of the log is here, and nothing of the next."""
 
@@ -170,6 +173,8 @@ class MemoryBackend:
         self._taken = 0  # of which the database has not been heard yet
         self._stored = Sizes(0, 0)
         self.changed = 0
+        index, term = self.get(META, CONSISTENT_INDEX) or b"", self.get(META, TERM) or b""
+        self._position = (int.from_bytes(index), int.from_bytes(term))
 
     def put(self, bucket: str, key: bytes, value: bytes) -> None:
         self._grown += self._buckets[bucket].put(key, value)
@@ -200,17 +205,22 @@ class MemoryBackend:
         return len(self._buckets[bucket].pairs)
 
     def sizes(self) -> Sizes:
-        in_use = self._stored.in_use + self._taken + self._grown
-        return Sizes(max(self._stored.file, in_use), in_use)
+        return Sizes(self.file_size(), self._stored.in_use + self._taken + self._grown)
+
+    def file_size(self) -> int:
+        file, in_use = self._stored
+        return max(file, in_use + self._taken + self._grown)
 
     def commit(self, index: int, term: int) -> None:
-        if self.position() != (index, term):
-            self.put(META, CONSISTENT_INDEX, index.to_bytes(8, "big"))
-            self.put(META, TERM, term.to_bytes(8, "big"))
+        last_index, last_term = self._position
+        self._position = (index, term)
+        if index != last_index:
+            self.put(META, CONSISTENT_INDEX, index.to_bytes(8))
+        if term != last_term:
+            self.put(META, TERM, term.to_bytes(8))
 
     def position(self) -> tuple[int, int]:
-        index, term = self.get(META, CONSISTENT_INDEX) or b"", self.get(META, TERM) or b""
-        return int.from_bytes(index, "big"), int.from_bytes(term, "big")
+        return self._position
 
     def view(self) -> Contents:
         # Copying a dictionary of a million entries takes some 30 ms; the bytes themselves are shared.

@@ -47,12 +47,11 @@ class Driver:
         commit_limit: int = 10_000,
         *,
         on_tick: Callable[[], None],
-        on_cycle: Callable[[], None],
         on_end: Callable[[Exception | None], None],
     ) -> None:
         """`compaction_pause` lies between two batches of a compaction, in seconds. `on_tick` is called every
-        heartbeat interval, `on_cycle` after every cycle, `on_end` once, when the member ends by itself: with
-        the defect, or None if it was removed."""
+        heartbeat interval, `on_end` once, when the member ends by itself: with the defect, or None if it was
+        removed."""
         self.ended = False
         self.broken = False
         """Whether a defect ended it: half of a change may have happened, and the state must not be kept."""
@@ -60,7 +59,6 @@ class Driver:
         self._timers = timers
         self._compaction_pause = compaction_pause
         self._on_tick = on_tick
-        self._on_cycle = on_cycle
         self._on_end = on_end
         self._scheduled = False
         self._leaving = False
@@ -161,7 +159,6 @@ class Driver:
             node.apply(until)
             self.wake()
         node.sync_watches()
-        self._on_cycle()
         if self._compaction_timer is None and node.compacting:
             self._compaction_timer = self._timers.call_later(self._compaction_pause, self._compact)
         self._commit_when_due()

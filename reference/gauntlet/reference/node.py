@@ -52,6 +52,7 @@ from gauntlet.reference.ports import DatabaseCopy, Disk, Network, Write
 from gauntlet.reference.proposals import OnApplied, Proposals
 from gauntlet.reference.raft.errors import ProposalDropped, StepLocalMessage, StepPeerNotFound
 from gauntlet.reference.raft.rawnode import RawNode, Ready
+from gauntlet.reference.raft.sizes import payload_size
 from gauntlet.reference.raft.storage import MemoryStorage
 from gauntlet.reference.raft.types import (
     ConfChange,
@@ -146,6 +147,8 @@ class Node:
         self.observe_pause: Callable[[float, bool], None] | None = None
         """Told how long (seconds) each batch of a compaction held everything up, and whether it was at the
         index."""
+        self.on_primary: Callable[[], None] = lambda: None
+        """Called when this member, as the leader, has applied the first entry of its term."""
         self.late_heartbeats = 0
         self.leadership = Leadership(clock())
         self.commit_index = raft.status().commit
@@ -453,13 +456,15 @@ class Node:
         assert ready is not None, "persisted() without effects under way"
         if ready.snapshot is not None:
             self._install(ready.snapshot)
-        self._storage.append(ready.entries)
-        taken = sum(len(entry.data) for entry in ready.entries)
-        self._uncut_bytes += taken
-        self._unsaved_bytes += taken
+        if ready.entries:
+            self._storage.append(ready.entries)
+            taken = payload_size(ready.entries)
+            self._uncut_bytes += taken
+            self._unsaved_bytes += taken
         self.raft.advance(ready)
         applied = self.machine.applied_index - self._log_cut_at
-        if applied >= self.config.snapshot_count or (applied and self._uncut_bytes > self._most_logged()):
+        long = applied and self._uncut_bytes > LONG_LOG and self._uncut_bytes > self._most_logged()
+        if applied >= self.config.snapshot_count or long:
             self._cut_log()
 
     def take_changes(self) -> Changes | None:
@@ -473,7 +478,7 @@ class Node:
         that."""
         machine = self.machine
         applied = machine.applied_index - self._saved_index
-        long = applied and self._unsaved_bytes > self._most_logged()
+        long = applied and self._unsaved_bytes > LONG_LOG and self._unsaved_bytes > self._most_logged()
         if applied < self.config.snapshot_count and not long:
             return None
         changes = self.take_changes()
@@ -524,6 +529,7 @@ class Node:
                 self.reads.committed_in_term(now)
                 if self.is_leader:
                     machine.lessor.promote(now, self.config.election_timeout)
+                    self.on_primary()
                 continue
             if proposal is not None:
                 answers.append((proposal.on_applied, result))

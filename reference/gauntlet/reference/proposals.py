@@ -87,6 +87,8 @@ class Proposals:
 
     def hand_over(self) -> None:
         """Gives raft what waits, if it can take it now."""
+        if not (self._queue or self._long or self._as_leader or self._changes):
+            return
         raft = self._raft
         if self._as_leader and raft.role is not Role.LEADER:
             self._step_down()

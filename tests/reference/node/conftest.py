@@ -118,9 +118,7 @@ class SimulatedMember(MemoryDisk):
         )
         self.calls = Calls()
         self.peers = Links(self.world)
-        self.driver = Driver(
-            self, self.calls, 0.0, on_tick=lambda: None, on_cycle=lambda: None, on_end=self.ended
-        )
+        self.driver = Driver(self, self.calls, 0.0, on_tick=lambda: None, on_end=self.ended)
         self.driver.network = self.peers
         self.node = self.driver.node = Node(
             NodeConfig(member_id=self.id, cluster_id=7, **self.options),

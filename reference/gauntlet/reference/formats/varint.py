@@ -36,7 +36,12 @@ def encode(n: int) -> bytes:
         return _SHORT[n]
     if n < 0x10000000:
         return _MORE[n & 0x3FFF] + _SHORT[n >> 14]
-    return _MORE[n & 0x3FFF] + _MORE[n >> 14 & 0x3FFF] + encode(n >> 28)
+    low = _MORE[n & 0x3FFF] + _MORE[n >> 14 & 0x3FFF]
+    if n < 1 << 42:
+        return low + _SHORT[n >> 28]
+    if n < 1 << 56:
+        return low + _MORE[n >> 28 & 0x3FFF] + _SHORT[n >> 42]
+    return low + _MORE[n >> 28 & 0x3FFF] + _MORE[n >> 42 & 0x3FFF] + _SHORT[n >> 56]
 
 
 def decode(buf: bytes, pos: int) -> tuple[int, int]:

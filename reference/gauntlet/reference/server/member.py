@@ -87,8 +87,7 @@ class Member:
             config.more.upkeep.compaction_pause,
             config.more.upkeep.commit_interval,
             config.more.upkeep.commit_limit,
-            on_tick=lambda: self._api.watches.tick(),
-            on_cycle=lambda: self._versions.tick(),
+            on_tick=self._tick,
             on_end=self._ended,
         )
         machine = self._make_machine(boot)
@@ -314,6 +313,10 @@ class Member:
 
     def _fail(self, error: Exception) -> None:
         self.driver.end(error)
+
+    def _tick(self) -> None:
+        self._api.watches.tick()
+        self._versions.tick()
 
     def _ended(self, error: Exception | None) -> None:
         if error is None or isinstance(error, DiskFailedError):

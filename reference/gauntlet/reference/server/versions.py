@@ -47,6 +47,7 @@ class VersionMonitor:
         self._downgrade_check = downgrade_check or math.inf
         self._next_downgrade = node.now() + self._downgrade_check
         self._task: asyncio.Task[None] | None = None
+        node.on_primary = self.tick
 
     def tick(self) -> None:
         """To be called now and then; starts a round when one is due."""

@@ -246,7 +246,7 @@ class Quota:
     def admits(self, cost: int, reply: Reply) -> bool:
         """Whether `cost` bytes more have room; if not, the call is answered once the alarm is up."""
         node = self._node
-        if not cost or node.machine.backend.sizes().file + cost < self._quota:
+        if not cost or node.machine.backend.file_size() + cost < self._quota:
             return True
         alarm = pb.AlarmRequest(
             action=pb.AlarmRequest.ACTIVATE, memberID=node.config.member_id, alarm=pb.NOSPACE
