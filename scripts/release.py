@@ -54,13 +54,15 @@ def run(*command: str | Path, folder: Path = TOP) -> None:
 
 
 def try_wheel(wheel: Path, python: str, commands: list[str]) -> None:
-    with tempfile.TemporaryDirectory(prefix="gauntlet-release-") as name:
-        environment, examples = Path(name, "environment"), Path(name, "examples")
-        shutil.copytree(TOP / "examples", examples, ignore=shutil.ignore_patterns("__pycache__"))
-        run("uv", "venv", "--seed", "--no-project", "--python", python, environment)
-        run(environment / "bin" / "pip", "install", "-q", "--no-compile", "--only-binary=:all:", wheel)
-        for program, *arguments in map(shlex.split, commands):
-            run(environment / "bin" / program, *arguments, folder=examples)
+    """After a failure the folder stays, with the reports and logs of its runs."""
+    name = tempfile.mkdtemp(prefix="gauntlet-release-")
+    environment, examples = Path(name, "environment"), Path(name, "examples")
+    shutil.copytree(TOP / "examples", examples, ignore=shutil.ignore_patterns("__pycache__"))
+    run("uv", "venv", "--seed", "--no-project", "--python", python, environment)
+    run(environment / "bin" / "pip", "install", "-q", "--no-compile", "--only-binary=:all:", wheel)
+    for program, *arguments in map(shlex.split, commands):
+        run(environment / "bin" / program, *arguments, folder=examples)
+    shutil.rmtree(name)
 
 
 def main() -> None:
