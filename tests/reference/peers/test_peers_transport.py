@@ -128,11 +128,11 @@ def test_one_send_is_one_write_per_stream(pair: Any, until: Any) -> None:
                 responder = stream._responder
                 transport = responder._transport
 
-                def note(data: Any, kind: str = kind, old: Any = transport.writelines) -> None:
+                def note(data: Any, kind: str = kind, old: Any = transport.write) -> None:
                     writes.append(kind)
                     old(data)
 
-                transport.writelines = note
+                transport.write = note
             a.transport.send([vote(1), app(1), vote(2), app(2), vote(3)])
             assert sorted(writes) == ["message", "msgapp"]
             await until(lambda: len(b.handler.messages) == 5)

@@ -208,7 +208,7 @@ class HttpClientConnection(asyncio.Protocol):
 
     def send_piece(self, data: bytes) -> None:
         if data and not self.closed:
-            self._transport.writelines((b"%x\r\n" % len(data), data, b"\r\n"))
+            self._transport.write(b"%x\r\n%b\r\n" % (len(data), data))
 
     def end_pieces(self) -> None:
         if not self.closed:

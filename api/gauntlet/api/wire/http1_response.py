@@ -106,7 +106,8 @@ class Responder:
         if self._head_only:
             return
         if self._chunked:
-            self._transport.writelines((b"%x\r\n" % len(data), data, b"\r\n"))
+            # Not writelines: in Python 3.12.1 it raises on a closing transport, and never pauses the writer.
+            self._transport.write(b"%x\r\n%b\r\n" % (len(data), data))
         else:
             self._transport.write(data)
 
