@@ -288,7 +288,7 @@ class UnaryCall(Call):
         context.request_bytes = len(data)
         self.connection.begun(len(data))
         context.in_line = self._in_line
-        context.output = self.connection.sender
+        context.output = self.connection
         try:
             method.unary(context, self.decode(data), self.reply)
         except RpcError as error:
