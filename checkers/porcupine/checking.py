@@ -40,6 +40,8 @@ class Part:
 
 @dataclass(slots=True)
 class Result:
+    """The verdict on a history, and on each of its independently checked parts."""
+
     verdict: Verdict
     parts: list[Part]
     stats: Stats = field(default_factory=Stats)
@@ -66,6 +68,7 @@ class Result:
 
     @property
     def failed(self) -> list[Part]:
+        """The parts whose verdict is invalid."""
         return [part for part in self.parts if part.verdict is Verdict.INVALID]
 
 

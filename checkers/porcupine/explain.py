@@ -36,6 +36,8 @@ class Expectation:
 
 @dataclass(slots=True)
 class Explanation:
+    """Why a history is invalid, in words and by the operations that contradict each other."""
+
     label: str
     text: str
     """One or two sentences that name the operations."""

@@ -22,6 +22,8 @@ from typing import Any, overload
 
 
 class Outcome(StrEnum):
+    """How an operation ended: it took effect (OK), certainly did not (FAILED), or may have (UNKNOWN)."""
+
     OK = "ok"
     FAILED = "failed"
     UNKNOWN = "unknown"
@@ -52,10 +54,12 @@ class Operation:
 
     @property
     def is_ok(self) -> bool:
+        """Whether the operation is known to have succeeded."""
         return self.outcome is _OK
 
     @property
     def is_unknown(self) -> bool:
+        """True if the operation may or may not have taken effect, as after a timeout."""
         return self.outcome is _UNKNOWN
 
 

@@ -16,6 +16,8 @@ BYTES_PER_CONFIGURATION = 320  # also per state; against tracemalloc the sum was
 
 
 class Verdict(StrEnum):
+    """Whether a history is correct. UNKNOWN means undecided, and is not a pass."""
+
     VALID = "valid"
     INVALID = "invalid"
     UNKNOWN = "unknown"

@@ -94,6 +94,7 @@ class Tally:
     known_bugs: dict[str, list[Finding]] = field(default_factory=dict)
 
     def saw(self, guarantee: str, times: int = 1) -> None:
+        """Counts that the guarantee was tested, whether or not it held."""
         if times:
             self.checked[guarantee] = self.checked.get(guarantee, 0) + times
 
@@ -124,11 +125,13 @@ class Tally:
         self.fail(finding, *operations)
 
     def remark(self, finding: Finding) -> None:
+        """Notes something unusual that does not change the verdict."""
         self.counts["remarks"] = self.counts.get("remarks", 0) + 1
         if self.counts["remarks"] <= KEPT:
             self.remarks.append(finding)
 
     def state(self, guarantee: str) -> str:
+        """One of `invalid`, `not proven`, `valid` and `not exercised`."""
         if self.counts.get(guarantee):
             return "invalid"
         if guarantee in self.unproven:
@@ -136,6 +139,7 @@ class Tally:
         return "valid" if self.checked.get(guarantee) else "not exercised"
 
     def broken(self) -> list[str]:
+        """The names of the guarantees that were violated."""
         return [name for name in self.names if self.counts.get(name)]
 
     def result(

@@ -34,6 +34,7 @@ class CheckResult:
     """False: the run gave no occasion to break what this check knows, which is neither good nor bad."""
 
     def to_json(self) -> dict[str, Any]:
+        """The check's entry in `results.json`."""
         return {
             "name": self.name,
             "verdict": self.verdict.value,

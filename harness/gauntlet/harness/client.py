@@ -225,23 +225,27 @@ class EtcdClient(Connection):
         serializable: bool = False,
         timeout: float | None = None,
     ) -> pb.RangeResponse:
+        """Reads `key`, or the keys from it up to but excluding `range_end`. Revision 0 is the newest."""
         request = pb.RangeRequest(
             key=key, range_end=range_end, revision=revision, limit=limit, serializable=serializable
         )
         return await self.range(request, timeout=timeout)
 
     async def range(self, request: pb.RangeRequest, *, timeout: float | None = None) -> pb.RangeResponse:
+        """Reads with a complete request, for the fields that `get` does not offer."""
         return await self._do("/etcdserverpb.KV/Range", request, pb.RangeResponse, timeout)
 
     async def put(
         self, key: bytes, value: bytes, *, lease: int = 0, prev_kv: bool = False, timeout: float | None = None
     ) -> pb.PutResponse:
+        """Writes a key. With `prev_kv`, the answer includes what it replaced."""
         request = pb.PutRequest(key=key, value=value, lease=lease, prev_kv=prev_kv)
         return await self._do("/etcdserverpb.KV/Put", request, pb.PutResponse, timeout)
 
     async def delete(
         self, key: bytes, range_end: bytes = b"", *, prev_kv: bool = False, timeout: float | None = None
     ) -> pb.DeleteRangeResponse:
+        """Deletes `key`, or the keys from it up to but excluding `range_end`."""
         request = pb.DeleteRangeRequest(key=key, range_end=range_end, prev_kv=prev_kv)
         return await self._do("/etcdserverpb.KV/DeleteRange", request, pb.DeleteRangeResponse, timeout)
 
@@ -253,12 +257,14 @@ class EtcdClient(Connection):
         *,
         timeout: float | None = None,
     ) -> pb.TxnResponse:
+        """Atomically runs `success` if every comparison holds, otherwise `failure`."""
         request = pb.TxnRequest(compare=compare, success=success, failure=failure)
         return await self._do("/etcdserverpb.KV/Txn", request, pb.TxnResponse, timeout)
 
     async def compact(
         self, revision: int, *, physical: bool = False, timeout: float | None = None
     ) -> pb.CompactionResponse:
+        """Discards the history before `revision`. With `physical`, waits until it is removed."""
         request = pb.CompactionRequest(revision=revision, physical=physical)
         return await self._do("/etcdserverpb.KV/Compact", request, pb.CompactionResponse, timeout)
 
@@ -274,10 +280,12 @@ class EtcdClient(Connection):
     async def lease_grant(
         self, ttl: int, lease: int = 0, *, timeout: float | None = None
     ) -> pb.LeaseGrantResponse:
+        """Creates a lease of `ttl` seconds. The server chooses its ID if `lease` is 0."""
         request = pb.LeaseGrantRequest(TTL=ttl, ID=lease)
         return await self._do("/etcdserverpb.Lease/LeaseGrant", request, pb.LeaseGrantResponse, timeout)
 
     async def lease_revoke(self, lease: int, *, timeout: float | None = None) -> pb.LeaseRevokeResponse:
+        """Ends a lease and deletes its keys."""
         request = pb.LeaseRevokeRequest(ID=lease)
         return await self._do("/etcdserverpb.Lease/LeaseRevoke", request, pb.LeaseRevokeResponse, timeout)
 
@@ -292,12 +300,14 @@ class EtcdClient(Connection):
     async def lease_time_to_live(
         self, lease: int, *, keys: bool = False, timeout: float | None = None
     ) -> pb.LeaseTimeToLiveResponse:
+        """The lease's remaining seconds in `TTL` (-1 if it is gone) and, with `keys`, its keys."""
         request = pb.LeaseTimeToLiveRequest(ID=lease, keys=keys)
         return await self._do(
             "/etcdserverpb.Lease/LeaseTimeToLive", request, pb.LeaseTimeToLiveResponse, timeout
         )
 
     async def leases(self, *, timeout: float | None = None) -> pb.LeaseLeasesResponse:
+        """Lists the IDs of all leases."""
         request = pb.LeaseLeasesRequest()
         return await self._do("/etcdserverpb.Lease/LeaseLeases", request, pb.LeaseLeasesResponse, timeout)
 
@@ -306,26 +316,31 @@ class EtcdClient(Connection):
     async def member_list(
         self, *, linearizable: bool = True, timeout: float | None = None
     ) -> pb.MemberListResponse:
+        """Lists the members. Without `linearizable`, the list may be stale."""
         request = pb.MemberListRequest(linearizable=linearizable)
         return await self._do("/etcdserverpb.Cluster/MemberList", request, pb.MemberListResponse, timeout)
 
     async def member_add(
         self, peer_urls: Iterable[str], *, learner: bool = False, timeout: float | None = None
     ) -> pb.MemberAddResponse:
+        """Adds a member to the configuration, without starting it. A learner does not vote."""
         request = pb.MemberAddRequest(peerURLs=peer_urls, isLearner=learner)
         return await self._do("/etcdserverpb.Cluster/MemberAdd", request, pb.MemberAddResponse, timeout)
 
     async def member_remove(self, member: int, *, timeout: float | None = None) -> pb.MemberRemoveResponse:
+        """Removes the member with this ID from the cluster."""
         request = pb.MemberRemoveRequest(ID=member)
         return await self._do("/etcdserverpb.Cluster/MemberRemove", request, pb.MemberRemoveResponse, timeout)
 
     async def member_update(
         self, member: int, peer_urls: Iterable[str], *, timeout: float | None = None
     ) -> pb.MemberUpdateResponse:
+        """Replaces the peer URLs of the member with this ID."""
         request = pb.MemberUpdateRequest(ID=member, peerURLs=peer_urls)
         return await self._do("/etcdserverpb.Cluster/MemberUpdate", request, pb.MemberUpdateResponse, timeout)
 
     async def member_promote(self, member: int, *, timeout: float | None = None) -> pb.MemberPromoteResponse:
+        """Makes a learner a voting member. RpcError if it has not caught up."""
         request = pb.MemberPromoteRequest(ID=member)
         return await self._do(
             "/etcdserverpb.Cluster/MemberPromote", request, pb.MemberPromoteResponse, timeout
@@ -334,11 +349,13 @@ class EtcdClient(Connection):
     # ---- Maintenance ----
 
     async def status(self, *, timeout: float | None = None) -> pb.StatusResponse:
+        """This member's version, database size, Raft position and view of who leads."""
         return await self._do(
             "/etcdserverpb.Maintenance/Status", pb.StatusRequest(), pb.StatusResponse, timeout
         )
 
     async def hash_kv(self, revision: int = 0, *, timeout: float | None = None) -> pb.HashKVResponse:
+        """A hash of this member's key history up to `revision`; 0 is the newest."""
         request = pb.HashKVRequest(revision=revision)
         return await self._do("/etcdserverpb.Maintenance/HashKV", request, pb.HashKVResponse, timeout)
 
@@ -350,6 +367,7 @@ class EtcdClient(Connection):
         *,
         timeout: float | None = None,
     ) -> pb.AlarmResponse:
+        """Lists the alarms, or raises or clears one, depending on `action`."""
         request = pb.AlarmRequest(action=action, memberID=member, alarm=alarm)
         return await self._do("/etcdserverpb.Maintenance/Alarm", request, pb.AlarmResponse, timeout)
 
@@ -359,6 +377,7 @@ class EtcdClient(Connection):
         return await self._do("/etcdserverpb.Maintenance/MoveLeader", request, pb.MoveLeaderResponse, timeout)
 
     async def defragment(self, *, timeout: float | None = None) -> pb.DefragmentResponse:
+        """Makes this member release the unused space in its database."""
         request = pb.DefragmentRequest()
         return await self._do("/etcdserverpb.Maintenance/Defragment", request, pb.DefragmentResponse, timeout)
 

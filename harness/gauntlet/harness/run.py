@@ -54,14 +54,17 @@ class RunResult:
 
     @property
     def verdict(self) -> Verdict:
+        """Valid, invalid or unknown, over all checks."""
         return Verdict(self.results["verdict"])
 
     @property
     def exit_code(self) -> int:
+        """The exit code that `gauntlet run` has for this result."""
         return int(self.results["exit_code"])
 
     @property
     def interrupted(self) -> bool:
+        """Whether the run was stopped before its planned end."""
         return bool(self.results["state"] == INTERRUPTED)
 
     @property

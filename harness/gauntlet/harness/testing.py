@@ -102,10 +102,12 @@ class ClusterUnderTest:
 
     @property
     def endpoints(self) -> dict[str, str]:
+        """`HOST:PORT` by member name, through the links that faults break."""
         return self.target.endpoints
 
     @property
     def direct_endpoints(self) -> dict[str, str]:
+        """`HOST:PORT` by member name, bypassing the links that faults break."""
         return self.target.direct_endpoints
 
     def call(self, work: Coroutine[Any, Any, T]) -> T:

@@ -15,6 +15,8 @@ from gauntlet.simulation.process import MS, DiskSpeed
 
 @dataclass(frozen=True, slots=True)
 class Options:
+    """Settings of the simulated members, network and disks. Names ending in `_ms` are milliseconds."""
+
     segment_bytes: int = 64 << 20
     kept_files: int = 5  # segments, and snapshots, that stay when they are no longer needed
     snapshot_count: int = 10_000  # entries between two snapshots
@@ -59,6 +61,7 @@ class Options:
 
     @property
     def conditions(self) -> Conditions:
+        """The network's delays and losses under these options."""
         return Conditions(
             latency=(int(self.latency_ms * MS / 5), int(self.latency_ms * MS)),
             grid=self.grid_ms * MS,
@@ -69,5 +72,6 @@ class Options:
 
     @property
     def disk_speed(self) -> DiskSpeed:
+        """The shortest and longest times for writing the log and a snapshot."""
         longest = int(self.disk_ms * MS)
         return DiskSpeed(log=(longest // 10, longest), snapshot=(longest, 20 * longest))

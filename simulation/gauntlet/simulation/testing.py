@@ -39,6 +39,7 @@ class SimulatedCluster:
 
     @property
     def members(self) -> list[str]:
+        """The names of the members: `m1`, `m2` and so on."""
         return list(self._target.members)
 
     @property
@@ -61,6 +62,7 @@ class SimulatedCluster:
     # Processes and machines.
 
     async def kill(self, member: str) -> None:
+        """Ends the member's process at once. Its files stay for `restart`."""
         await self._target.members[member].kill()
 
     async def lose_power(self, member: str) -> None:
@@ -72,9 +74,11 @@ class SimulatedCluster:
         await self._target.members[member].restart()
 
     async def pause(self, member: str) -> None:
+        """Freezes the member's process until `resume`."""
         await self._target.members[member].pause()
 
     async def resume(self, member: str) -> None:
+        """Lets a paused member continue."""
         await self._target.members[member].resume()
 
     # Network.

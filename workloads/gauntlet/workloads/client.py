@@ -223,17 +223,20 @@ class Client:
     # ---- keys. Whatever is not named here goes in by its name in the protocol. ----
 
     async def range(self, key: Data, range_end: Data = b"", **fields: Any) -> pb.RangeResponse:
+        """Reads `key`, or the keys from it up to but excluding `range_end`. `fields`: of RangeRequest."""
         request = pb.RangeRequest(key=data(key), range_end=data(range_end), **fields)
         answer: pb.RangeResponse = await self.call("KV/Range", request)
         return answer
 
     async def put(self, key: Data, value: Data = b"", **fields: Any) -> pb.PutResponse:
+        """Writes a key. `fields` are those of PutRequest, such as `lease`."""
         answer: pb.PutResponse = await self.call(
             "KV/Put", pb.PutRequest(key=data(key), value=data(value), **fields)
         )
         return answer
 
     async def delete(self, key: Data, range_end: Data = b"", **fields: Any) -> pb.DeleteRangeResponse:
+        """Deletes `key`, or the keys from it up to but excluding `range_end`."""
         request = pb.DeleteRangeRequest(key=data(key), range_end=data(range_end), **fields)
         answer: pb.DeleteRangeResponse = await self.call("KV/DeleteRange", request)
         return answer
@@ -244,11 +247,13 @@ class Client:
         success: Iterable[pb.RequestOp] = (),
         failure: Iterable[pb.RequestOp] = (),
     ) -> pb.TxnResponse:
+        """Atomically runs `success` if every comparison holds, otherwise `failure`."""
         request = pb.TxnRequest(compare=compare, success=success, failure=failure)
         answer: pb.TxnResponse = await self.call("KV/Txn", request)
         return answer
 
     async def compact(self, revision: int, *, physical: bool = False) -> pb.CompactionResponse:
+        """Discards the history before `revision`. With `physical`, waits until it is removed."""
         if self._witnessed is not None:
             await self._witnessed(revision)
         request = pb.CompactionRequest(revision=revision, physical=physical)
@@ -263,9 +268,11 @@ class Client:
         return int(answer.ID)
 
     async def revoke(self, lease: int) -> None:
+        """Ends a lease and deletes its keys."""
         await self.call("Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=lease))
 
     async def time_to_live(self, lease: int, *, keys: bool = False) -> pb.LeaseTimeToLiveResponse:
+        """The lease's remaining seconds in `TTL` (-1 if it is gone) and, with `keys`, its keys."""
         request = pb.LeaseTimeToLiveRequest(ID=lease, keys=keys)
         answer: pb.LeaseTimeToLiveResponse = await self.call("Lease/LeaseTimeToLive", request)
         return answer
@@ -344,6 +351,7 @@ class Client:
             await self.login(self.user, self._password)
 
     def logout(self) -> None:
+        """Forgets the user and the token, so that later calls are anonymous."""
         self.user, self._connection.token, self._token_refused = "", None, False
 
 
@@ -395,6 +403,7 @@ class Stream:
         }
 
     async def start(self, connection: Connection, requests: Sequence[Message], timeout: float | None) -> None:
+        """Opens the stream, and records and sends its first requests. RpcError if that fails."""
         for request in requests:
             self._write("request", plain(request))
         try:
@@ -407,6 +416,7 @@ class Stream:
             raise
 
     async def send(self, request: Message) -> None:
+        """Records and sends one more request. RpcError if the stream is broken."""
         assert self._raw is not None
         self._write("request", plain(request))
         try:
@@ -489,14 +499,17 @@ def compare(key: Data, target: str, result: str, value: Data | int, range_end: D
 
 
 def get(key: Data, range_end: Data = b"", **fields: Any) -> pb.RequestOp:
+    """A read for a branch of a transaction. `fields` are those of RangeRequest."""
     return pb.RequestOp(request_range=pb.RangeRequest(key=data(key), range_end=data(range_end), **fields))
 
 
 def put(key: Data, value: Data = b"", **fields: Any) -> pb.RequestOp:
+    """A write for a branch of a transaction. `fields` are those of PutRequest."""
     return pb.RequestOp(request_put=pb.PutRequest(key=data(key), value=data(value), **fields))
 
 
 def delete(key: Data, range_end: Data = b"", **fields: Any) -> pb.RequestOp:
+    """A deletion for a branch of a transaction. `fields` are those of DeleteRangeRequest."""
     request = pb.DeleteRangeRequest(key=data(key), range_end=data(range_end), **fields)
     return pb.RequestOp(request_delete_range=request)
 

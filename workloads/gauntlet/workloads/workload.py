@@ -142,6 +142,7 @@ class Workload:
 
     @classmethod
     def name(cls) -> str:
+        """The name in plans and reports: the class name in lower case."""
         return cls.__name__.lower()
 
     @classmethod
@@ -170,6 +171,7 @@ class Workload:
     # ---- what steps draw from ----
 
     def a_key(self) -> str:
+        """One of the shared keys, chosen at random."""
         return self.random.choice(self.keys)
 
     def fresh(self) -> str:
@@ -184,6 +186,7 @@ class Workload:
         return self.random.choice(items)
 
     def one_in(self, number: float) -> bool:
+        """True with a probability of 1 / `number`."""
         return self.random.random() * number < 1
 
     def often(self, what: str) -> bool:

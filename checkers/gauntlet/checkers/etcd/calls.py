@@ -35,6 +35,8 @@ class KV(NamedTuple):
 
 
 class Range(NamedTuple):
+    """A read of `key`, or of the keys from it up to but excluding `end`. Revision 0 is the newest."""
+
     key: bytes
     end: bytes = b""
     limit: int = 0
@@ -51,6 +53,8 @@ class Range(NamedTuple):
 
 
 class Put(NamedTuple):
+    """A write of one key. Lease 0 means no lease."""
+
     key: bytes
     value: bytes = b""
     lease: int = 0
@@ -60,12 +64,16 @@ class Put(NamedTuple):
 
 
 class Delete(NamedTuple):
+    """A deletion of `key`, or of the keys from it up to but excluding `end`."""
+
     key: bytes
     end: bytes = b""
     prev_kv: bool = False
 
 
 class Compare(NamedTuple):
+    """A condition of a transaction: the key's field `target` has the relation `result` to `value`."""
+
     key: bytes
     target: str
     result: str
@@ -74,6 +82,8 @@ class Compare(NamedTuple):
 
 
 class Txn(NamedTuple):
+    """A transaction: `success` runs if every comparison holds, otherwise `failure`."""
+
     compare: tuple[Compare, ...] = ()
     success: tuple[Request, ...] = ()
     failure: tuple[Request, ...] = ()
@@ -91,14 +101,20 @@ class Grant(NamedTuple):
 
 
 class Revoke(NamedTuple):
+    """A request to end a lease and delete its keys."""
+
     id: int
 
 
 class KeepAlive(NamedTuple):
+    """One renewal of a lease."""
+
     id: int
 
 
 class TimeToLive(NamedTuple):
+    """A request for a lease's remaining time and, with `keys`, its keys."""
+
     id: int
     keys: bool = False
 
@@ -108,6 +124,8 @@ class Leases(NamedTuple):
 
 
 class Compact(NamedTuple):
+    """A request to discard the history before `revision`."""
+
     revision: int
     physical: bool = False
 
@@ -139,6 +157,8 @@ CALLS: Final = (Range, Put, Delete, Txn, Grant, Revoke, KeepAlive, TimeToLive, L
 
 
 class RangeAnswer(NamedTuple):
+    """The keys that were read. `count` ignores the limit; `more` says that the limit left some out."""
+
     revision: int | None
     kvs: tuple[KV, ...] | None = ()
     more: bool | None = None
@@ -146,29 +166,39 @@ class RangeAnswer(NamedTuple):
 
 
 class PutAnswer(NamedTuple):
+    """The revision of the write, and what it replaced if the call asked for that."""
+
     revision: int | None
     prev_kv: KV | None = None
 
 
 class DeleteAnswer(NamedTuple):
+    """The number of deleted keys, and their contents if the call asked for them."""
+
     revision: int | None
     deleted: int | None = None
     prev_kvs: tuple[KV, ...] | None = None
 
 
 class TxnAnswer(NamedTuple):
+    """Whether the comparisons held, and an answer for each request of the branch that ran."""
+
     revision: int | None
     succeeded: bool | None
     answers: tuple[Answer, ...] | None = None
 
 
 class GrantAnswer(NamedTuple):
+    """The new lease's ID, and the time to live that it was given, in seconds."""
+
     revision: int | None
     id: int
     ttl: int | None = None
 
 
 class RevokeAnswer(NamedTuple):
+    """The store's revision after the lease ended."""
+
     revision: int | None
 
 

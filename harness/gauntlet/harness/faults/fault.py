@@ -100,6 +100,7 @@ class Fault(ABC):
 
     @classmethod
     def name(cls) -> str:
+        """The name in plans and reports: `client-reset` for the class `ClientReset`."""
         return re.sub(r"(?<!^)(?=[A-Z])", "-", cls.__name__).lower()
 
     @classmethod
@@ -109,6 +110,7 @@ class Fault(ABC):
 
     @classmethod
     def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
+        """Chooses the `params` of one occurrence, as JSON values. By default only `members`."""
         return {"members": some_of(random, members, cls.whom)}
 
     @classmethod
@@ -127,10 +129,12 @@ class Fault(ABC):
         self.members = await self._meant()
 
     @abstractmethod
-    async def took_effect(self) -> bool: ...
+    async def took_effect(self) -> bool:
+        """Observes the cluster after `start`, and says whether the fault did what it should."""
 
     @abstractmethod
-    async def heal(self) -> None: ...
+    async def heal(self) -> None:
+        """Undoes this fault's changes and no others. Must also work if `start` failed halfway."""
 
     @abstractmethod
     def words(self) -> str:
@@ -138,6 +142,7 @@ class Fault(ABC):
 
     @property
     def who(self) -> str:
+        """The affected members, for a sentence: `m1, m2` or `all members`."""
         everybody = len(self.members) == len(self.target.members) > 1
         return "all members" if everybody else ", ".join(self.members)
 

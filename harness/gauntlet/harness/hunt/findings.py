@@ -85,6 +85,7 @@ class Findings:
             raise AssertionError("\n".join(self.describe()))
 
     def describe(self) -> list[str]:
+        """Two lines for each finding: an example, and the command that repeats it."""
         lines = []
         for finding in self:
             more = f" (and {finding.times - 1} more)" if finding.times > 1 else ""

@@ -106,6 +106,7 @@ class Member:
 
     @property
     def pid(self) -> int | None:
+        """The process ID, or None if the member has no local process."""
         return None
 
     @property
@@ -115,6 +116,7 @@ class Member:
 
     @property
     def paused(self) -> bool:
+        """Whether the member is frozen by `pause`."""
         return False
 
     def state(self, pid: int) -> str | None:
@@ -195,6 +197,7 @@ class Member:
         raise self._no_machine()
 
     def disk_counts(self) -> DiskCounts:
+        """The counters of disk faults. An error if the target does not control the member's disk."""
         raise self._no_machine()
 
     async def set_clock(self, ahead: float, rate: float) -> None:
@@ -214,6 +217,7 @@ class Member:
         return TargetError(f"the machine of {self.name} is not ours to break")
 
     def log_tail(self, lines: int = 20) -> list[str]:
+        """The last lines of the member's log; empty if it has none."""
         return tail(self.log, lines) if self.log is not None else []
 
     async def is_healthy(self, timeout: float = 3.0, through_link: bool = False) -> bool:
@@ -295,23 +299,28 @@ class Target(ABC):
 
     @property
     def links(self) -> Links:
+        """The connections that faults can break. TargetError before the target has started."""
         if self._links is None:
             raise TargetError(f"{self.name} is not started")
         return self._links
 
     @property
     def endpoints(self) -> dict[str, str]:
+        """`HOST:PORT` by member name, through the links that faults break."""
         return {name: member.endpoint for name, member in self.members.items()}
 
     @property
     def direct_endpoints(self) -> dict[str, str]:
+        """`HOST:PORT` by member name, bypassing the links that faults break."""
         return {name: member.direct for name, member in self.members.items()}
 
     @property
     @abstractmethod
-    def capabilities(self) -> frozenset[str]: ...
+    def capabilities(self) -> frozenset[str]:
+        """What faults can act on here, in the terms of `Fault.needs`."""
 
     def can(self, capability: str) -> bool:
+        """Whether this is one of the target's `capabilities`."""
         return capability in self.capabilities
 
     @property
@@ -321,6 +330,7 @@ class Target(ABC):
 
     @property
     def spare_names(self) -> list[str]:
+        """The names reserved for members that join later."""
         nodes = self.options.nodes
         return [f"m{number}" for number in range(nodes + 1, nodes + self.options.spares + 1)]
 

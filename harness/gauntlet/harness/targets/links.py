@@ -89,6 +89,8 @@ def _job(
 
 
 class Links:
+    """The proxied connections of a cluster, from clients to members and between members."""
+
     def __init__(
         self,
         api: Toxiproxy,
@@ -132,12 +134,15 @@ class Links:
         self._api.close()
 
     def client(self, member: str) -> Link:
+        """The link from clients to this member. KeyError if there is none."""
         return self._links[f"{self._prefix}client-{member}"]
 
     def peer(self, dialer: str, target: str) -> Link:
+        """The link for connections that member `dialer` opens to `target`. KeyError if there is none."""
         return self._links[f"{self._prefix}peer-{dialer}-{target}"]
 
     def all(self, kind: str | None = None) -> list[Link]:
+        """Every link, or those of one kind: `client` or `peer`."""
         return [link for link in self._links.values() if kind in (None, link.kind)]
 
     # What can be done to links.
@@ -223,6 +228,7 @@ class Links:
 
     @_job
     def state(self, link: Link) -> ProxyState:
+        """Asks Toxiproxy for the current state of the link's proxy."""
         return self._api.proxy(link.name)
 
     @_job
