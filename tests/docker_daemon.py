@@ -8,8 +8,11 @@ from __future__ import annotations
 
 import importlib.util
 import os
+import re
+import secrets
 import shutil
 import subprocess
+import tarfile
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -36,6 +39,7 @@ def docker_daemon() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as environment:
         environment.setenv("TESTCONTAINERS_RYUK_DISABLED", "true")  # its image would have to be fetched
         if answers():
+            require_containers()
             yield
             return
         reason = "no docker daemon answers, and none can be started:"
@@ -51,6 +55,7 @@ def docker_daemon() -> Iterator[None]:
                 support.wait_until(lambda: daemon.poll() is not None or answers(), "the docker daemon")
                 if daemon.poll() is not None:
                     pytest.skip(f"{reason} {(folder / 'log').read_text().splitlines()[-1]}")
+                require_containers()
                 yield
 
 
@@ -63,6 +68,35 @@ def started(folder: Path) -> Iterator[subprocess.Popen[bytes]]:
             yield daemon
         finally:
             daemon.terminate()
+
+
+def require_containers() -> None:
+    """Skips the test if the daemon answers but cannot run a container with a port, as in many sandboxes."""
+    name = f"gauntlet-probe-{secrets.token_hex(4)}"
+    try:
+        import_image(Path("/bin/true"), "true", name)
+        docker("network", "create", name)
+        docker("run", "--rm", f"--network={name}", "--publish=127.0.0.1::80", name, "true")
+    except subprocess.CalledProcessError as error:
+        pytest.skip(f"the docker daemon cannot run a container: {error.stderr.strip()}")
+    finally:
+        docker("network", "rm", name, check=False)
+        docker("image", "rm", "--force", name, check=False)
+
+
+def import_image(program: Path, name: str, tag: str) -> None:
+    """Makes an image that has a local program on its PATH as `name`, and the libraries that it loads."""
+    libraries = subprocess.run(["ldd", program], capture_output=True, text=True, check=False).stdout
+    with tempfile.NamedTemporaryFile(suffix=".tar") as file:
+        with tarfile.open(file.name, "w", dereference=True) as archive:
+            archive.add(program, f"usr/local/bin/{name}")
+            for library in re.findall(r"(/\S+) \(0x", libraries):
+                archive.add(library)
+        docker("import", file.name, tag)
+
+
+def docker(*arguments: str, check: bool = True) -> None:
+    subprocess.run(["docker", *arguments], capture_output=True, text=True, check=check)
 
 
 def answers() -> bool:
