@@ -57,14 +57,24 @@ def find_runs(folder: Path) -> list[RunSummary]:
 
 
 def _directories(folder: Path) -> Iterator[Path]:
-    """Directories of runs; and those right in the folder that hold no run at all."""
+    """Directories of runs; and those right in the folder that hold neither a run nor a cluster."""
     if RunDirectory(folder).plan_file.exists():
         yield folder
         return
     for child in sorted(folder.iterdir()):
         if child.is_dir():
             runs = [Path(path) for path, _, files in os.walk(child) if "plan.json" in files]
-            yield from runs or [child]
+            yield from runs
+            if not runs and not _only_clusters(child):
+                yield child
+
+
+def _only_clusters(folder: Path) -> bool:
+    """Is it what a cluster leaves that a test used without a run, or a folder of those?"""
+    inside = list(folder.iterdir()) if folder.is_dir() else []
+    return bool(inside) and all(
+        path == RunDirectory(folder).members or _only_clusters(path) for path in inside
+    )
 
 
 def summary(path: Path) -> RunSummary:

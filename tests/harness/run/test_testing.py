@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 from gauntlet.harness.plan import Plan
+from gauntlet.harness.runs import find_runs
 from gauntlet.harness.targets import TargetError
 from gauntlet.harness.testing import ClusterUnderTest, Settings
 
@@ -42,3 +43,11 @@ def test_a_cluster_that_does_not_start_leaves_nothing(fakes: list[Any], tmp_path
     with pytest.raises(TargetError), ClusterUnderTest(settings, tmp_path):
         pass
     assert [*tmp_path.iterdir()] == []
+
+
+def test_a_cluster_without_a_run_is_not_listed(fakes: list[Any], tmp_path: Path) -> None:
+    with ClusterUnderTest(Settings.of(QUICK), tmp_path / "test_one") as cluster:
+        pass
+    assert find_runs(tmp_path) == find_runs(tmp_path / "test_one") == []
+    (cluster.directory / "history.jsonl").touch()  # now it is a run that lost its plan
+    assert [run.state for run in find_runs(tmp_path)] == ["broken"]
