@@ -24,9 +24,12 @@ def fail(message: str) -> int:
 
 def in_a_line(error: Exception, directory: Path | None = None) -> str:
     """What an error says, with the telling line of the log that belongs to it. An error that nobody expected
-    is a defect of ours: its traceback is kept in the run's directory, or else in a file of its own."""
+    is a defect, ours or in the user's workload or fault: its traceback is kept in the run's directory, or
+    else in a file of its own."""
     if not _expected(error):
-        return f"internal error: {type(error).__name__}: {error} (traceback in {_keep(error, directory)})"
+        place = _in_an_extension(error)
+        whose = f"error at {place}" if place else "internal error"
+        return f"{whose}: {type(error).__name__}: {error} (traceback in {_keep(error, directory)})"
     said = error.telling if isinstance(error, HarnessError) else ""
     if not said:
         return str(error)
@@ -43,6 +46,18 @@ def _expected(error: Exception) -> bool:
     from porcupine.kernel import KernelError
 
     return isinstance(error, (UnknownCheck, UnknownWorkload, KernelError))
+
+
+def _in_an_extension(error: Exception) -> str | None:
+    """FILE:LINE of the innermost method of a user's workload or fault that the error passed through."""
+    from gauntlet.harness.faults import Fault
+    from gauntlet.workloads.workload import Workload
+
+    for frame, line in reversed(list(traceback.walk_tb(error.__traceback__))):
+        ours = frame.f_globals.get("__name__", "").startswith("gauntlet.")
+        if not ours and isinstance(frame.f_locals.get("self"), (Fault, Workload)):
+            return f"{frame.f_code.co_filename}:{line}"
+    return None
 
 
 def _keep(error: Exception, directory: Path | None) -> Path:

@@ -43,6 +43,9 @@ class NothingToDo(Exception):
 
 def step(weight: float) -> Callable[[Step], Step]:
     """Marks a method as something that clients do; how often, beside the other steps."""
+    given: object = weight
+    if callable(given):
+        raise TypeError("@step needs a weight, as in @step(1)")
 
     def mark(method: Step) -> Step:
         method.weight = weight  # type: ignore[attr-defined]  # functions take attributes

@@ -3,15 +3,14 @@ module."""
 
 from __future__ import annotations
 
-import importlib
 from functools import cache
 from importlib.metadata import entry_points
-from typing import Any
 
 from gauntlet.harness.errors import unknown
 from gauntlet.harness.faults import alarm, machine, network, process, recovery
 from gauntlet.harness.faults.fault import Fault
 from gauntlet.harness.tools.cache import ToolError
+from porcupine.names import imported
 
 GROUP = "gauntlet.faults"  # of entry points
 BUILT_IN: tuple[type[Fault], ...] = (
@@ -74,11 +73,10 @@ def _meant(word: str, known: dict[str, type[Fault]]) -> list[type[Fault]]:
 
 
 def _imported(name: str) -> type[Fault]:
-    module, _, attribute = name.partition(":")
     try:
-        found: Any = getattr(importlib.import_module(module), attribute)
-    except (ImportError, AttributeError) as error:
-        raise FaultSpecError(f"no fault {name!r}: {error}") from error
-    if not (isinstance(found, type) and issubclass(found, Fault)):
-        raise FaultSpecError(f"{name} is no Fault")
+        found: type[Fault] = imported("fault", name, Fault)
+    except ValueError as error:
+        raise FaultSpecError(str(error)) from error
+    if found.__abstractmethods__:
+        raise FaultSpecError(f"the fault {name} must define {', '.join(sorted(found.__abstractmethods__))}")
     return found
