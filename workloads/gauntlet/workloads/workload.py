@@ -120,6 +120,7 @@ class Workload:
     """Subclasses have a sentence for a docstring, which is what people are shown."""
 
     checks: ClassVar[tuple[str, ...]] = ("etcd",)
+    """The names of the checks that judge a run. The first must find something to judge."""
     mixes: ClassVar[bool] = True
     """Can it run beside others on one store? Not when it touches keys that are not its own, or all users."""
 
@@ -132,11 +133,16 @@ class Workload:
 
     def __init__(self, etcd: Client, settings: Settings, place: Place) -> None:
         self.etcd = etcd
+        """This client's connection to its member. Every call is recorded."""
         self.settings = settings
         self.place = place
+        """Gives further connections (`connect`) and a dictionary for all clients (`shared`)."""
         self.prefix = f"{settings.prefix}/{self.name()}"
+        """The workload's keys begin with this and a slash."""
         self.keys = _keys(self.prefix, settings.keys)
+        """The keys that all clients share; `--keys` sets their number."""
         self.random = random.Random(f"{settings.seed}:{self.name()}:{place.number}")
+        """This client's source of random choices, derived from the run's seed."""
         self.swarm: Swarm = place.shared.setdefault("swarm", Swarm(settings.seed))
         self._written = 0
         self._elsewhere: Client | None = None

@@ -81,22 +81,34 @@ class FaultContext:
 class Fault(ABC):
     """One fault of one run. `id` is unique in the run and names its toxics."""
 
-    kind: ClassVar[str]  # the group it is in (registry.py)
-    needs: ClassVar[str]  # a capability of the target
-    whom: ClassVar[str] = "one"  # how many members it hits: one of these words is drawn
-    seconds: ClassVar[tuple[float, float]] = (0.5, 4.0)  # how long it lasts, shortest and longest
+    kind: ClassVar[str]
+    """Its category, such as `network`, `client`, `process` or `machine`."""
+    needs: ClassVar[str]
+    """The capability that the target must have, such as `peer network` or `process`."""
+    whom: ClassVar[str] = "one"
+    """How many members it hits: `one`, `minority`, `majority` or `all`. Of several words, one is drawn."""
+    seconds: ClassVar[tuple[float, float]] = (0.5, 4.0)
+    """Its shortest and longest duration."""
     least_members: ClassVar[int] = 1
-    takes_down: ClassVar[bool] = False  # do its members not serve meanwhile?
-    first: ClassVar[bool] = False  # does a plan begin with it? Most is found there
+    """The size of the smallest cluster that it applies to."""
+    takes_down: ClassVar[bool] = False
+    """Whether its members stop serving while it lasts."""
+    first: ClassVar[bool] = False
+    """Whether a plan begins with it, because it finds the most."""
 
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
         self.id = id
         self.params = params
+        """What `draw` chose, or what a written plan says."""
         self.context = context
         self.target = context.target
-        self.members: list[str] = []  # that it hits, once it has started
-        self.links: list[str] = []  # likewise, "m1>m2" or "client>m1"
+        """The cluster, with its `members` and `links`."""
+        self.members: list[str] = []
+        """The members that it hits, once it has started."""
+        self.links: list[str] = []
+        """The links that it hits, as `m1>m2` or `client>m1`."""
         self.proof: list[str] = []
+        """Observations that show its effect, for the report."""
 
     @classmethod
     def name(cls) -> str:
