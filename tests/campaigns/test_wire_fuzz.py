@@ -1,5 +1,7 @@
 """Hostile and greedy clients of every kind (wire_fuzzers.py) on a leader that serves a hundred good ones.
 
+For half of the time one kind is at work after the other, then all are together.
+
 The good ones are not disturbed: no error, no wrong answer, no event lost or out of order, no long wait. The
 leader stays leader, its memory stays bounded and does not grow, and when the hostile ones are gone so are
 their connections.
@@ -34,8 +36,10 @@ KINDS = os.environ.get("GAUNTLET_FUZZ_KINDS", "").split()
 CLIENTS = 100
 DEADLINE = 20.0  # of one operation, seconds
 PAUSE = 1.0
-# Of the good clients' operations, in seconds: beside hostile ones, and alone on two quiet cores.
+# Of the good clients' operations, in seconds: beside one hostile kind, and alone on two quiet cores.
 P99, P99_ALONE = float(os.environ.get("GAUNTLET_FUZZ_P99", "0.1")), 0.02
+P99_TOGETHER = 1.0  # beside all kinds at once, which alone take more than two cores have
+REQUESTS = 1_000_000  # in ten minutes
 ALONE = 8  # rounds before the hostile clients, and behind them
 # Bytes. What the greedy kinds ask for at once: two workers each of slow_reader and window_games, 200 and 100
 # reads of 200,000 bytes; the same again of those that were just aborted, unheard; and what is between.
@@ -248,8 +252,10 @@ async def fuzz(folder: Path, seconds: float, seed: str, kinds: list[str], p99: f
             name: [wait for good in goods for at, wait in good.waits if began <= at + wait and at < ended]
             for name, (began, ended) in phases.items()
         }
-        print(f"{await requests_served(node):,} requests")
+        served = await requests_served(node)
+        print(f"{served:,} requests")
         report(shares, alone, beside, gauge, p99)
+        assert kinds or served >= REQUESTS * seconds / 600
         assert [each.process.returncode for each in nodes] == [None] * len(nodes)
         assert await leading(nodes) == (node, term), "the leader was deposed"
         assert (await keeper.get(b"gauge", timeout=DEADLINE)).count == 1
@@ -282,8 +288,9 @@ def report(
         )
     print(gauge.verdict())
     allowed = p99 * max(1.0, found["alone"] / P99_ALONE)
-    slow = [name for name in beside if found[name] >= allowed]
+    slow = [kind for kind in shares if found[kind] >= allowed]
     assert not slow, f"p99 may be {1000 * allowed:.1f} ms"
+    assert found["all together"] < P99_TOGETHER
 
 
 @pytest.mark.campaign

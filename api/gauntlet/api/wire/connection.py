@@ -379,6 +379,8 @@ class Connection:
                     if not self._settings_seen and kind != frames.SETTINGS:
                         raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "the first frame is not SETTINGS")
                     _HANDLERS[kind](self, stream_id, flags, payload)
+                    if kind == frames.SETTINGS and self.streams:  # may have moved all their windows
+                        look = 0
                 else:
                     self._pay(1.0)
             except StreamFault as fault:

@@ -10,7 +10,7 @@ import re
 
 _SIZE = re.compile(rb"([0-9a-fA-F]{1,15})[ \t]*(?:;[^\r\n]*)?\r\n")
 LONGEST_SIZE_LINE = 4096
-PARTS_A_LOOK = 1000
+PARTS_A_LOOK = 300
 """Chunks take three parts each: a size, data, a line break."""
 BAD, TOO_LONG = "400 Bad Request", "431 Request Header Fields Too Large"
 

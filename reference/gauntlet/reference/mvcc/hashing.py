@@ -23,7 +23,7 @@ from gauntlet.reference.steps import Steps
 
 _SEED: int = google_crc32c.value(KEY.encode())
 _STORED = 10
-STEP = 2000  # entries hashed at a time
+STEP = 1000  # entries hashed at a time
 
 # Set by the log and not by users, and different between members that agree on everything else.
 _IGNORED = frozenset({b"consistent_index", b"term", b"storageVersion"})

@@ -32,8 +32,9 @@ def live(config: Config, log: Logger) -> int:
     # The disk thread hands its results over more often than Python's default of 5 ms would let it.
     sys.setswitchinterval(0.0005)
     # Requests live until they are applied: the default of looking for garbage after every 700 objects mostly
-    # finds live ones, and hands them on to be looked at again.
-    gc.set_threshold(50_000, 20, 50)
+    # finds live ones, and hands them on to be looked at again. A look stops everything, for about a microsecond
+    # an object: so the middle generation stays small, too.
+    gc.set_threshold(10_000, 0, 5000)
     try:
         return asyncio.run(run(config, log, real_host()))
     except (

@@ -12,7 +12,7 @@ from google.protobuf import json_format
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
-ITEMS_A_STEP = 64
+ITEMS_A_STEP = 32
 
 
 def to_json(message: Message) -> Steps[bytes]:

@@ -16,7 +16,7 @@ _STRING_END = re.compile(rb'["\\]')
 _SCALAR_END = re.compile(rb"[ \t\r\n{\[]")
 
 
-MARKS = 2000
+MARKS = 500
 
 
 class JsonValues:
