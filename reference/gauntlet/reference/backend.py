@@ -13,9 +13,10 @@ Rules:
 
 from __future__ import annotations
 
-from bisect import bisect_left
+from collections.abc import Mapping
 from typing import NamedTuple, Protocol
 
+from gauntlet.reference.bucket import Bucket
 from gauntlet.reference.formats.bolt.reader import Reader
 
 KEY = "key"
@@ -92,82 +93,16 @@ class Backend(Protocol):
     def position(self) -> tuple[int, int]:
         """(index, term) of the last commit."""
 
-    def view(self) -> Contents:
+    def view(self) -> dict[str, Bucket]:
         """Everything, as it is now; later writes do not show in it."""
-
-
-# What one entry costs besides its bytes: a leaf element of a database page has a header of this size.
-_ENTRY_OVERHEAD = 16
-
-
-class _Bucket:
-    """A dictionary for lookups and a sorted list of its keys for ranges.
-
-    A deleted key stays in the list until half of it is stale: compaction deletes in masses, and each removal
-    from the middle of a list would move the rest.
-    """
-
-    __slots__ = ("order", "pairs", "stale")
-
-    def __init__(self, pairs: dict[bytes, bytes] | None = None) -> None:
-        self.pairs: dict[bytes, bytes] = {} if pairs is None else pairs
-        self.order = sorted(self.pairs)
-        self.stale = 0
-
-    def put(self, key: bytes, value: bytes) -> int:
-        """Returns by how much the size has grown; so does `delete`, with a number that is not positive."""
-        old = self.pairs.get(key)
-        if old is not None:
-            grown = len(value) - len(old)
-        else:
-            order = self.order
-            if not order or key > order[-1]:
-                order.append(key)
-            else:
-                at = bisect_left(order, key)
-                if order[at] == key:
-                    self.stale -= 1
-                else:
-                    order.insert(at, key)
-            grown = len(key) + len(value) + _ENTRY_OVERHEAD
-        self.pairs[key] = value
-        return grown
-
-    def delete(self, key: bytes) -> int:
-        old = self.pairs.pop(key, None)
-        if old is None:
-            return 0
-        self.stale += 1
-        if self.stale > 64 and self.stale > len(self.pairs):
-            self.order = [key for key in self.order if key in self.pairs]
-            self.stale = 0
-        return -(len(key) + len(old) + _ENTRY_OVERHEAD)
-
-    def range(self, start: bytes, end: bytes, limit: int) -> list[Pair]:
-        order, pairs = self.order, self.pairs
-        low = bisect_left(order, start)
-        high = bisect_left(order, end) if end else len(order)
-        if not self.stale:
-            if limit > 0:
-                high = min(high, low + limit)
-            return [(key, pairs[key]) for key in order[low:high]]
-        found: list[Pair] = []
-        for at in range(low, high):
-            key = order[at]
-            value = pairs.get(key)
-            if value is not None:
-                found.append((key, value))
-                if len(found) == limit:
-                    break
-        return found
 
 
 class MemoryBackend:
     """Implements Backend."""
 
-    def __init__(self, contents: Contents | None = None) -> None:
+    def __init__(self, contents: Mapping[str, Bucket] | None = None) -> None:
         contents = contents or {}
-        self._buckets = {name: _Bucket(contents.get(name)) for name in BUCKETS}
+        self._buckets = {name: contents[name].copy() if name in contents else Bucket() for name in BUCKETS}
         self._changes: Changes = {name: {} for name in BUCKETS}
         self._grown = 0  # since changes were last taken
         self._taken = 0  # of which the database has not been heard yet
@@ -196,13 +131,13 @@ class MemoryBackend:
         self._stored, self._taken = sizes, 0
 
     def get(self, bucket: str, key: bytes) -> bytes | None:
-        return self._buckets[bucket].pairs.get(key)
+        return self._buckets[bucket].get(key)
 
     def range(self, bucket: str, start: bytes, end: bytes, limit: int = 0) -> list[Pair]:
         return self._buckets[bucket].range(start, end, limit)
 
     def count(self, bucket: str) -> int:
-        return len(self._buckets[bucket].pairs)
+        return len(self._buckets[bucket])
 
     def sizes(self) -> Sizes:
         return Sizes(self.file_size(), self._stored.in_use + self._taken + self._grown)
@@ -222,13 +157,12 @@ class MemoryBackend:
     def position(self) -> tuple[int, int]:
         return self._position
 
-    def view(self) -> Contents:
-        # Copying a dictionary of a million entries takes some 30 ms; the bytes themselves are shared.
-        return {name: bucket.pairs.copy() for name, bucket in self._buckets.items()}
+    def view(self) -> dict[str, Bucket]:
+        return {name: bucket.copy() for name, bucket in self._buckets.items()}
 
 
 def load(reader: Reader) -> MemoryBackend:
     """A backend that holds what is in a database file. CorruptFileError."""
-    contents = {name: dict(reader.pairs(name)) for name in BUCKETS if name in reader.buckets}
+    contents = {name: Bucket(reader.pairs(name)) for name in BUCKETS if name in reader.buckets}
     reader.check()
     return MemoryBackend(contents)

@@ -144,9 +144,8 @@ class Node:
         self.wake = wake
         self.observe: Observe | None = None
         """Told of every request that was applied: name, request, what came of it, and the seconds it took."""
-        self.observe_pause: Callable[[float, bool], None] | None = None
-        """Told how long (seconds) each batch of a compaction held everything up, and whether it was at the
-        index."""
+        self.observe_pause: Callable[[float], None] | None = None
+        """Told how long (seconds) each batch of a compaction held everything up."""
         self.on_primary: Callable[[], None] = lambda: None
         """Called when this member, as the leader, has applied the first entry of its term."""
         self.late_heartbeats = 0
@@ -370,11 +369,10 @@ class Node:
     def compact_some(self) -> None:
         """One batch of the compaction under way. The driver calls it every now and then while
         `compacting`."""
-        at_index = any(not job.sweeping for job in self.machine.store.compactions)
         began = self._clock()
         self.machine.compact_some()
         if self.observe_pause is not None:
-            self.observe_pause(self._clock() - began, at_index)
+            self.observe_pause(self._clock() - began)
         if self._compacting:
             done = [then for job, then in self._compacting if job.done]
             self._compacting = [pair for pair in self._compacting if not pair[0].done]

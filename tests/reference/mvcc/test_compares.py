@@ -43,7 +43,7 @@ def some_compare(source: Random, keys: int) -> pb.Compare:
 
 def of_each_key(store: Store, compare: pb.Compare) -> bool:
     """The rule, as it is documented."""
-    keys = [found.key for found in store.keys(compare.key, compare.range_end)[0]]
+    keys = [found.key for found in store.range(compare.key, compare.range_end).kvs]
     alone = pb.Compare()
     alone.CopyFrom(compare)
     alone.range_end = b""

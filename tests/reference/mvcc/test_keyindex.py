@@ -4,39 +4,41 @@ from __future__ import annotations
 
 import pytest
 from gauntlet.reference.mvcc import revision
-from gauntlet.reference.mvcc.keyindex import KeyIndex
+from gauntlet.reference.mvcc.keyindex import CREATED, PAIR, VERSION, KeyIndex
 
 # A history is written as changes in order: a number is a put at that revision, a negative one a tombstone.
 # Lives: 2..6, 8..9 (created and deleted again), 12 on.
 LIVES = [2, 4, -6, 8, -9, 12, 15]
 
 
-def index_of(changes: list[int], key: bytes = b"k") -> KeyIndex:
+def change(index: KeyIndex, main: int, sub: int = 0, key: bytes = b"k") -> None:
+    """The key stands for the pair."""
+    last = index.current(key)
+    if main < 0:
+        index.add(key, (revision.tombstone_of(-main, sub), 0, 0, key))
+    elif last is None:
+        index.add(key, (revision.key_of(main, sub), main, 1, key))
+    else:
+        index.add(key, (revision.key_of(main, sub), last[CREATED], last[VERSION] + 1, key))
+
+
+def index_of(changes: list[int]) -> KeyIndex:
     index = KeyIndex()
-    for change in changes:
-        if change > 0:
-            index.put(key, revision.key_of(change), change)
-        else:
-            assert index.tombstone(key, revision.tombstone_of(-change))
+    for main in changes:
+        change(index, main)
     return index
 
 
 def at(index: KeyIndex, main: int) -> tuple[int, int, int] | None:
     """(mod revision, create revision, version) at a revision."""
-    found, count = index.entries(b"k", b"", revision.bound_after(main), 0)
+    found, count = index.read(b"k", b"", revision.bound_after(main), 0)
     assert count == len(found)
-    if not found:
-        return None
-    return revision.main_of(found[0].revision), found[0].create_revision, found[0].version
+    return next(((revision.main_of(rev), created, version) for rev, created, version, _ in found), None)
 
 
 def stored(index: KeyIndex) -> list[int]:
     """The revisions that the index still knows."""
-    history = index.histories.get(b"k")
-    if history is None:
-        return []
-    generations = [*history.past, *([history.live] if history.live else [])]
-    return [revision.main_of(rev) for generation in generations for rev in generation.revisions]
+    return [revision.main_of(rev) for rev, *_ in index.histories.get(b"k", ())]
 
 
 @pytest.mark.parametrize(
@@ -85,13 +87,13 @@ COMPACTIONS = [
 def test_what_a_compaction_keeps(main: int, left: list[int], hashed: int | None) -> None:
     index = index_of(LIVES)
     before = {later: at(index, later) for later in range(main, 25)}
-    kept = index.histories[b"k"].kept_for_hash(main)
+    kept = index.kept_for_hash(b"k", main)
     assert (None if kept is None else revision.main_of(kept)) == hashed
-    dropped = index.compact(b"k", main)
+    oldest = index.compact(b"k", main)
     assert stored(index) == left
-    assert sorted(map(revision.main_of, dropped)) == [r for r in map(abs, LIVES) if r not in left]
+    assert revision.main_of(oldest) == left[0]
     assert {later: at(index, later) for later in range(main, 25)} == before
-    assert index.compact(b"k", main) == []
+    assert index.compact(b"k", main) == oldest
 
 
 def test_a_key_without_generations_leaves_the_index() -> None:
@@ -101,23 +103,25 @@ def test_a_key_without_generations_leaves_the_index() -> None:
     assert stored(index) == [3]  # a watch from 3 on still has to see the delete
     index.compact(b"k", 4)
     assert not index.histories
-    index.put(b"k", revision.key_of(9), 9)
+    change(index, 9)
     assert at(index, 9) == (9, 9, 1)
     assert len(index) == 1
 
 
-def test_a_delete_of_nothing_is_refused() -> None:
-    index = index_of([2, -3])
-    assert not index.tombstone(b"k", revision.tombstone_of(4))
-    assert not index.tombstone(b"other", revision.tombstone_of(4))
+def test_a_long_history() -> None:
+    index = index_of(list(range(2, 100)))
+    assert all(at(index, main) == (main, 2, main - 1) for main in range(2, 100))
+    for main in (10, 95):
+        index.compact(b"k", main)
+        assert stored(index) == list(range(main, 100))
 
 
 def test_put_and_delete_in_one_revision() -> None:
     index = KeyIndex()
-    index.put(b"k", revision.key_of(5, 0), 5)
-    index.tombstone(b"k", revision.tombstone_of(5, 1))
+    change(index, 5, 0)
+    change(index, -5, 1)
     assert at(index, 5) is None
-    index.put(b"k", revision.key_of(5, 2), 5)
+    change(index, 5, 2)
     assert at(index, 5) == (5, 5, 1)
     index.compact(b"k", 5)
     assert at(index, 5) == (5, 5, 1)
@@ -126,14 +130,13 @@ def test_put_and_delete_in_one_revision() -> None:
 def test_compacting_at_a_delete_and_put_of_one_revision_keeps_the_put() -> None:
     """Upstream 3.7.1 deletes the put from its database here, and crashes at the next read."""
     index = index_of([2])
-    index.tombstone(b"k", revision.tombstone_of(3, 0))
-    index.put(b"k", revision.key_of(3, 1), 3)
-    assert index.compact(b"k", 3) == [revision.key_of(2)]
+    change(index, -3, 0)
+    change(index, 3, 1)
+    assert index.compact(b"k", 3) == revision.tombstone_of(3, 0)
     assert at(index, 3) == (3, 3, 1)
 
 
 def test_restoring_from_the_middle_of_a_generation() -> None:
-    index = KeyIndex()
     changes = [
         (revision.key_of(10), b"k", 4, 7),
         (revision.tombstone_of(11), b"gone", 0, 0),
@@ -141,7 +144,7 @@ def test_restoring_from_the_middle_of_a_generation() -> None:
         (revision.tombstone_of(13), b"k", 0, 0),
         (revision.key_of(14), b"k", 14, 1),
     ]
-    index.restore(changes)
+    index = KeyIndex((key, (rev, created, version, key)) for rev, key, created, version in changes)
     assert at(index, 10) == (10, 4, 7)
     assert at(index, 12) == (12, 4, 8)
     assert at(index, 13) is None
@@ -166,17 +169,13 @@ def test_restoring_from_the_middle_of_a_generation() -> None:
 def test_ranges_now_and_then(key: bytes, end: bytes, now: list[bytes], then: list[bytes]) -> None:
     index = KeyIndex()
     for main, name in enumerate([b"a", b"b", b"c"], 2):
-        index.put(name, revision.key_of(main), main)
-    index.tombstone(b"c", revision.tombstone_of(5))
-    index.put(b"d", revision.key_of(6), 6)
+        change(index, main, key=name)
+    change(index, -5, key=b"c")
+    change(index, 6, key=b"d")
     assert index.live_keys(key, end) == now
     assert index.count(key, end) == len(now)
-    assert [entry.key for entry in index.entries(key, end, b"", 0)[0]] == now
-    assert [entry.key for entry in index.entries(key, end, revision.bound_after(6), 0)[0]] == now
-    assert [entry.key for entry in index.entries(key, end, revision.bound_after(4), 0)[0]] == then
-    for limit in (1, 2):
-        assert index.revisions(key, end, limit)[1] == len(now)
-        assert len(index.revisions(key, end, limit)[0]) == min(limit, len(now))
-        assert len(index.entries(key, end, b"", limit)[0]) == min(limit, len(now))
-        assert len(index.revisions_at(key, end, revision.bound_after(4), limit)[0]) == min(limit, len(then))
-        assert index.revisions_at(key, end, revision.bound_after(4), limit)[1] == len(then)
+    for bound, keys in ((b"", now), (revision.bound_after(6), now), (revision.bound_after(4), then)):
+        for limit in (0, 1, 2):
+            found, count = index.read(key, end, bound, limit)
+            assert ([entry[PAIR] for entry in found], count) == (keys[: limit or None], len(keys))
+            assert index.first(key, end, bound, limit) == found

@@ -78,7 +78,7 @@ def everything_seen(store: Store) -> list[Any]:
     read = pb.TxnRequest(success=[pb.RequestOp(request_range=pb.RangeRequest(**ALL))])
     answers.append(finished(txn.read(store, read)))
     answers.append(finished(store.changes(1, 1000)))
-    answers += [store.first_keys(b"\0", b"\0", 0, 9), store.keys(b"k05", b"")]
+    answers += [store.index.first(b"\0", b"\0", store.bound(0), 9), store.range(b"k05", b"").entries]
     return answers
 
 

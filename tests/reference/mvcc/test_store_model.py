@@ -124,19 +124,16 @@ class StoreMachine(RuleBasedStateMachine):
         assert [(kv.key, as_pair(kv)) for kv in result.kvs] == limited
         assert (result.count, result.revision) == (len(expected), self.current)
         assert self.store.range(start, end, at, 0, count_only=True).count == len(expected)
-        found, count = self.store.keys(start, end, at, limit)
-        assert count == len(expected)
-        assert [
-            (entry.key, entry.create_revision, revision.main_of(entry.revision), entry.version)
-            for entry in found
-        ] == [(key, pair.created, pair.modified, pair.version) for key, pair in limited]
+        assert [(created, revision.main_of(rev), version) for rev, created, version, _ in result.entries] == [
+            (pair.created, pair.modified, pair.version) for _, pair in limited
+        ]
 
     def refused(self, error: RpcError, start: bytes, end: bytes, at: int) -> None:
         with pytest.raises(RpcError) as refusal:
             self.store.range(start, end, at)
         assert refusal.value == error
         with pytest.raises(RpcError) as refusal:
-            self.store.keys(start, end, at)
+            self.store.range(start, end, at, count_only=True)
         assert refusal.value == error
 
     @rule(data=st.data())

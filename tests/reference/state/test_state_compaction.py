@@ -43,7 +43,7 @@ def test_a_large_one_goes_on_in_steps(replica: MakeReplica, batch: int) -> None:
     while state.machine.store.compactions:
         state.machine.compact_some()
         steps += 1
-    assert steps >= 30 // batch
+    assert steps >= 29 // batch  # the revisions 2 to 30
     assert (
         finished(state.machine.store.hash_for_members(30)).hash
         == finished(at_once.machine.store.hash_for_members(30)).hash

@@ -4,8 +4,8 @@ Rules:
 
 - The compaction itself is immediate (`Store.compact`): from then on older revisions are refused. This job
   only frees the space, so it can be spread over as many steps as the node likes.
-- First the index forgets, key by key; then the `key` bucket is walked in revision order up to the compaction
-  revision, dropped changes are deleted, and all are hashed as they pass.
+- The `key` bucket is walked in revision order up to the compaction revision. The index forgets the past of
+  each key that is met, what it no longer has is deleted, and all changes are hashed as they pass.
 - It begins when nobody reads any more who began before the compaction: they find everything they came for.
 - Jobs run in the order in which they were asked for; a step of a later one works on the earlier first.
 - `finishedCompactRev` is written when the walk is over. A member that stops before that begins the job again.
@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING
 from gauntlet.reference.backend import KEY, META
 from gauntlet.reference.mvcc import revision
 from gauntlet.reference.mvcc.hashing import Hasher
+from gauntlet.reference.mvcc.keyindex import key_in
 
 if TYPE_CHECKING:
     from gauntlet.reference.mvcc.store import Store
@@ -36,21 +37,13 @@ class CompactionJob:
         self.done = False
         self.deleted = 0
         self.store = store
-        self._keys: list[bytes] | None = None
-        self._at = 0
-        self._dropped: set[bytes] = set()  # for membership tests only
         self._start = b""
         self._end = revision.bound_after(compact_revision)
         self._hasher = Hasher(previous, compact_revision)
         self._keep_hash = keep_hash
 
-    @property
-    def sweeping(self) -> bool:
-        """Whether the index is done with."""
-        return self._keys is not None and self._at >= len(self._keys)
-
     def step(self, limit: int = 1000) -> bool:
-        """Handles at most `limit` keys or changes; returns whether this job is done."""
+        """Handles at most `limit` changes; returns whether this job is done."""
         if not self.done:
             first = self.store.compactions[0]
             first._advance(limit)
@@ -59,31 +52,18 @@ class CompactionJob:
         return self.done
 
     def _advance(self, limit: int) -> None:
-        if self._keys is None:
-            if any(past.compact_revision < self.revision for past in self.store.held):
-                return
-            self._keys = list(self.store.index.histories)
-        if self._at < len(self._keys):
-            keys = self._keys[self._at : self._at + limit]
-            self._compact_index(keys)
-            self._at += len(keys)
-            limit -= len(keys)
-        if limit:
-            self._sweep(limit)
-
-    def _compact_index(self, keys: list[bytes]) -> None:
-        index = self.store.index
-        for key in keys:
-            self._dropped.update(index.compact(key, self.revision))
-
-    def _sweep(self, limit: int) -> None:
-        store, dropped = self.store, self._dropped
+        store = self.store
+        if not self._start and any(past.compact_revision < self.revision for past in store.held):
+            return
         pairs = store.backend.range(KEY, self._start, self._end, limit)
-        self._hasher.add(pairs, dropped=dropped)
-        for key, _ in pairs:
-            if key in dropped:
-                store.backend.delete(KEY, key)
-                self.deleted += 1
+        dropped = set()
+        for rev, pair in pairs:
+            oldest = store.index.compact(key_in(pair), self.revision)
+            if oldest is None or rev < oldest:
+                store.backend.delete(KEY, rev)
+                dropped.add(rev)
+        self.deleted += len(dropped)
+        self._hasher.add(pairs, lambda rev, _: rev not in dropped)
         if len(pairs) == limit:
             self._start = revision.successor(pairs[-1][0])
             return

@@ -13,17 +13,20 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from itertools import chain, takewhile
 from typing import NamedTuple
 
 import google_crc32c
-from gauntlet.reference.backend import BUCKETS, KEY, META, Backend, Contents, Pair
+from gauntlet.reference.backend import BUCKETS, KEY, META, Pair
+from gauntlet.reference.bucket import Bucket
 from gauntlet.reference.mvcc import revision
+from gauntlet.reference.mvcc.keyindex import KeyIndex, key_in
 from gauntlet.reference.steps import Steps
 
 _SEED: int = google_crc32c.value(KEY.encode())
 _STORED = 10
-STEP = 1000  # entries hashed at a time
+STEP, STEP_BYTES = 250, 1 << 20  # pairs hashed at a time, and their bytes
 
 # Set by the log and not by users, and different between members that agree on everything else.
 _IGNORED = frozenset({b"consistent_index", b"term", b"storageVersion"})
@@ -36,40 +39,28 @@ class KeyValueHash(NamedTuple):
 
 
 class Hasher:
-    """Hashes changes given in revision order. `dropped` tells which of the compacted ones do not count."""
+    """Hashes the changes that count, given in revision order."""
 
-    __slots__ = ("_bound", "_compacted", "_hash", "_tombstone", "compact_revision", "revision")
+    __slots__ = ("_compacted", "_hash", "_tombstone", "compact_revision", "revision")
 
     def __init__(self, compact_revision: int, hashed_revision: int) -> None:
         self.compact_revision = compact_revision
         self.revision = hashed_revision
-        self._bound = revision.bound_after(hashed_revision)
+        # Every tombstone of the compaction revision lies between these two.
+        self._tombstone = revision.bound_after(compact_revision - 1)
         self._compacted = revision.bound_after(compact_revision)
-        # Every tombstone of the compaction revision lies between this and `_compacted`.
-        self._tombstone = revision.key_of(compact_revision) if compact_revision >= 0 else b""
         self._hash = _SEED
 
-    def add(
-        self, pairs: Iterable[Pair], kept: set[bytes] | None = None, dropped: set[bytes] | None = None
-    ) -> None:
-        """Counts changes. Compacted ones count when they are in `kept`, or else when they are not in
-        `dropped`; when both are None all do."""
+    def add(self, pairs: Iterable[Pair], kept: Callable[[bytes, bytes], bool]) -> None:
+        """Counts changes; compacted ones if they are `kept(revision key, pair)`."""
         parts: list[bytes] = []
-        bound, compacted = self._bound, self._compacted
-        for key, value in pairs:
-            if key >= bound:
-                break
-            if key < compacted:
-                if kept is not None:
-                    if key not in kept:
-                        continue
-                elif dropped is not None and key in dropped:
-                    continue
-                if key >= self._tombstone and revision.is_tombstone(key):
-                    continue
-            parts += (key, value)
-        if parts:
-            self._hash = google_crc32c.extend(self._hash, b"".join(parts))
+        compacted = self._compacted
+        for rev, pair in pairs:
+            if rev >= compacted or (
+                kept(rev, pair) and not (rev >= self._tombstone and revision.is_tombstone(rev))
+            ):
+                parts += (rev, pair)
+        self._hash = google_crc32c.extend(self._hash, b"".join(parts))
 
     def result(self) -> KeyValueHash:
         return KeyValueHash(self._hash, self.compact_revision, self.revision)
@@ -94,32 +85,49 @@ class HashCache:
         return list(self._stored)
 
 
-def hash_changes(
-    backend: Backend, compact_revision: int, hashed_revision: int, kept: set[bytes] | None
-) -> Steps[KeyValueHash]:
-    """Hashes the `key` bucket up to a revision."""
-    hasher = Hasher(compact_revision, hashed_revision)
-    start = b""
-    end = revision.bound_after(hashed_revision)
-    while end:
-        pairs = backend.range(KEY, start, end, STEP)
-        hasher.add(pairs, kept)
-        if len(pairs) < STEP:
+def hash_changes(changes: Bucket, index: KeyIndex, compacted: int, hashed: int) -> Steps[KeyValueHash]:
+    """Hashes a view of the `key` bucket up to the revision `hashed`."""
+
+    def kept(rev: bytes, pair: bytes) -> bool:
+        return index.kept_for_hash(key_in(pair), hashed) == rev
+
+    end = revision.bound_after(hashed)
+
+    def steps() -> Iterator[list[Pair]]:
+        return _in_steps(takewhile(lambda pair: pair[0] < end, changes.pairs()))
+
+    nothing_kept = True
+    for pairs in steps() if compacted >= 0 else ():
+        if any(index.kept_for_hash(key_in(pair), hashed) for _, pair in pairs):
+            nothing_kept = False
             break
-        start = revision.successor(pairs[-1][0])
+        yield
+    hasher = Hasher(compacted, hashed)
+    for pairs in steps():
+        hasher.add(pairs, (lambda *_: True) if nothing_kept else kept)
         yield
     return hasher.result()
 
 
-def hash_everything(view: Contents) -> Steps[int]:
+def hash_everything(view: Mapping[str, Bucket]) -> Steps[int]:
     """CRC32C over the names, keys and values of all buckets in order of name."""
     total = 0
     for bucket in BUCKETS:
         total = google_crc32c.extend(total, bucket.encode())
-        pairs = view[bucket]
-        names = sorted(pairs.keys() - _IGNORED if bucket == META else pairs)
-        for start in range(0, len(names), STEP):
-            parts = [part for name in names[start : start + STEP] for part in (name, pairs[name])]
-            total = google_crc32c.extend(total, b"".join(parts))
+        for pairs in _in_steps(view[bucket].pairs()):
+            counted = [pair for pair in pairs if pair[0] not in _IGNORED] if bucket == META else pairs
+            total = google_crc32c.extend(total, b"".join(chain.from_iterable(counted)))
             yield
     return total
+
+
+def _in_steps(pairs: Iterable[Pair]) -> Iterator[list[Pair]]:
+    step: list[Pair] = []
+    size = 0
+    for pair in pairs:
+        step.append(pair)
+        size += len(pair[1])
+        if len(step) == STEP or size > STEP_BYTES:
+            yield step
+            step, size = [], 0
+    yield step

@@ -1,4 +1,4 @@
-"""The index: for every key, which revisions it had; in memory, rebuilt from the `key` bucket at start.
+"""The index: for every key, its changes; in memory, rebuilt from the `key` bucket at start.
 
 Rules (etcd's key index):
 
@@ -12,218 +12,106 @@ Rules (etcd's key index):
 - A hash leaves that tombstone out: releases that removed it must come to the same hash (`kept_for_hash`).
 - A key whose generations are all gone leaves the index.
 
-A revision is kept as its backend key (see `revision`): one bytes object shared with the bucket. What reads
-the past takes such a key as `bound`: it sees what was there before it.
+A revision is kept as its backend key (see `revision`), a pair as it is stored: both are the bucket's own
+objects. What reads the past takes such a key as `bound`: it sees what was there before it.
+
+Entries and short histories are plain tuples. Python's garbage collector forgets those at its first look,
+while it would go through a million objects of a class again and again, for a second each time.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from heapq import merge
 from itertools import islice
-from typing import NamedTuple
+from typing import Final
 
+from gauntlet.reference.formats.varint import take
 from gauntlet.reference.mvcc import revision
 from sortedcontainers import SortedList
 
+Entry = tuple[bytes, int, int, bytes]
+"""One change of a key: its revision key, the create revision, the version, and the serialized pair. The
+version of a tombstone is 0."""
+REVISION: Final = 0
+CREATED: Final = 1
+VERSION: Final = 2
+PAIR: Final = 3
 
-class Found(NamedTuple):
-    """One key as the index alone knows it; no value and no lease."""
-
-    key: bytes
-    revision: bytes
-    create_revision: int
-    version: int
-
-
-class Generation:
-    """One life of a key. `version` is that of the last revision, a tombstone counting like a put."""
-
-    __slots__ = ("created", "revisions", "version")
-
-    def __init__(self, created: int, version: int, revisions: list[bytes]) -> None:
-        self.created = created
-        self.version = version
-        self.revisions = revisions
-
-
-class History:
-    """All generations of a key: the ended ones, oldest first, and the living one."""
-
-    __slots__ = ("live", "past")
-
-    def __init__(self) -> None:
-        self.past: list[Generation] = []
-        self.live: Generation | None = None
-
-    def at(self, bound: bytes) -> tuple[Generation, int] | None:
-        """The generation and the place in it of the last change before `bound`, a revision key."""
-        live = self.live
-        if live is not None and live.revisions[0] < bound:
-            return live, bisect_left(live.revisions, bound) - 1
-        for generation in reversed(self.past):
-            if generation.revisions[-1] < bound:
-                return None
-            if generation.revisions[0] < bound:
-                return generation, bisect_left(generation.revisions, bound) - 1
-        return None
-
-    def kept_revision(self, main: int) -> tuple[int, int]:
-        """What a compaction at `main` meets: the index of the generation (past ones first, then the living
-        one) and the place in it of the revision to keep; -1 if it has none at or before `main`."""
-        start = revision.key_of(main) if main >= 0 else b""
-        bound = revision.bound_after(main)
-        for number, generation in enumerate(self.past):
-            if generation.revisions[-1] >= start:
-                return number, bisect_left(generation.revisions, bound) - 1
-        if self.live is None:
-            return len(self.past), -1
-        return len(self.past), bisect_left(self.live.revisions, bound) - 1
-
-    def compact(self, main: int) -> list[bytes]:
-        """Forgets what a compaction at `main` removes; returns those revisions."""
-        number, place = self.kept_revision(main)
-        dropped: list[bytes] = []
-        for generation in self.past[:number]:
-            dropped += generation.revisions
-        del self.past[:number]
-        first = self.past[0] if self.past else self.live
-        if place > 0 and first is not None:
-            dropped += first.revisions[:place]
-            del first.revisions[:place]
-        return dropped
-
-    def kept_for_hash(self, main: int) -> bytes | None:
-        """The revision at or before `main` that a hash at `main` counts for this key."""
-        number, place = self.kept_revision(main)
-        if place < 0:
-            return None
-        if number < len(self.past):
-            revisions = self.past[number].revisions
-            return revisions[place] if place < len(revisions) - 1 else None
-        return self.live.revisions[place] if self.live is not None else None
-
-    @property
-    def empty(self) -> bool:
-        return self.live is None and not self.past
+History = Sequence[Entry]
+"""Oldest first, and never empty."""
+_SHORT = 16  # entries of a history that is copied for each new one
 
 
 class KeyIndex:
     """Histories by key, and the keys in order: those that exist now apart from those that only have a past,
     so that counting and reading the present costs nothing for deleted keys."""
 
-    def __init__(self) -> None:
-        self.histories: dict[bytes, History] = {}
-        self._live: SortedList = SortedList()
-        self._dead: SortedList = SortedList()
+    def __init__(self, changes: Iterable[tuple[bytes, Entry]] = ()) -> None:
+        """`changes`: each with its key, in revision order."""
+        histories: dict[bytes, History] = {}
+        deleted: dict[bytes, None] = {}
+        for key, entry in changes:
+            history = histories.get(key)
+            histories[key] = (entry,) if history is None else _with(history, entry)
+            if not entry[VERSION]:
+                deleted[key] = None
+            elif deleted:
+                deleted.pop(key, None)
+        self.histories = histories
+        self._live: SortedList = SortedList([key for key in histories if key not in deleted])
+        self._dead: SortedList = SortedList(deleted)
 
     def __len__(self) -> int:
         """The number of keys that exist now."""
         return len(self._live)
 
-    def put(self, key: bytes, rev: bytes, main: int) -> tuple[int, int]:
-        """Records a put; returns the key's create revision and version."""
+    def add(self, key: bytes, entry: Entry) -> None:
+        """Records a put, or the delete of a key that exists."""
         history = self.histories.get(key)
         if history is None:
-            history = self.histories[key] = History()
+            self.histories[key] = (entry,)
             self._live.add(key)
-        live = history.live
-        if live is None:
-            if history.past:
-                self._dead.remove(key)
-                self._live.add(key)
-            history.live = Generation(main, 1, [rev])
-            return main, 1
-        live.revisions.append(rev)
-        live.version += 1
-        return live.created, live.version
+            return
+        if not entry[VERSION]:
+            self._live.remove(key)
+            self._dead.add(key)
+        elif not history[-1][VERSION]:
+            self._dead.remove(key)
+            self._live.add(key)
+        self.histories[key] = _with(history, entry)
 
-    def tombstone(self, key: bytes, rev: bytes) -> bool:
-        """Records a delete; False if the key does not exist."""
+    def current(self, key: bytes) -> Entry | None:
+        """The last put of a key that exists."""
         history = self.histories.get(key)
-        if history is None or history.live is None:
-            return False
-        live = history.live
-        live.revisions.append(rev)
-        live.version += 1
-        history.past.append(live)
-        history.live = None
-        self._live.remove(key)
-        self._dead.add(key)
-        return True
-
-    def current(self, key: bytes) -> Generation | None:
-        """The living generation of a key."""
-        history = self.histories.get(key)
-        return None if history is None else history.live
+        return history[-1] if history is not None and history[-1][VERSION] else None
 
     def live_keys(self, key: bytes, end: bytes, limit: int = 0) -> list[bytes]:
         """The keys of a range that exist now, at most `limit` when positive."""
         if not end:
-            history = self.histories.get(key)
-            return [] if history is None or history.live is None else [key]
+            return [] if self.current(key) is None else [key]
         low, high = _bounds(self._live, key, end)
         return list(self._live.islice(low, min(high, low + limit) if limit > 0 else high))
 
-    def revisions(self, key: bytes, end: bytes, limit: int) -> tuple[list[bytes], int]:
-        """The present revisions of a range in key order, at most `limit` when positive, and how many
-        there are."""
+    def read(self, key: bytes, end: bytes, bound: bytes, limit: int) -> tuple[list[Entry], int]:
+        """A range in key order, now (no bound) or as of a past revision: at most `limit` entries when that is
+        positive, and how many there are."""
+        if bound:
+            found = list(self._at(key, end, bound))
+            return found[:limit] if limit > 0 else found, len(found)
         if not end:
-            live = self.current(key)
-            return ([], 0) if live is None else ([live.revisions[-1]], 1)
-        low, high = _bounds(self._live, key, end)
-        last = min(high, low + limit) if limit > 0 else high
+            entry = self.current(key)
+            return ([], 0) if entry is None else ([entry], 1)
+        found = self.first(key, end, bound, limit)
+        return found, self.count(key, end) if 0 < limit == len(found) else len(found)
+
+    def first(self, key: bytes, end: bytes, bound: bytes, limit: int) -> list[Entry]:
+        """The same without the count, and without a look at the keys behind the limit."""
+        if bound:
+            return list(islice(self._at(key, end, bound), limit if limit > 0 else None))
         histories = self.histories
-        found = [
-            history.live.revisions[-1]
-            for history in map(histories.__getitem__, self._live.islice(low, last))
-            if history.live is not None
-        ]
-        return found, max(0, high - low)
-
-    def revisions_at(self, key: bytes, end: bytes, bound: bytes, limit: int) -> tuple[list[bytes], int]:
-        """The same as of a past revision."""
-        found = []
-        count = 0
-        for _, generation, place in self._at(key, end, bound):
-            count += 1
-            if limit <= 0 or count <= limit:
-                found.append(generation.revisions[place])
-        return found, count
-
-    def entries(self, key: bytes, end: bytes, bound: bytes, limit: int) -> tuple[list[Found], int]:
-        """What the index knows of the keys of a range, now (no bound) or as of a past revision."""
-        if not bound:
-            return self._entries_now(key, end, limit)
-        found = []
-        count = 0
-        for name, generation, place in self._at(key, end, bound):
-            count += 1
-            if limit <= 0 or count <= limit:
-                found.append(_found(name, generation, place))
-        return found, count
-
-    def first_entries(self, key: bytes, end: bytes, bound: bytes, limit: int) -> list[Found]:
-        """The first `limit` keys (0: all) of a range as of a past revision; looks at no more than those."""
-        there = self._at(key, end, bound)
-        return [_found(*entry) for entry in (islice(there, limit) if limit > 0 else there)]
-
-    def _entries_now(self, key: bytes, end: bytes, limit: int) -> tuple[list[Found], int]:
-        names: Iterable[bytes]
-        if end:
-            low, high = _bounds(self._live, key, end)
-            count = max(0, high - low)
-            names = self._live.islice(low, min(high, low + limit) if limit > 0 else high)
-        else:
-            count = 0 if self.current(key) is None else 1
-            names = (key,)
-        found = []
-        for name in names:
-            live = self.current(name)
-            if live is not None:
-                found.append(Found(name, live.revisions[-1], live.created, live.version))
-        return found, count
+        return [histories[name][-1] for name in self.live_keys(key, end, limit)]
 
     def count(self, key: bytes, end: bytes) -> int:
         """The number of keys of a range that exist now."""
@@ -250,49 +138,32 @@ class KeyIndex:
         starts.sort()
         return list(zip([key, *starts], [*starts, end], strict=True))
 
-    def compact(self, key: bytes, main: int) -> list[bytes]:
-        """Compacts one key; see `History.compact`."""
+    def compact(self, key: bytes, main: int) -> bytes | None:
+        """Forgets of one key what a compaction at `main` removes. Returns the oldest revision that is left,
+        None if there is none."""
         history = self.histories.get(key)
         if history is None:
-            return []
-        dropped = history.compact(main)
-        if history.empty:
+            return None
+        place = _oldest_kept(history, main)
+        if place == len(history):
             del self.histories[key]
             self._dead.remove(key)
-        return dropped
+            return None
+        if place:
+            rest = history[place:]
+            self.histories[key] = rest if len(rest) > _SHORT else tuple(rest)
+        return history[place][REVISION]
 
-    def restore(self, changes: Iterable[tuple[bytes, bytes, int, int]]) -> None:
-        """Rebuilds the index from (revision key, key, create revision, version) in revision order.
+    def kept_for_hash(self, key: bytes, main: int) -> bytes | None:
+        """The revision at or before `main` that a hash at `main` counts for this key."""
+        history = self.histories.get(key, ())
+        place = _oldest_kept(history, main)
+        if place == len(history):
+            return None
+        rev, _, version, _ = history[place]
+        return rev if version and rev < revision.bound_after(main) else None
 
-        The first change seen of a key may be in the middle of a generation, the rest having been compacted:
-        create revision and version then come from the stored value. A tombstone that comes first tells
-        neither; its generation counts from nothing.
-        """
-        histories: dict[bytes, History] = {}
-        for rev, key, created, version in changes:
-            history = histories.get(key)
-            if history is None:
-                history = histories[key] = History()
-                if revision.is_tombstone(rev):
-                    history.past.append(Generation(0, 1, [rev]))
-                else:
-                    history.live = Generation(created, version, [rev])
-            elif revision.is_tombstone(rev):
-                if history.live is not None:
-                    history.live.revisions.append(rev)
-                    history.live.version += 1
-                    history.past.append(history.live)
-                    history.live = None
-            elif history.live is None:
-                history.live = Generation(revision.main_of(rev), 1, [rev])
-            else:
-                history.live.revisions.append(rev)
-                history.live.version += 1
-        self.histories = histories
-        self._live = SortedList(key for key, history in histories.items() if history.live is not None)
-        self._dead = SortedList(key for key, history in histories.items() if history.live is None)
-
-    def _at(self, key: bytes, end: bytes, bound: bytes) -> Iterator[tuple[bytes, Generation, int]]:
+    def _at(self, key: bytes, end: bytes, bound: bytes) -> Iterator[Entry]:
         histories = self.histories
         names: Iterable[bytes]
         if not end:
@@ -304,9 +175,31 @@ class KeyIndex:
             span = {"minimum": key, "maximum": high, "inclusive": (True, False)}
             names = merge(self._live.irange(**span), self._dead.irange(**span))
         for name in names:
-            found = histories[name].at(bound)
-            if found is not None:
-                yield name, *found
+            history = histories[name]
+            entry = history[-1]
+            if entry[REVISION] >= bound:
+                before = bisect_left(history, (bound,))
+                if not before:
+                    continue
+                entry = history[before - 1]
+            if entry[VERSION]:
+                yield entry
+
+
+def _with(history: History, entry: Entry) -> History:
+    if isinstance(history, list):
+        history.append(entry)
+        return history
+    return (*history, entry) if len(history) < _SHORT else [*history, entry]
+
+
+def _oldest_kept(history: History, main: int) -> int:
+    """The place of the first entry that a compaction at `main` keeps; the length if it keeps none."""
+    after = bisect_left(history, (revision.bound_after(main),))
+    for place in range(bisect_left(history, (revision.bound_after(main - 1),)), after):
+        if not history[place][VERSION]:
+            return place
+    return after - 1 if after and history[after - 1][VERSION] else after
 
 
 def _bounds(keys: SortedList, key: bytes, end: bytes) -> tuple[int, int]:
@@ -314,6 +207,6 @@ def _bounds(keys: SortedList, key: bytes, end: bytes) -> tuple[int, int]:
     return keys.bisect_left(key), len(keys) if end == b"\x00" else keys.bisect_left(end)
 
 
-def _found(name: bytes, generation: Generation, place: int) -> Found:
-    version = generation.version - (len(generation.revisions) - 1 - place)
-    return Found(name, generation.revisions[place], generation.created, version)
+def key_in(pair: bytes) -> bytes:
+    """The key of a serialized pair, without a copy of its value. It is the first field."""
+    return take(pair, 1)[0] if pair.startswith(b"\x0a") else b""

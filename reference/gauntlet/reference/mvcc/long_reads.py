@@ -18,6 +18,7 @@ from typing import NamedTuple
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb
 from gauntlet.reference.mvcc import operations
+from gauntlet.reference.mvcc.keyindex import PAIR
 from gauntlet.reference.mvcc.store import Past, Store, WriteTxn
 from gauntlet.reference.steps import Steps, in_order
 
@@ -82,15 +83,15 @@ def read_page(store: Store, request: pb.RangeRequest, limit: int) -> Steps[Page]
     key = request.key
     while True:
         asked = min(STEP, limit + 1 - len(kvs)) if limit > 0 else STEP
-        found = store.first_keys(key, request.range_end, request.revision, asked)
+        found = store.index.first(key, request.range_end, store.bound(request.revision), asked)
         for entry in found:
             kv = kvs.add()
-            kv.MergeFromString(store.stored(entry.revision))
+            kv.MergeFromString(entry[PAIR])
             if request.keys_only:
                 kv.value = b""
         if len(found) < asked or len(kvs) == limit + 1:
             break
-        key = found[-1].key + b"\x00"
+        key = kvs[-1].key + b"\x00"
         yield
     # Upstream sizes the response of its own inner range, which counts what was read.
     more, count = 0 < limit < len(kvs), len(kvs)

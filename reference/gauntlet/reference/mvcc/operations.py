@@ -24,7 +24,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb
 from gauntlet.reference.formats.varint import encode, field_uint
 from gauntlet.reference.mvcc.compaction import CompactionJob
-from gauntlet.reference.mvcc.keyindex import Found
+from gauntlet.reference.mvcc.keyindex import CREATED, REVISION, VERSION, Entry
 from gauntlet.reference.mvcc.revision import main_of
 from gauntlet.reference.mvcc.store import Change, RangeResult, Store, WriteTxn
 from gauntlet.reference.steps import Steps
@@ -47,8 +47,6 @@ class View(Protocol):
     def range(
         self, key: bytes, end: bytes, revision: int = 0, limit: int = 0, count_only: bool = False
     ) -> RangeResult: ...
-
-    def keys(self, key: bytes, end: bytes, revision: int = 0, limit: int = 0) -> tuple[list[Found], int]: ...
 
 
 # Range.
@@ -246,17 +244,17 @@ def holds(view: View, compare: pb.Compare) -> bool:
             # An absent value cannot be told from an empty one on the wire, so comparing it always fails.
             return bool(kvs) and relation(compare.result, kvs[0].value, compare.value)
         return relation(compare.result, kvs[0].lease if kvs else 0, compare.lease)
-    found, _ = view.keys(compare.key, b"")
+    found = view.range(compare.key, b"").entries
     return relation(compare.result, _number(target, found[0]) if found else 0, wanted(compare))
 
 
-def _number(target: int, entry: Found) -> int:
+def _number(target: int, entry: Entry) -> int:
     if target == pb.Compare.VERSION:
-        return entry.version
+        return entry[VERSION]
     if target == pb.Compare.CREATE:
-        return entry.create_revision
+        return entry[CREATED]
     if target == pb.Compare.MOD:
-        return main_of(entry.revision)
+        return main_of(entry[REVISION])
     return 0  # a target that we do not know is equal to anything
 
 

@@ -29,15 +29,14 @@ from gauntlet.reference.backend import KEY, META, Backend
 from gauntlet.reference.formats.varint import MASK64, encode, field_bytes, field_uint
 from gauntlet.reference.mvcc import revision
 from gauntlet.reference.mvcc.compaction import FINISHED, SCHEDULED, CompactionJob
-from gauntlet.reference.mvcc.hashing import STEP, HashCache, hash_changes, hash_everything
-from gauntlet.reference.mvcc.keyindex import Found, KeyIndex
+from gauntlet.reference.mvcc.hashing import HashCache, hash_changes, hash_everything
+from gauntlet.reference.mvcc.keyindex import CREATED, PAIR, VERSION, Entry, KeyIndex
 from gauntlet.reference.steps import Steps
 
 Change = tuple[bytes, int, bytes, bytes]
 """A put or a delete: the key, its lease from now on, and what is stored, by its revision key."""
 
 _READ_AT_ONCE = 1000
-_RESTORE_CHUNK = 10_000
 
 # Tags of mvccpb.KeyValue: key, create_revision, mod_revision, version, value, lease.
 _KEY, _CREATED, _MODIFIED, _VERSION, _VALUE, _LEASE = b"\x0a", b"\x10", b"\x18", b"\x20", b"\x2a", b"\x30"
@@ -56,22 +55,27 @@ class View(Protocol):
 
 
 class RangeResult:
-    """What a read found: at most `limit` pairs as stored bytes, and how many there are without the limit.
+    """What a read found: at most `limit` entries of the index, and how many there are without the limit.
 
     `revision` is that of the store when it was read, not the one that was read.
     """
 
-    __slots__ = ("count", "encoded", "revision")
+    __slots__ = ("count", "entries", "revision")
 
-    def __init__(self, encoded: list[bytes], count: int, store_revision: int) -> None:
-        self.encoded = encoded
+    def __init__(self, entries: list[Entry], count: int, store_revision: int) -> None:
+        self.entries = entries
         self.count = count
         self.revision = store_revision
 
     @property
+    def encoded(self) -> list[bytes]:
+        """The pairs as they are stored, in a new list."""
+        return [entry[PAIR] for entry in self.entries]
+
+    @property
     def kvs(self) -> list[mvccpb.KeyValue]:
         """The pairs decoded, new messages at each call."""
-        return [mvccpb.KeyValue.FromString(raw) for raw in self.encoded]
+        return list(map(mvccpb.KeyValue.FromString, self.encoded))
 
 
 class HashResult(NamedTuple):
@@ -89,7 +93,6 @@ class Store:
     def __init__(self, backend: Backend) -> None:
         """Reads what `backend` holds: with a million keys that takes seconds, and any thread may do it."""
         self.backend = backend
-        self.index = KeyIndex()
         self.hashes = HashCache()
         self.compactions: deque[CompactionJob] = deque()
         self.held: WeakSet[Past] = WeakSet()
@@ -102,7 +105,7 @@ class Store:
         self.compact_revision = -1 if finished is None else finished
         self.leases_at_start: dict[bytes, int] = {}
         """The lease of every key that has one, as of now; nobody keeps it up to date."""
-        self.index.restore(self._stored_changes())
+        self.index = KeyIndex(self._stored_changes())
         self.current_revision = max(self.current_revision, self.compact_revision, scheduled or 0)
         if scheduled is not None and scheduled > max(self.compact_revision, 0):
             self.compact(scheduled)
@@ -113,7 +116,7 @@ class Store:
             job.done = True
         self.compactions.clear()
 
-    # Reading. WriteTxn and Past have the same three methods: what `operations` calls a view.
+    # Reading. WriteTxn and Past have the same two methods: what `operations` calls a view.
 
     def range(
         self, key: bytes, end: bytes, revision: int = 0, limit: int = 0, count_only: bool = False
@@ -121,27 +124,9 @@ class Store:
         """Reads one key (empty end), everything from a key on (end of one zero byte), or [key, end)."""
         return self.read(self, key, end, revision, limit, count_only)
 
-    def keys(self, key: bytes, end: bytes, revision: int = 0, limit: int = 0) -> tuple[list[Found], int]:
-        """The same from the index alone: no values, no leases."""
-        return self.index.entries(key, end, self.bound(revision), limit)
-
     def bound(self, at: int) -> bytes:
         """Revision `at`, zero or less for the present, as the index takes it. COMPACTED, FUTURE_REV."""
         return self.bound_for(self, at)
-
-    def first_keys(self, key: bytes, end: bytes, at: int, limit: int) -> list[Found]:
-        """The first `limit` keys (0: all) without counting the others."""
-        bound = self.bound(at)
-        if not bound:
-            return self.index.entries(key, end, bound, limit)[0]
-        return self.index.first_entries(key, end, bound, limit)
-
-    def stored(self, rev: bytes) -> bytes:
-        """The serialized pair under a revision key which the index has named."""
-        raw = self.backend.get(KEY, rev)
-        if raw is None:
-            raise RuntimeError("the index names a revision that the store does not hold")
-        return raw
 
     @property
     def newest(self) -> int:
@@ -154,19 +139,10 @@ class Store:
     def read(self, view: View, key: bytes, end: bytes, at: int, limit: int, count_only: bool) -> RangeResult:
         """`range` for any view."""
         bound, current = view.bound(at), view.current_revision
-        index = self.index
-        if count_only:
-            count = index.revisions_at(key, end, bound, 1)[1] if bound else index.count(key, end)
-            return RangeResult([], count, current)
-        if bound:
-            found, count = index.revisions_at(key, end, bound, limit)
-        else:
-            found, count = index.revisions(key, end, limit)
-        get = self.backend.get
-        encoded = [raw for rev in found if (raw := get(KEY, rev)) is not None]
-        if len(encoded) != len(found):
-            raise RuntimeError("the index names a revision that the store does not hold")
-        return RangeResult(encoded, count, current)
+        if count_only and not bound:
+            return RangeResult([], self.index.count(key, end), current)
+        found, count = self.index.read(key, end, bound, limit)
+        return RangeResult([] if count_only else found, count, current)
 
     def bound_for(self, view: View, at: int) -> bytes:
         """`bound` for any view."""
@@ -207,7 +183,8 @@ class Store:
     def store_pair(self, main: int, sub: int, key: bytes, value: bytes, lease: int) -> Change:
         """The pair as the revision (main, sub); for a `WriteTxn`, which publishes it."""
         rev = revision.key_of(main, sub)
-        created, version = self.index.put(key, rev, main)
+        last = self.index.current(key)
+        created, version = (main, 1) if last is None else (last[CREATED], last[VERSION] + 1)
         raw = b"".join(
             (
                 *(_KEY, encode(len(key)), key, _CREATED, encode(created), _MODIFIED, encode(main)),
@@ -215,6 +192,7 @@ class Store:
                 field_uint(_LEASE, lease & MASK64) if lease else b"",
             )
         )
+        self.index.add(key, (rev, created, version, raw))
         self.backend.put(KEY, rev, raw)
         return key, lease, rev, raw
 
@@ -242,9 +220,7 @@ class Store:
             now.bound(at)
         hashed = now.current_revision if at == 0 else at
         compacted = now.compact_revision
-        # An empty set counts as no set: a compaction that keeps nothing leaves nothing out of the hash.
-        kept = ((yield from self._kept_for_hash(hashed)) or None) if compacted >= 0 else None
-        value = yield from hash_changes(self.backend, compacted, hashed, kept)
+        value = yield from hash_changes(self.backend.view()[KEY], self.index, compacted, hashed)
         return HashResult(value.hash, self.current_revision, value.compact_revision, hashed)
 
     def hash_for_members(self, at: int = 0) -> Steps[HashResult]:
@@ -256,42 +232,26 @@ class Store:
             return (yield from self.hash_kv(at))
         return HashResult(stored.hash, self.current_revision, stored.compact_revision, at)
 
-    def _kept_for_hash(self, main: int) -> Steps[set[bytes]]:
-        """The revisions at or before `main` that a hash at `main` counts."""
-        kept = set()
-        for number, history in enumerate(list(self.index.histories.values()), 1):
-            rev = history.kept_for_hash(main)
-            if rev is not None:
-                kept.add(rev)
-            if number % STEP == 0:
-                yield
-        return kept
-
     def hash(self) -> Steps[int]:
         """The hash of the whole backend, all buckets, as it is now."""
         return hash_everything(self.backend.view())
 
     # Start.
 
-    def _stored_changes(self) -> Iterator[tuple[bytes, bytes, int, int]]:
-        start = revision.key_of(1)
+    def _stored_changes(self) -> Iterator[tuple[bytes, Entry]]:
         parse = mvccpb.KeyValue.FromString
         leases = self.leases_at_start
-        while True:
-            pairs = self.backend.range(KEY, start, b"", _RESTORE_CHUNK)
-            for rev, raw in pairs:
-                kv = parse(raw)
-                key, lease = kv.key, kv.lease
-                if lease:
-                    leases[key] = lease
-                elif key in leases:
-                    del leases[key]
-                yield rev, key, kv.create_revision, kv.version
-            if pairs:
-                self.current_revision = revision.main_of(pairs[-1][0])
-            if len(pairs) < _RESTORE_CHUNK:
-                return
-            start = revision.successor(pairs[-1][0])
+        rev = revision.key_of(1)
+        for rev, raw in self.backend.view()[KEY].pairs():
+            kv = parse(raw)
+            key = kv.key
+            if lease := kv.lease:
+                leases[key] = lease
+            elif leases:
+                leases.pop(key, None)
+            # A tombstone holds only its key, and so has the version 0.
+            yield key, (rev, kv.create_revision, kv.version, raw)
+        self.current_revision = revision.main_of(rev)
 
     def _read_revision(self, name: bytes) -> int | None:
         raw = self.backend.get(META, name)
@@ -322,9 +282,6 @@ class WriteTxn:
     ) -> RangeResult:
         return self.store.read(self, key, end, revision, limit, count_only)
 
-    def keys(self, key: bytes, end: bytes, revision: int = 0, limit: int = 0) -> tuple[list[Found], int]:
-        return self.store.index.entries(key, end, self.bound(revision), limit)
-
     def bound(self, at: int) -> bytes:
         return self.store.bound_for(self, at)
 
@@ -347,8 +304,8 @@ class WriteTxn:
             store.ahead = main
         for name in keys:
             rev = revision.tombstone_of(main, len(changes))
-            store.index.tombstone(name, rev)
             raw = field_bytes(_KEY, name)
+            store.index.add(name, (rev, 0, 0, raw))
             store.backend.put(KEY, rev, raw)
             changes.append((name, 0, rev, raw))
         return len(keys)
@@ -378,9 +335,6 @@ class Past:
         self, key: bytes, end: bytes, revision: int = 0, limit: int = 0, count_only: bool = False
     ) -> RangeResult:
         return self.store.read(self, key, end, revision, limit, count_only)
-
-    def keys(self, key: bytes, end: bytes, revision: int = 0, limit: int = 0) -> tuple[list[Found], int]:
-        return self.store.index.entries(key, end, self.bound(revision), limit)
 
     def bound(self, at: int) -> bytes:
         if 0 < at != self.current_revision:

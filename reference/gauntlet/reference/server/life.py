@@ -32,9 +32,9 @@ def live(config: Config, log: Logger) -> int:
     # The disk thread hands its results over more often than Python's default of 5 ms would let it.
     sys.setswitchinterval(0.0005)
     # Requests live until they are applied: the default of looking for garbage after every 700 objects mostly
-    # finds live ones, and hands them on to be looked at again. A look stops everything, for about a microsecond
-    # an object: so the middle generation stays small, too.
-    gc.set_threshold(10_000, 0, 5000)
+    # finds live ones, and hands them on to be looked at again. A look stops everything, for up to a
+    # microsecond an object: so the middle generation stays small, too.
+    gc.set_threshold(10_000, 0, 200)
     try:
         return asyncio.run(run(config, log, real_host()))
     except (
@@ -51,12 +51,15 @@ async def run(config: Config, log: Logger, host: Host) -> int:
     """A member's life as this process; returns the exit status."""
     stop = asyncio.Event()
 
-    def take_signals(_: Member) -> None:
+    def loaded(_: Member) -> None:
+        # Neither the code nor the store is garbage: looking for some there would take time again and again.
+        gc.freeze()
+        gc.enable()
         # Before there is a member nothing needs to be ended in order: signals do what they always do.
         for number in (signal.SIGTERM, signal.SIGINT):
             asyncio.get_running_loop().add_signal_handler(number, stop.set)
 
-    reason = await live_in(config, log, host, stop, take_signals)
+    reason = await live_in(config, log, host, stop, loaded)
     if reason is None:
         return 0
     print(f"gauntlet-etcd: {reason}", file=sys.stderr)

@@ -31,7 +31,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         # Ctrl-C ends the process, as it ends etcd, until there is a member that can end in order.
         if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
             signal.signal(signal.SIGINT, signal.SIG_DFL)
-        # Nothing that is loaded now is ever garbage: looking for some would take time, now and later.
+        # Until the member has loaded its store (life.py).
         gc.disable()
         from gauntlet.reference.server.announce import prepare
 
@@ -41,8 +41,6 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return EXIT_USAGE
     from gauntlet.reference.server.life import live
 
-    gc.freeze()
-    gc.enable()
     return live(config, log)
 
 

@@ -18,7 +18,7 @@ from gauntlet.reference.steps import Steps
 
 # Bytes of the backend in one message of the snapshot stream, and how many may wait for a slow reader.
 SNAPSHOT_CHUNK = 32 * 1024
-SNAPSHOT_BACKLOG = 1024 * 1024
+SNAPSHOT_BACKLOG = 256 * 1024
 
 
 class MaintenanceService(Service):

@@ -14,6 +14,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb
 from gauntlet.reference import backend as buckets
 from gauntlet.reference.backend import MemoryBackend
+from gauntlet.reference.bucket import Bucket
 from gauntlet.reference.formats.bolt.database import Database
 from gauntlet.reference.formats.bolt.pages import CorruptFileError, Pair
 from gauntlet.reference.formats.bolt.reader import Reader
@@ -91,7 +92,7 @@ def hash_kv(path: Path, at: int, write_out: str, patience: float) -> None:
     _check_format(write_out)
     with DatabaseFile(path, patience) as file:
         reader = Reader(file.read)
-        kept = {name: dict(reader.pairs(name)) for name in reader.buckets if name in buckets.BUCKETS}
+        kept = {name: Bucket(reader.pairs(name)) for name in reader.buckets if name in buckets.BUCKETS}
         complain(path, reader)
     try:
         found = finished(Store(MemoryBackend(kept)).hash_kv(at))

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from gauntlet.api.messages import authpb, leasepb, mvccpb
 from gauntlet.reference import backend as buckets
+from gauntlet.reference.bucket import Bucket
 from gauntlet.reference.formats.bolt.pages import Pair
 from gauntlet.reference.formats.bolt.reader import Reader
 from gauntlet.reference.mvcc import revision
@@ -50,7 +51,7 @@ def hash_database(path: Path, patience: float) -> None:
     """Of all buckets, but for what differs between members that agree."""
     with DatabaseFile(database_of(path), patience) as file:
         reader = Reader(file.read)
-        kept = {name: dict(reader.pairs(name)) for name in reader.buckets}
+        kept = {name: Bucket(reader.pairs(name)) for name in reader.buckets}
         complain(database_of(path), reader)
     print(f"db path: {database_of(path)}\nHash: {finished(hash_everything(kept))}")
 

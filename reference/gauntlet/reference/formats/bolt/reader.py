@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from itertools import chain
 from operator import lt
 
 from gauntlet.reference.formats.bolt.pages import (
@@ -126,7 +127,7 @@ class Reader:
         return self._leaves(name, self.buckets[name], 0)
 
     def pairs(self, name: str) -> Iterator[Pair]:
-        return (pair for leaf in self.leaves(name) for pair in leaf)
+        return chain.from_iterable(self.leaves(name))
 
     def page(self, number: int) -> bytes:
         """A page with all that belongs to it. CorruptFileError where the file has none of that number."""

@@ -49,7 +49,7 @@ class Applies:
             self._tally.slow_applies += 1
             self._on_slow(_operation(name), took)
         if result.job is not None:
-            self.paused(took, at_index=True)  # its first step is part of the apply
+            self.paused(took)  # its first step is part of the apply
             began = self._clock.monotonic() - took
             self._node.when_compacted(result.job, partial(self._compacted, result.job, began))
         # What has a revision was carried out, although the answer may be that it took the last space.
@@ -58,10 +58,10 @@ class Applies:
             if count is not None:
                 count(request, result.response)
 
-    def paused(self, took: float, at_index: bool) -> None:
+    def paused(self, took: float) -> None:
+        """A batch frees the index and the database together."""
         self._tally.compaction_pauses.observe(took * 1000)
-        if at_index:
-            self._tally.index_compaction_pauses.observe(took * 1000)
+        self._tally.index_compaction_pauses.observe(took * 1000)
 
     def _compacted(self, job: CompactionJob, began: float) -> None:
         tally = self._tally

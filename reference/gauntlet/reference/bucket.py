@@ -1,0 +1,126 @@
+"""A bucket in memory: byte keys and values in the order of the keys.
+
+Rules:
+
+- The pairs lie in chunks of a few hundred. A write touches one, so nothing takes long however many there
+  are: a dictionary of a million stops everything for a tenth of a second whenever it grows.
+- A copy shares the chunks. Whoever writes into one first makes it its own, so a copy costs a pointer a chunk.
+- Chunks that nobody writes are tuples, which Python's garbage collector does not go through.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import chain, islice
+
+from gauntlet.reference.formats.bolt.pages import ELEMENT_BYTES, Pair
+
+CHUNK = 256  # pairs; a chunk of twice as many is split
+
+
+class Bucket(Mapping[bytes, bytes]):
+    """Iterate over a copy where writes may come between."""
+
+    __slots__ = ("_count", "_keys", "_open", "_starts", "_values")
+
+    def __init__(self, pairs: Iterable[Pair] = ()) -> None:
+        """`pairs` in the order of their keys."""
+        self._starts = [b""]  # a chunk has the keys from its start to that of the next
+        self._keys: list[Sequence[bytes]] = [()]
+        self._values: list[Sequence[bytes]] = [()]
+        self._open: tuple[int, list[bytes], list[bytes]] = (-1, [], [])  # the one chunk that is being written
+        pairs = iter(pairs)
+        while some := list(islice(pairs, CHUNK)):
+            keys, values = zip(*some, strict=True)
+            self._starts.append(keys[0])
+            self._keys.append(keys)
+            self._values.append(values)
+        self._count = sum(map(len, self._keys))
+
+    def __len__(self) -> int:
+        return self._count
+
+    def __iter__(self) -> Iterator[bytes]:
+        return chain.from_iterable(self._keys)
+
+    def __getitem__(self, key: bytes) -> bytes:
+        chunk = bisect_right(self._starts, key) - 1
+        keys = self._keys[chunk]
+        at = bisect_left(keys, key)
+        if at == len(keys) or keys[at] != key:
+            raise KeyError(key)
+        return self._values[chunk][at]
+
+    def pairs(self) -> Iterator[Pair]:
+        """`items`, without a search for each."""
+        return zip(self, chain.from_iterable(self._values), strict=True)
+
+    def range(self, start: bytes, end: bytes, limit: int) -> list[Pair]:
+        """The pairs of [start, end), at most `limit` when it is positive; an empty end is no bound."""
+        found: list[Pair] = []
+        for chunk in range(bisect_right(self._starts, start) - 1, len(self._starts)):
+            keys = self._keys[chunk]
+            low = bisect_left(keys, start)
+            high = bisect_left(keys, end) if end else len(keys)
+            if limit > 0:
+                high = min(high, low + limit - len(found))
+            found += zip(keys[low:high], self._values[chunk][low:high], strict=True)
+            if high < len(keys):
+                break
+        return found
+
+    def put(self, key: bytes, value: bytes) -> int:
+        """Returns by how many bytes a database grows; so does `delete`, with a number that is not
+        positive."""
+        chunk, keys, values = self._open_at(key)
+        at = len(keys) if keys and key > keys[-1] else bisect_left(keys, key)
+        if at < len(keys) and keys[at] == key:
+            old, values[at] = values[at], value
+            return len(value) - len(old)
+        keys.insert(at, key)
+        values.insert(at, value)
+        self._count += 1
+        if len(keys) == 2 * CHUNK:
+            self._starts.insert(chunk + 1, keys[CHUNK])
+            self._keys.insert(chunk + 1, tuple(keys[CHUNK:]))
+            self._values.insert(chunk + 1, tuple(values[CHUNK:]))
+            del keys[CHUNK:], values[CHUNK:]
+        return len(key) + len(value) + ELEMENT_BYTES
+
+    def delete(self, key: bytes) -> int:
+        chunk, keys, values = self._open_at(key)
+        at = bisect_left(keys, key)
+        if at == len(keys) or keys[at] != key:
+            return 0
+        freed = len(keys.pop(at)) + len(values.pop(at)) + ELEMENT_BYTES
+        self._count -= 1
+        if chunk and (not keys or len(self._keys[chunk - 1]) + len(keys) < CHUNK // 2):
+            self._close()
+            del self._starts[chunk]
+            self._keys[chunk - 1] = (*self._keys[chunk - 1], *self._keys.pop(chunk))
+            self._values[chunk - 1] = (*self._values[chunk - 1], *self._values.pop(chunk))
+        return -freed
+
+    def copy(self) -> Bucket:
+        self._close()
+        other = Bucket()
+        other._starts, other._keys, other._values = self._starts[:], self._keys[:], self._values[:]
+        other._count = self._count
+        return other
+
+    def _open_at(self, key: bytes) -> tuple[int, list[bytes], list[bytes]]:
+        """The chunk where the key belongs, to be written: its number, keys and values."""
+        starts = self._starts
+        chunk = (len(starts) if key >= starts[-1] else bisect_right(starts, key)) - 1
+        if chunk != self._open[0]:
+            self._close()
+            self._open = (chunk, list(self._keys[chunk]), list(self._values[chunk]))
+            _, self._keys[chunk], self._values[chunk] = self._open
+        return self._open
+
+    def _close(self) -> None:
+        chunk, keys, values = self._open
+        if chunk >= 0:
+            self._keys[chunk], self._values[chunk] = tuple(keys), tuple(values)
+            self._open = (-1, [], [])
