@@ -9,7 +9,7 @@ from functools import cache
 from pathlib import Path
 
 TOP = Path(__file__).resolve().parent.parent
-ROOTS = ["api", "reference", "harness", "workloads", "checkers", "simulation"]
+ROOTS = ["api", "reference", "harness", "workloads", "checkers", "simulation", "tools"]
 WORLD = {"asyncio", "socket", "time", "random", "os", "threading", "subprocess", "select", "ssl"}
 
 # Packages (or modules) that may import nothing of the world.
@@ -114,6 +114,13 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "gauntlet.reference",
         "gauntlet.api",
     ),
+    # Programs that talk to any etcd. The commands find them by name, and nothing imports them.
+    "gauntlet.ctl": ("gauntlet.ctl", "gauntlet.api"),
+    # The gateway and the gRPC proxy.
+    "gauntlet.proxy": ("gauntlet.proxy", "gauntlet.api"),
+    # The web page.
+    "gauntlet.ui": ("gauntlet.ui", "gauntlet.api"),
+    # The node.
     "gauntlet.reference.formats": (
         "gauntlet.reference.formats",
         "gauntlet.reference.raft.types",

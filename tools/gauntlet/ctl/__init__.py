@@ -1,0 +1,1 @@
+"""`gauntlet ctl`: a command line client with the commands, options and outputs of etcdctl."""
