@@ -22,9 +22,10 @@ from typing import Any
 
 from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
+from gauntlet.api.go_text import go_json
 from gauntlet.reference import backend as buckets
 from gauntlet.reference.backend import Backend
-from gauntlet.reference.membership import Member, decode_member, encode_member, go_json
+from gauntlet.reference.membership import Member, decode_member, encode_member
 from gauntlet.reference.raft.types import NONE, ConfChange, ConfChangeType
 
 MAX_LEARNERS = 1

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import urlsplit
 
+from gauntlet.api.go_text import go_json
 from gauntlet.reference.raft.types import ConfChange, ConfChangeType
 
 
@@ -136,15 +137,6 @@ def split_members(data: bytes) -> list[bytes]:
     if not isinstance(listed, list):
         raise MembershipError(f"no list of members: {data[:200]!r}")
     return [json.dumps(each).encode() for each in listed]
-
-
-# Go escapes these too, so that JSON can stand inside HTML.
-_ESCAPES = str.maketrans({c: f"\\u{ord(c):04x}" for c in "<>&\u2028\u2029"})
-
-
-def go_json(fields: dict[str, Any]) -> bytes:
-    """As Go's encoding/json writes it."""
-    return json.dumps(fields, ensure_ascii=False, separators=(",", ":")).translate(_ESCAPES).encode()
 
 
 # ---- the changes a member may propose

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
+from gauntlet.api.keys import prefix_end
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import v3electionpb, v3lockpb
 from gauntlet.api.wire.types import Context
@@ -17,7 +18,6 @@ from gauntlet.reference.services.guard import Guard
 from gauntlet.reference.services.kv import KvService
 from gauntlet.reference.services.lease import LeaseService
 from gauntlet.reference.services.lock import SESSION_EXPIRED, LockService
-from gauntlet.reference.services.recipes import prefix_end
 
 MakeWorld = Callable[..., Any]
 

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from gauntlet.api.go_text import parse_duration
 from gauntlet.reference.server.config import UNLIMITED_QUOTA, build
 from gauntlet.reference.server.config_file import read_config_file
 from gauntlet.reference.server.flags import (
@@ -16,7 +17,6 @@ from gauntlet.reference.server.flags import (
     UsageError,
     overridden,
     parse,
-    parse_duration,
     unknown_variables,
 )
 from gauntlet.reference.server.settings import FEATURES, LogRotation

@@ -9,12 +9,12 @@ import os
 import sys
 from collections.abc import Mapping, Sequence
 
+from gauntlet.api.go_text import parse_duration
 from gauntlet.reference.server.config import Config, build
 from gauntlet.reference.server.flags import (
     FLAGS,
     UsageError,
     overridden,
-    parse_duration,
     unknown_variables,
 )
 from gauntlet.reference.server.log import Logger

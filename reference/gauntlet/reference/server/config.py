@@ -6,7 +6,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from urllib.parse import urlsplit
 
-from gauntlet.reference.server.flags import FLAGS, UsageError, parse_bool, parse_duration
+from gauntlet.api.go_text import parse_bool, parse_duration
+from gauntlet.reference.server.flags import FLAGS, UsageError
 from gauntlet.reference.server.initial_cluster import parse_initial_cluster
 from gauntlet.reference.server.settings import Settings
 from gauntlet.reference.server.settings import read as read_settings

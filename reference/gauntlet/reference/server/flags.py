@@ -12,6 +12,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from gauntlet.api.go_text import parse_bool, parse_duration
+
 
 class UsageError(Exception):
     """A command line or environment that cannot be understood; one line, for stderr."""
@@ -334,39 +336,6 @@ IGNORED: Final = frozenset(
     ]
 )
 """Flags of the past that etcd still takes, with a value, and does nothing about."""
-
-_UNITS = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
-_TRUE = {"1", "t", "T", "true", "TRUE", "True"}
-_FALSE = {"0", "f", "F", "false", "FALSE", "False"}
-
-
-def parse_duration(text: str) -> float:
-    """Go's duration text (`1h2m3.5s`, `300ms`) in seconds. ValueError for anything else."""
-    rest, total = text, 0.0
-    if rest == "0":
-        return 0.0
-    if not rest:
-        raise ValueError(text)
-    while rest:
-        digits = len(rest) - len(rest.lstrip("0123456789."))
-        unit_end = digits
-        while unit_end < len(rest) and not (rest[unit_end].isdigit() or rest[unit_end] == "."):
-            unit_end += 1
-        unit = _UNITS.get(rest[digits:unit_end])
-        if not digits or unit is None:
-            raise ValueError(text)
-        total += float(rest[:digits]) * unit
-        rest = rest[unit_end:]
-    return total
-
-
-def parse_bool(text: str) -> bool:
-    """Go's boolean texts."""
-    if text in _TRUE:
-        return True
-    if text in _FALSE:
-        return False
-    raise ValueError(text)
 
 
 def check(flag: Flag, text: str, origin: str) -> str:

@@ -9,7 +9,8 @@ import json
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
-from gauntlet.reference.server.flags import FLAGS, UsageError, parse_bool, parse_duration
+from gauntlet.api.go_text import parse_bool, parse_duration
+from gauntlet.reference.server.flags import FLAGS, UsageError
 from gauntlet.reference.server.peers.links import LEAST_TIMEOUT
 
 HOUR = 3600.0

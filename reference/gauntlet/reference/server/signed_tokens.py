@@ -13,8 +13,9 @@ from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.hazmat.primitives.serialization import load_pem_private_key, load_pem_public_key
+from gauntlet.api.go_text import parse_duration
 from gauntlet.reference.auth.signed import DEFAULT_TTL, SignedTokens
-from gauntlet.reference.server.flags import UsageError, parse_duration
+from gauntlet.reference.server.flags import UsageError
 
 _RSA = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512")
 _EC = ("ES256", "ES384", "ES512")

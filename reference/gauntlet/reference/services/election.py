@@ -6,12 +6,13 @@ from collections.abc import Callable
 
 from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
+from gauntlet.api.keys import prefix_end
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb, v3electionpb
 from gauntlet.api.wire.types import Context, Reply, ServerStream
 from gauntlet.reference.services.kv import KvService
 from gauntlet.reference.services.lease import LeaseService
-from gauntlet.reference.services.recipes import Steps, created_at, oldest, prefix_end
+from gauntlet.reference.services.recipes import Steps, created_at, oldest
 
 MISSING_LEADER = RpcError(errors.Code.UNKNOWN, '"leader" field must be provided', definite=True)
 NOT_LEADER = RpcError(errors.Code.UNKNOWN, "election: not leader", definite=True)

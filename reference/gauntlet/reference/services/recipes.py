@@ -18,6 +18,7 @@ from typing import Any
 
 from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
+from gauntlet.api.keys import prefix_end
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb
 from gauntlet.api.wire.types import Answer, Context, UnaryHandler
@@ -33,14 +34,6 @@ Failed = Callable[[RpcError], None]
 def plain(error: RpcError) -> RpcError:
     """The error as it leaves the server."""
     return RpcError(errors.Code.UNKNOWN, error.message, error.definite)
-
-
-def prefix_end(prefix: bytes) -> bytes:
-    """The end of the range of all keys that begin with `prefix`."""
-    for at in range(len(prefix) - 1, -1, -1):
-        if prefix[at] < 0xFF:
-            return prefix[:at] + bytes([prefix[at] + 1])
-    return b"\x00"
 
 
 def oldest(prefix: bytes) -> pb.RangeRequest:

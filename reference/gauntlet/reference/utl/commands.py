@@ -10,6 +10,7 @@ from itertools import chain
 from pathlib import Path
 
 from gauntlet.api.errors import RpcError
+from gauntlet.api.go_text import size_text, table
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb
 from gauntlet.reference import backend as buckets
@@ -31,7 +32,6 @@ from gauntlet.reference.utl.file import (
     sync_directory,
     whole,
 )
-from gauntlet.reference.utl.go_text import size_text, table
 from gauntlet.reference.utl.log_reader import read_log
 from google_crc32c import extend
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
+from gauntlet.api.go_text import message_text, quoted
 from gauntlet.api.messages import authpb, leasepb, mvccpb
 from gauntlet.reference import backend as buckets
 from gauntlet.reference.bucket import Bucket
@@ -15,7 +16,6 @@ from gauntlet.reference.mvcc.compaction import FINISHED, SCHEDULED
 from gauntlet.reference.mvcc.hashing import hash_everything
 from gauntlet.reference.steps import finished
 from gauntlet.reference.utl.file import DatabaseFile, UtlError, complain, database_of
-from gauntlet.reference.utl.go_text import message_text, quoted
 
 
 def list_buckets(path: Path, patience: float) -> None:

@@ -6,6 +6,7 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
+from gauntlet.api.go_text import message_text
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import raftpb as raft_messages
 from gauntlet.reference.apply import encode_conf_state
@@ -13,7 +14,6 @@ from gauntlet.reference.formats import raftpb, wal
 from gauntlet.reference.formats import snapshot as snapfile
 from gauntlet.reference.raft.types import Entry, EntryType
 from gauntlet.reference.utl.file import UtlError
-from gauntlet.reference.utl.go_text import message_text
 from gauntlet.reference.utl.log_reader import read_log, records
 from google.protobuf.message import DecodeError as NoMessage
 
