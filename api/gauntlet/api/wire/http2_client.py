@@ -73,10 +73,18 @@ class Http2Channel:
     """Calls to one endpoint: `http://host:port`, `https://host:port`, `unix://path` or `unixs://path`."""
 
     def __init__(
-        self, endpoint: str, *, tls: ssl.SSLContext | None = None, server_name: str | None = None
+        self,
+        endpoint: str,
+        *,
+        tls: ssl.SSLContext | None = None,
+        server_name: str | None = None,
+        connect_seconds: float = CONNECT_SECONDS,
+        keepalive_seconds: tuple[float, float] = (PING_SECONDS, PONG_SECONDS),
     ) -> None:
         """`tls` is for the schemes with an s; `server_name` is expected in the certificate instead of the
-        endpoint's host."""
+        endpoint's host. `keepalive_seconds` are the two times of rule 5."""
+        self._connect_seconds = connect_seconds
+        self._keepalive_seconds = keepalive_seconds
         self._origin = Origin.parse(endpoint)
         self._tls = (tls or ssl.create_default_context()) if self._origin.scheme.endswith("s") else None
         if self._tls is not None:
@@ -85,7 +93,7 @@ class Http2Channel:
         self._connection: _Connection | None = None
         self._dialing: asyncio.Task[None] | None = None
         self._dialed: asyncio.Future[_Connection | RpcError] | None = None
-        self._refusal: RpcError | None = None
+        self.refusal: RpcError | None = None  # of the last dial that failed
         self._next_dial = 0.0
         self._heads: dict[tuple[str, float | None, Metadata], bytes] = {}
         self._closed = False
@@ -200,8 +208,8 @@ class Http2Channel:
             return self._connection
         if self._dialed is None or self._dialed.done():
             loop = asyncio.get_running_loop()
-            if self._refusal is not None and loop.time() < self._next_dial:
-                raise self._refusal.fresh()
+            if self.refusal is not None and loop.time() < self._next_dial:
+                raise self.refusal.fresh()
             self._dialed = loop.create_future()
             self._dialing = loop.create_task(self._dial(self._dialed), name=f"dial {self._origin.authority}")
         dialed = await asyncio.shield(self._dialed)
@@ -211,20 +219,22 @@ class Http2Channel:
 
     async def _dial(self, dialed: asyncio.Future[_Connection | RpcError]) -> None:
         """One attempt. Its outcome is a value, for perhaps nobody waits for it any more."""
-        connection = _Connection()
+        connection = _Connection(*self._keepalive_seconds)
         try:
-            async with asyncio.timeout(CONNECT_SECONDS):
+            async with asyncio.timeout(self._connect_seconds):
                 await self._open(connection)
                 await connection.settled
         except (OSError, UnicodeError, RpcError) as error:
             connection.close()
             reason = (
-                f"no connection within {CONNECT_SECONDS:g} s" if isinstance(error, TimeoutError) else error
+                f"no connection within {self._connect_seconds:g} s"
+                if isinstance(error, TimeoutError)
+                else error
             )
             text = f"failed to connect to all addresses; last error: {self._origin.authority}: {reason}"
-            self._refusal = classify(Code.UNAVAILABLE, text)
+            self.refusal = classify(Code.UNAVAILABLE, text)
             self._next_dial = asyncio.get_running_loop().time() + RECONNECT_SECONDS
-            dialed.set_result(self._refusal)
+            dialed.set_result(self.refusal)
         except BaseException:
             connection.close()
             raise
@@ -253,6 +263,7 @@ class _Call:
     __slots__ = (
         "_connection",
         "_ended",
+        "_missing",
         "_partial",
         "_path",
         "_timer",
@@ -271,7 +282,8 @@ class _Call:
         self.half_closed = False
         self._connection = connection
         self._path = path
-        self._partial = b""  # of a message
+        self._partial: list[bytes] = []  # of a message; joined once, however long it is
+        self._missing = 0  # bytes until it is whole, once that is known
         self._unreported = 0  # bytes that the server may not send again yet
         self._ended = False
         self._timer = None if timeout is None else connection.loop.call_later(timeout, self._expire)
@@ -292,6 +304,15 @@ class _Call:
 
     def _expire(self) -> None:
         self.reset(RpcError(Code.DEADLINE_EXCEEDED, "Deadline Exceeded"))
+
+    def _joined(self, data: bytes) -> bytes:
+        """`data` behind what came before it, or nothing while that cannot be a whole message yet."""
+        self._partial.append(data)
+        self._missing -= len(data)
+        if self._missing > 0:
+            return b""
+        pieces, self._partial = self._partial, []
+        return b"".join(pieces)
 
     # What the connection calls.
 
@@ -343,7 +364,7 @@ class UnaryCall(_Call):
     def data_received(self, data: bytes) -> None:
         size = len(data)
         if self._partial:
-            data = self._partial + data
+            data = self._joined(data)
         if len(data) >= 5:
             compressed, length = _PREFIX.unpack_from(data)
             if compressed:
@@ -354,9 +375,10 @@ class UnaryCall(_Call):
                     self.reset(RpcError(Code.INTERNAL, "the server answered a unary call twice"))
                     return
                 self._answer = data[5:]
-                self._partial = b""
                 return
-        self._partial = data
+            self._missing = 5 + length - len(data)
+        if data:
+            self._partial.append(data)
         self._unreported += size
         if self._unreported >= WINDOW // 2:
             self._connection.write(frames.window_update(self.id, self._unreported))
@@ -429,7 +451,7 @@ class ClientStream(_Call):
     def data_received(self, data: bytes) -> None:
         size = len(data)
         if self._partial:
-            data = self._partial + data
+            data = self._joined(data)
         position = 0
         while len(data) - position >= 5:
             compressed, length = _PREFIX.unpack_from(data, position)
@@ -438,11 +460,13 @@ class ClientStream(_Call):
                 return
             stop = position + 5 + length
             if stop > len(data):
+                self._missing = stop - len(data)
                 break
             self._messages.append(data[position + 5 : stop])
             self._unread += length
             position = stop
-        self._partial = data[position:]
+        if position < len(data):
+            self._partial.append(data[position:])
         self._open_window(size)
         if self._messages:
             self._wake(self._reader)
@@ -478,7 +502,9 @@ class ClientStream(_Call):
 class _Connection(asyncio.Protocol):
     """One connection: `takes_calls` from the server's SETTINGS until it is lost or says goodbye."""
 
-    def __init__(self) -> None:
+    def __init__(self, ping_seconds: float, pong_seconds: float) -> None:
+        self._ping_seconds = ping_seconds
+        self._pong_seconds = pong_seconds
         self.loop = asyncio.get_running_loop()
         self.settled: asyncio.Future[None] = self.loop.create_future()
         self.takes_calls = False
@@ -530,7 +556,7 @@ class _Connection(asyncio.Protocol):
             self.send(call, _PREFIX.pack(0, len(request)) + request, True)
         if self._timer is None:
             self._heard = self.loop.time()
-            self._timer = self.loop.call_later(PING_SECONDS, self._check_silence)
+            self._timer = self.loop.call_later(self._ping_seconds, self._check_silence)
 
     def close(self, failure: RpcError | None = None) -> None:
         self.takes_calls = False
@@ -804,16 +830,16 @@ class _Connection(asyncio.Protocol):
         if not self._streams:
             return
         silent = self.loop.time() - self._heard
-        if silent < PING_SECONDS:
-            self._timer = self.loop.call_later(PING_SECONDS - silent, self._check_silence)
+        if silent < self._ping_seconds:
+            self._timer = self.loop.call_later(self._ping_seconds - silent, self._check_silence)
             return
         self.write(frames.ping(b"gauntlet"))
-        self._timer = self.loop.call_later(PONG_SECONDS, self._give_up, self._heard)
+        self._timer = self.loop.call_later(self._pong_seconds, self._give_up, self._heard)
 
     def _give_up(self, heard: float) -> None:
         self._timer = None
         if self._heard > heard:
             self._check_silence()
         elif self._transport is not None:
-            self._lose(RpcError(Code.UNAVAILABLE, f"the server has been silent for {PONG_SECONDS:g} s"))
+            self._lose(RpcError(Code.UNAVAILABLE, f"the server has been silent for {self._pong_seconds:g} s"))
             self._transport.abort()
