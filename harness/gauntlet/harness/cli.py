@@ -21,6 +21,7 @@ from click.core import ParameterSource
 from gauntlet.harness import completion
 from gauntlet.harness.bench.plan import BenchPlan
 from gauntlet.harness.cli_command import Group, option
+from gauntlet.harness.cli_ctl import ctl
 from gauntlet.harness.cli_errors import fail, in_a_line
 from gauntlet.harness.cli_utl import utl
 from gauntlet.harness.config import read_config
@@ -705,6 +706,7 @@ def list_tools() -> int:
     return 0
 
 
+main.add_command(ctl)
 main.add_command(utl)
 
 

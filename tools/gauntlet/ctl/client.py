@@ -1,0 +1,253 @@
+"""Calls to a cluster through any of several endpoints.
+
+Rules:
+
+1. One endpoint is used until it fails. Then all are dialed, the next one first and each other one
+   STAGGER_SECONDS later, and the first connection wins.
+2. A request is sent again only if it is a read or certainly had no effect.
+3. A user logs in before the first call, when the token is refused, and before each stream, where a refusal
+   would come too late.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager
+from typing import Any, NamedTuple
+
+from gauntlet.api import errors
+from gauntlet.api.errors import Code, RpcError
+from gauntlet.api.messages import MethodInfo, services
+from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.api.wire.http2_client import ClientStream, Http2Channel, Metadata
+from gauntlet.ctl.failure import TIMED_OUT, Exit, describe, failing
+from google.protobuf.message import Message
+
+STAGGER_SECONDS = 0.1
+RETRY_SECONDS = 0.05
+
+_METHODS = {method.name: method for method in services.values() if not method.service.startswith("grpc.")}
+_READS = {
+    *("Range", "LeaseTimeToLive", "LeaseLeases", "MemberList", "Status", "HashKV"),
+    *("Authenticate", "AuthStatus", "UserGet", "UserList", "RoleGet", "RoleList"),
+}
+_STALE_TOKEN = {e.message for e in (errors.INVALID_AUTH_TOKEN, errors.AUTH_OLD_REVISION, errors.USER_EMPTY)}
+
+
+class Access(NamedTuple):
+    """How a client proves who it is, and checks whom it talks to."""
+
+    tls: ssl.SSLContext | None
+    user: str
+    password: str
+    token: str = ""
+    server_name: str | None = None
+
+    def url(self, endpoint: str) -> str:
+        """An endpoint without a scheme, or a Unix socket, gets TLS if that is configured."""
+        if endpoint.startswith("unix:") and self.tls:
+            return endpoint.replace("unix", "unixs", 1)
+        if "://" in endpoint or endpoint.startswith(("unix:", "unixs:")):
+            return endpoint
+        host = "localhost" if endpoint.startswith(":") else ""
+        return f"{'https' if self.tls else 'http'}://{host}{endpoint}"
+
+
+class Limits(NamedTuple):
+    dial_seconds: float
+    call_seconds: float
+    keepalive_seconds: tuple[float, float]  # until a ping, and for its answer
+    request_bytes: int
+    response_bytes: int
+
+
+def _within(message: bytes, limit: int, verb: str) -> bytes:
+    if len(message) > limit:
+        raise RpcError(
+            Code.RESOURCE_EXHAUSTED, f"{verb} message larger than max ({len(message)} vs. {limit})"
+        )
+    return message
+
+
+class Stream:
+    """The responses of a streaming call, to iterate over."""
+
+    def __init__(self, wire: ClientStream, method: MethodInfo, limits: Limits) -> None:
+        self._wire = wire
+        self._method = method
+        self._limits = limits
+
+    def send(self, request: Message) -> None:
+        self._wire.post(_within(request.SerializeToString(), self._limits.request_bytes, "trying to send"))
+
+    def __aiter__(self) -> Stream:
+        return self
+
+    async def __anext__(self) -> Any:
+        message = await self._wire.receive()
+        if message is None:
+            raise StopAsyncIteration
+        return self._method.response.FromString(
+            _within(message, self._limits.response_bytes, "grpc: received")
+        )
+
+
+class Client:
+    """Methods are named without their service, as "Put". Calls raise RpcError, a failed login Failure."""
+
+    def __init__(
+        self,
+        endpoints: Sequence[str],
+        access: Access,
+        limits: Limits,
+        log: Callable[[str], None],
+        debug: bool,
+    ) -> None:
+        """ValueError for an endpoint that is not an address."""
+        self.endpoints = endpoints
+        self._access = access
+        self._limits = limits
+        self._log = log
+        self._debug = debug
+        self._channels = [
+            Http2Channel(
+                access.url(endpoint),
+                tls=access.tls,
+                server_name=access.server_name,
+                connect_seconds=limits.dial_seconds,
+                keepalive_seconds=limits.keepalive_seconds,
+            )
+            for endpoint in endpoints
+        ]
+        self._current: Http2Channel | None = None
+        self._logs_in = bool(access.user and access.password)
+        self._token = None if self._logs_in else access.token
+        self._warned: set[str] = set()
+
+    async def close(self) -> None:
+        for channel in self._channels:
+            await channel.close()
+
+    async def call(self, name: str, request: Message, seconds: float | None = None) -> Any:
+        """The response of a unary method. `seconds` replaces the usual time limit."""
+        if self._token is None:
+            with failing(Exit.BAD_CONNECTION):
+                async with asyncio.timeout(self._limits.dial_seconds):
+                    await self._log_in()
+        try:
+            async with asyncio.timeout(seconds or self._limits.call_seconds):
+                while True:
+                    try:
+                        return await self._ask(name, request, self._credentials())
+                    except RpcError as error:
+                        if not (self._logs_in and error.message in _STALE_TOKEN):
+                            raise
+                        # An empty name in the request itself is refused in the same words.
+                        if error.message == errors.USER_EMPTY.message and (self._token or "User" in name):
+                            raise
+                    await self._log_in()
+        except TimeoutError:
+            raise TIMED_OUT.fresh() from None
+
+    @asynccontextmanager
+    async def stream(self, name: str, request: Message, metadata: Metadata = ()) -> AsyncIterator[Stream]:
+        """One streaming call, begun with `request`. Waits for a connection without a time limit."""
+        if self._logs_in:
+            with failing(Exit.BAD_CONNECTION):
+                await self._log_in()
+        method, channel = _METHODS[name], await self._connected()
+        self._trace(method.path)
+        try:
+            wire = await channel.stream(method.path, None, (*metadata, *self._credentials()))
+            try:
+                stream = Stream(wire, method, self._limits)
+                stream.send(request)
+                if not method.client_streaming:
+                    await wire.half_close()
+                yield stream
+            finally:
+                wire.cancel()
+        except RpcError as error:
+            await self._failed(channel, error)
+            raise
+
+    def is_transient(self, error: RpcError) -> bool:
+        """Might another endpoint, or this one later, do better? A member that stops cancels its calls."""
+        if error.message == errors.NOT_SUPPORTED_FOR_LEARNER.message:
+            return len(self._channels) > 1
+        return error.code in (Code.UNAVAILABLE, Code.CANCELLED)
+
+    async def _log_in(self) -> None:
+        request = pb.AuthenticateRequest(name=self._access.user, password=self._access.password)
+        try:
+            self._token = (await self._ask("Authenticate", request, ())).token
+        except RpcError as error:
+            if error.message != errors.AUTH_NOT_ENABLED.message:
+                raise
+            self._token = ""
+
+    def _credentials(self) -> Metadata:
+        return (("token", self._token),) if self._token else ()
+
+    async def _ask(self, name: str, request: Message, metadata: Metadata) -> Any:
+        method = _METHODS[name]
+        sent = _within(request.SerializeToString(), self._limits.request_bytes, "trying to send")
+        while True:
+            channel = await self._connected()
+            self._trace(method.path)
+            try:
+                answer = await channel.unary(method.path, sent, None, metadata)
+                return method.response.FromString(
+                    _within(answer, self._limits.response_bytes, "grpc: received")
+                )
+            except RpcError as error:
+                await self._failed(channel, error)
+                repeatable = name in _READS or (error.definite and error.message != errors.UNHEALTHY.message)
+                if not (repeatable and self.is_transient(error)):
+                    raise
+
+    async def _failed(self, channel: Http2Channel, error: RpcError) -> None:
+        self._trace(describe(error))
+        if self.is_transient(error):
+            if channel is self._current:
+                self._current = None
+                self._channels.remove(channel)
+                self._channels.append(channel)
+            await asyncio.sleep(RETRY_SECONDS)
+
+    async def _connected(self) -> Http2Channel:
+        if self._current is not None:
+            return self._current
+
+        async def dial(rank: int, channel: Http2Channel) -> Http2Channel:
+            await asyncio.sleep(rank * STAGGER_SECONDS)
+            await channel.ready()
+            return channel
+
+        dials = [asyncio.create_task(dial(*each)) for each in enumerate(self._channels)]
+        try:
+            while not any(each.done() for each in dials):
+                try:
+                    await asyncio.wait(
+                        dials, timeout=self._limits.dial_seconds, return_when=asyncio.FIRST_COMPLETED
+                    )
+                finally:
+                    if not any(each.done() for each in dials):
+                        self._say_why_unconnected()
+            self._current = next(each for each in dials if each.done()).result()
+            return self._current
+        finally:
+            for each in dials:
+                each.cancel()
+
+    def _say_why_unconnected(self) -> None:
+        reasons = {channel.refusal.message for channel in self._channels if channel.refusal}
+        for reason in sorted(reasons - self._warned):
+            self._log(f"warning: {reason}")
+        self._warned |= reasons
+
+    def _trace(self, event: str) -> None:
+        if self._debug:
+            self._log(f"debug: {event}")

@@ -1,0 +1,78 @@
+"""Help and shell completion, which click makes from the commands. Nothing else loads click."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+from click.shell_completion import CompletionItem, get_completion_class, shell_complete
+from gauntlet.api.go_text import duration_text
+from gauntlet.ctl import COMPLETE, PROGRAM
+from gauntlet.ctl.commands import ROOT
+from gauntlet.ctl.failure import Failure
+from gauntlet.ctl.grammar import Command, Flag
+
+
+def described(command: Command = ROOT, *, completing: bool = False) -> click.Command:
+    """The command as click sees it. Global flags are listed once in the help, but completed everywhere."""
+    inherited = [flag for flag in command.inherited if completing or flag not in ROOT.flags]
+    params: list[click.Parameter] = [_option(flag) for flag in (*command.flags, *inherited)]
+    name = (PROGRAM, *command.path)[-1]
+    texts: dict[str, Any] = {"help": command.about, "short_help": command.about.partition("\n")[0]}
+    if command.commands:
+        children = [described(child, completing=completing) for child in command.commands.values()]
+        return click.Group(name, children, params=params, **texts)
+    if command.arguments:
+        kind = click.Path() if command.arguments == "FILE" else None
+        params.append(click.Argument(["words"], True, nargs=-1, metavar=command.arguments, type=kind))
+    return click.Command(name, params=params, **texts)
+
+
+def _option(flag: Flag) -> click.Option:
+    def offer(_context: click.Context, _param: click.Parameter, begun: str) -> list[CompletionItem]:
+        if flag.metavar == "FILE":
+            return [CompletionItem(begun, type="file")]
+        return [CompletionItem(word) for word in flag.offers if word.startswith(begun)]
+
+    match default := flag.default:
+        case True:
+            default = "true"
+        case float():
+            default = duration_text(default)
+        case tuple():
+            default = ",".join(default)
+    names = [f"--{flag.name}", *([f"-{flag.short}"] if flag.short else [])]
+    about = f"{flag.help}  [default: {default}]" if default else flag.help
+    if isinstance(flag.default, bool):
+        return click.Option(names, is_flag=True, help=about)
+    return click.Option(names, metavar=flag.metavar, help=about, shell_complete=offer)
+
+
+def help_text(command: Command, program: str) -> str:
+    name = " ".join((program, *command.path))
+    context = click.Context(
+        described(command), info_name=name, help_option_names=["-h", "--help"], max_content_width=100
+    )
+    more = f"\n\n`{program} options` lists the options that every command takes." if command.path else ""
+    return context.get_help() + more
+
+
+def options_text() -> str:
+    context = click.Context(
+        click.Command(PROGRAM, params=list(map(_option, ROOT.flags))), max_content_width=100
+    )
+    formatter = context.make_formatter()
+    context.command.format_options(context, formatter)
+    return formatter.getvalue().rstrip()
+
+
+def completion_script(shell: str) -> str:
+    kind = get_completion_class(shell)
+    if kind is None:
+        raise Failure(f"the installed click cannot complete in {shell}: pip install --upgrade click")
+    return kind(described(), {}, PROGRAM, COMPLETE).source()
+
+
+def complete(instruction: str) -> int:
+    """Answers a shell that runs the completion script; returns the exit code."""
+    return shell_complete(described(completing=True), {}, PROGRAM, COMPLETE, instruction)
