@@ -109,6 +109,7 @@ nav:
           - Flags: flags.md
           - Metrics: metrics.md
           - Data files: utl.md
+          - The v2 API: v2.md
 
   - Explanation:
       - What a verdict means: explanation/verdicts.md

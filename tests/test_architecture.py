@@ -39,6 +39,8 @@ PURE = [
     "gauntlet.reference.ports",
     "gauntlet.reference.peer_messages",
     "gauntlet.reference.services",
+    "gauntlet.reference.v2.layout",
+    "gauntlet.reference.v2.tree",
 ]
 
 # The one door of a PURE package: which module may import what of the world, and why.
@@ -61,6 +63,7 @@ BESIDE_THE_HOST: dict[str, set[str]] = {
     f"{SERVER}.listeners": {"socket"},
     f"{SERVER}.passwords": {"random"},
     f"{SERVER}.peers.endpoints": {"datetime"},
+    "gauntlet.reference.v2.encode": {"datetime"},
     # A process: its flags, environment, signals, memory and numbers.
     f"{SERVER}.main": {"os", "signal"},
     f"{SERVER}.life": {"signal"},

@@ -72,7 +72,10 @@ def size_text(size: int) -> str:
 
 def go_json(value: object) -> bytes:
     """As Go's encoding/json writes it."""
-    return json.dumps(value, ensure_ascii=False, separators=(",", ":")).translate(_ESCAPES).encode()
+    text = json.dumps(value, ensure_ascii=False, separators=(",", ":"))
+    for code, escape in _ESCAPES.items():  # str.translate is slow on long texts
+        text = text.replace(chr(code), escape)
+    return text.encode()
 
 
 def parse_duration(text: str) -> float:

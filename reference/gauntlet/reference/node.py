@@ -149,6 +149,7 @@ class Node:
         self.on_primary: Callable[[], None] = lambda: None
         """Called when this member, as the leader, has applied the first entry of its term."""
         self.late_heartbeats = 0
+        self.received_appends = 0
         self.leadership = Leadership(clock())
         self.commit_index = raft.status().commit
         self.learner = machine.cluster.is_learner(config.member_id)
@@ -392,6 +393,7 @@ class Node:
         if reason := objection(message, core):
             core.logger.warning(f"{core.id:x} dropped a message from {message.sender:x}: {reason}")
             return
+        self.received_appends += message.type is MessageType.APP
         try:
             self.raft.step(message)
         except (StepPeerNotFound, StepLocalMessage, ProposalDropped):

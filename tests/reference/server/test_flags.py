@@ -27,6 +27,7 @@ OTHERS = {
     "auto-compaction-mode": "revision",
     "auto-compaction-retention": "5m",
     "cipher-suites": "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
+    "discovery": "http://localhost:7777/token",
     "discovery-fallback": None,
     "enable-log-rotation": None,  # with a file, below
     "election-timeout": "3000",
@@ -37,11 +38,12 @@ OTHERS = {
     "log-level": "debug",
     "logger": None,
     "metrics": "extensive",
+    "proxy": "readonly",
     "tls-min-version": "TLS1.3",
     "tls-max-version": "TLS1.3",
     "v2-deprecation": "gone",
 }
-OWN_GROUPS = ("General", "Gauntlet")
+OWN_GROUPS = ("General", "Gauntlet", "The v2 API of etcd 3.4")
 # Flags that make sense only together.
 TOGETHER = {
     "experimental-raft-trace": ("--pre-vote=false",),
@@ -125,7 +127,7 @@ def test_default_and_another_value(name: str) -> None:
 NO_SETTING = {
     "discovery-srv",  # test_srv.py
     "discovery-srv-name",
-    "discovery-fallback",  # only its default, in etcd as well
+    "discovery-fallback",  # only with --discovery
     "initial-cluster",
     "log-rotation-config-json",
     "socket-reuse-address",

@@ -266,12 +266,16 @@ class HttpClientConnection(asyncio.Protocol):
 
     async def _push(self, piece: bytes, collector: _Collector, stall_timeout: float) -> bool:
         self.send_piece(piece)
+        await self.drain(stall_timeout)
+        return not (self.closed or collector.heard or collector.done.done())
+
+    async def drain(self, stall_timeout: float | None) -> None:
+        """Waits until the server has taken most of what was sent. HttpClientError after so many seconds."""
         try:
             async with asyncio.timeout(stall_timeout):
                 await self._writable.wait()
         except TimeoutError as error:
             raise HttpClientError(f"the server took nothing for {stall_timeout:g} s") from error
-        return not (self.closed or collector.heard or collector.done.done())
 
     async def _wait(self, collector: _Collector, timeout: float | None) -> HttpResponse:
         try:

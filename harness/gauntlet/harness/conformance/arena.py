@@ -30,6 +30,7 @@ from gauntlet.harness.conformance.talk import Place
 from gauntlet.harness.plan import SIMULATED
 from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.base import MemberDied, TargetError, TargetSpecError
+from gauntlet.harness.targets.programs import REFERENCE
 
 NEWEST: Version = (99, 0, 0)  # of a target that tells no version: it is held to every promise
 _THERE = 10.0  # seconds that somebody's cluster is given to answer: it runs already or it does not
@@ -102,6 +103,17 @@ class Arena:
                 except (OSError, ValueError):
                     self._pages = False
         return self._pages
+
+    async def has_v2(self, needs: Needs) -> bool:
+        """Does the cluster of these needs serve the v2 API? etcd has had no flag for it since 3.6."""
+        assert self.version is not None
+        if self.spec != REFERENCE and not (self.version < (3, 6, 0) and self._takes_flags):
+            return False
+        address = next(iter((await self.place(needs)).addresses.values()))
+        try:
+            return (await http1.request(address, "GET", "/v2/members")).status != 404
+        except (OSError, ValueError):
+            return await self.has_pages()  # if so, the case tells what is wrong
 
     async def after(self, needs: Needs, place: Place) -> None:
         """Tidies up behind a case, by throwing the cluster away where that is needed."""

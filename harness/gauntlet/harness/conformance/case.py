@@ -39,6 +39,7 @@ AREAS = (
     "limits",
     "errors",
     "kubernetes",
+    "v2",
 )
 PROFILES = {
     "etcd": AREAS,  # all that every etcd promises

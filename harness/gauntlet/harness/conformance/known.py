@@ -115,6 +115,12 @@ KNOWN: tuple[Known, ...] = (
         "issues/16380",
         "one txn puts a key and deletes it",
     ),
+    _known(
+        "v2.a_directory_is_given_a_ttl_and_expires_whole",
+        "3.5-3.5.37",
+        "issues/13589",
+        "the TTL of a directory cannot be updated",
+    ),
 )
 
 

@@ -95,6 +95,8 @@ async def run_case(case: Case, arena: Arena, nonce: str) -> Result:
         assert arena.version is not None
         if not case.offered_by(arena.version):
             return Result(case, Status.NOT_OFFERED, case.offered_text())
+        if case.area == "v2" and not await arena.has_v2(case.needs):
+            return Result(case, Status.NOT_OFFERED, "there is no v2 API")
         place = await arena.place(case.needs)
         if case.area in OVER_HTTP and not await arena.has_pages():
             return Result(case, Status.NOT_OFFERED, "there is no plain HTTP/1.1 for clients")

@@ -81,7 +81,8 @@ class Config:
 def check_together(given: Mapping[str, str]) -> None:
     """UsageError where flags need or exclude each other, or name two ways to the first members."""
     name, state = given.get("name", ""), given.get("initial-cluster-state", "new")
-    if "listen-client-urls" in given and "advertise-client-urls" not in given:
+    member = given.get("proxy", "off") == "off"
+    if member and "listen-client-urls" in given and "advertise-client-urls" not in given:
         raise UsageError("--advertise-client-urls is required when --listen-client-urls is set explicitly")
     if state not in ("new", "existing"):
         raise UsageError(f"--initial-cluster-state: {state!r} is neither new nor existing")
@@ -92,6 +93,8 @@ def check_together(given: Mapping[str, str]) -> None:
     ways = [bool(given.get(flag)) for flag in ("initial-cluster", "discovery-endpoints", "discovery-srv")]
     if ways[1] and (ways[0] or ways[2]):
         raise UsageError(CONFLICT)
+    if given.get("discovery") and any(ways):
+        raise UsageError("--discovery excludes --initial-cluster, --discovery-endpoints and --discovery-srv")
 
 
 def split_urls(flag: str, text: str) -> tuple[str, ...]:
@@ -150,6 +153,8 @@ def first_members(
     if more.discovery is not None:
         # Until the others are known; the members' ids come from the token of the discovery.
         return {name: sorted(peer_urls)}, more.discovery.token
+    if more.v2.discovery:
+        return {name: sorted(peer_urls)}, more.v2.discovery
     text = given.get("initial-cluster") or ",".join(f"{name}={url}" for url in peer_urls)
     token = given.get("initial-cluster-token", FLAGS["initial-cluster-token"].default)
     return parse_initial_cluster(text), token

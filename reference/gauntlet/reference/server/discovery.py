@@ -39,6 +39,11 @@ class DiscoveryError(Exception):
         super().__init__(f"failed to join discovery cluster ({reason})")
 
 
+class ClusterFullError(DiscoveryError):
+    def __init__(self) -> None:
+        super().__init__("discovery: cluster is full")
+
+
 class ServiceError(Exception):
     """The discovery service gave no answer, or an error."""
 
@@ -69,7 +74,7 @@ class Service(Protocol):
 async def discover(config: Config, log: Logger, files: Files) -> Config:
     """`config` with the members that discovery names, where it is asked for. DiscoveryError, UsageError."""
     settings = config.more.discovery
-    if settings is None:
+    if settings is None and not config.more.v2.discovery:
         return config
     if has_log(config, files):
         log.warn(
@@ -77,6 +82,10 @@ async def discover(config: Config, log: Logger, files: Files) -> Config:
             wal_dir=config.wal_dir or f"{config.data_dir}/member/wal",
         )
         return config
+    if settings is None:
+        from gauntlet.reference.v2.discovery import Directory
+
+        return replace(config, initial_cluster=await Directory(config, log).join())
     log.info("Bootstrapping cluster using v3 discovery.")
     # Here, because a member that is told its members has no use for gRPC's client, which is slow to load.
     from gauntlet.reference.server.discovery_client import GrpcService
@@ -163,7 +172,7 @@ class Discovery:
                 break
         else:
             if len(registered.members) >= size:
-                raise DiscoveryError("discovery: cluster is full")
+                raise ClusterFullError
         return size, registered, revision
 
     async def _size(self) -> int:

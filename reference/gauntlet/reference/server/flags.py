@@ -153,7 +153,7 @@ Clustering
   discovery-password string
     The password, if it isn't in --discovery-user.
   discovery-fallback string exit
-    What to do when discovery fails; `exit` is the only choice left.
+    What to do when the cluster of --discovery is full: `exit`, or become a v2 `proxy`.
   discovery-srv string
     Finds the first members in the SRV records of this domain.
   discovery-srv-name string
@@ -167,7 +167,7 @@ Clustering
   auto-compaction-mode string periodic
     Whether --auto-compaction-retention is a time (`periodic`) or a number of revisions (`revision`).
   v2-deprecation string write-only
-    Nothing to do: there is no v2 store.
+    Nothing to do: there is no v2 store, even with --enable-v2.
 
 Security
   cert-file string
@@ -295,6 +295,26 @@ Unsafe
     Makes this member a cluster of its own, with what it has. For when the others are lost.
   unsafe-no-fsync bool false
     Does not wait for the disk. What was acknowledged is lost when the machine fails.
+
+The v2 API of etcd 3.4
+  enable-v2 bool false
+    Serves the v2 API below /v2/, and keeps its data in the v3 store.
+  discovery string
+    Finds the first members at this URL, a directory of a server with the v2 API.
+  discovery-proxy string
+    The HTTP proxy through which --discovery is reached; for an http URL only.
+  proxy string off
+    With `on` or `readonly` the process is no member, and passes HTTP requests on to the members.
+  proxy-failure-wait int 5000
+    For how many milliseconds the proxy leaves out a member that has failed.
+  proxy-refresh-interval int 30000
+    After how many milliseconds the proxy asks again who the members are.
+  proxy-dial-timeout int 1000
+    How many milliseconds the proxy waits for a connection; 0 is no limit.
+  proxy-write-timeout int 5000
+    How many milliseconds the proxy waits for a member to take a request; 0 is no limit.
+  proxy-read-timeout int 0
+    How many milliseconds of silence the proxy accepts in an answer; 0 is no limit, as watches need.
 
 Gauntlet
   experimental-raft-trace string

@@ -56,6 +56,7 @@ class Front:
         tally: Tally,
         host: Host,
         turns: Turns,
+        v2: HttpHandler | None,
     ) -> None:
         more, clock = config.more, host.clock
         self.tally = tally
@@ -80,6 +81,7 @@ class Front:
             origins=more.web.cors,
             gateway=more.web.gateway,
             refuses_names=lambda: more.tls.client.client_cert_auth and node.machine.auth.enabled,
+            v2=v2,
         )
         limits = Limits(
             max_message_bytes=max_message,

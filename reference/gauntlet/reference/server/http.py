@@ -30,8 +30,9 @@ def client_web(
     origins: Iterable[str],
     gateway: bool,
     refuses_names: Callable[[], bool],
+    v2: HttpHandler | None = None,
 ) -> HttpHandler:
-    """The handler of the client port: `pages`, and with `gateway` the RPCs as JSON below /v3/.
+    """The client port: `pages`, `v2` below /v2/, and with `gateway` the RPCs as JSON below /v3/.
 
     `max_message` in bytes; `hosts` and `origins` as `--host-whitelist` and `--cors` give them.
     """
@@ -39,7 +40,9 @@ def client_web(
 
     def handle(request: HttpRequest, responder: HttpResponder) -> None:
         path = request.path
-        if not (gateway and path.startswith(("/v3/", "/v3beta/"))):
+        if v2 is not None and path.startswith("/v2/"):
+            v2(request, responder)
+        elif not (gateway and path.startswith(("/v3/", "/v3beta/"))):
             if gateway and path == "/v3":
                 redirect(request, responder, "/v3/")
             else:

@@ -41,9 +41,9 @@ async def look_around(
         url for name, urls in config.initial_cluster.items() if name != config.name for url in urls
     )
     if config.initial_cluster_state == "existing":
-        if config.more.discovery is not None:
+        if config.more.discovery is not None or config.more.v2.discovery:
             raise UsageError("discovery URL should not be set when joining existing initial cluster")
-        found = await _first_answer(others, JOIN_TIMEOUT, tls)
+        found = await first_answer(others, JOIN_TIMEOUT, tls)
         if found is None:
             raise UsageError(
                 "cannot fetch cluster info from peer urls: "
@@ -53,7 +53,7 @@ async def look_around(
             raise UsageError("incompatible with current running cluster")
         return found
     if config.name in config.initial_cluster:
-        found = await _first_answer(others, FOUND_TIMEOUT, tls)
+        found = await first_answer(others, FOUND_TIMEOUT, tls)
         own = membership.member_id(config.initial_cluster[config.name], config.initial_cluster_token)
         if found is not None and any(member.id == own and member.client_urls for member in found.members):
             raise UsageError(f"member {own:x} has already been bootstrapped")
@@ -65,9 +65,10 @@ def has_log(config: Config, files: Files) -> bool:
     return bool(segments_in(files, wal_directory(config.data_dir, config.wal_dir)))
 
 
-async def _first_answer(
+async def first_answer(
     urls: Iterable[str], timeout: float, tls: ssl.SSLContext | None
 ) -> ExistingCluster | None:
+    """The cluster as the first of these peer URLs to answer knows it; `timeout` seconds for each."""
     for url in urls:
         answer = await _get(url, "/members", timeout, tls)
         if answer is None:

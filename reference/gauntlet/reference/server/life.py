@@ -7,17 +7,17 @@ import gc
 import signal
 import sys
 from collections.abc import Callable
-from typing import Any
+from typing import Any, NoReturn
 
 from gauntlet.reference.membership import ClusterConfigError
 from gauntlet.reference.ports import DiskFailedError
 from gauntlet.reference.server.announce import described
 from gauntlet.reference.server.config import Config
-from gauntlet.reference.server.discovery import DiscoveryError, discover
+from gauntlet.reference.server.discovery import ClusterFullError, DiscoveryError, discover
 from gauntlet.reference.server.disk import DataDirError
 from gauntlet.reference.server.flags import UsageError
 from gauntlet.reference.server.host import Host
-from gauntlet.reference.server.join import look_around
+from gauntlet.reference.server.join import has_log, look_around
 from gauntlet.reference.server.listeners import Listeners
 from gauntlet.reference.server.log import Logger
 from gauntlet.reference.server.member import Member
@@ -59,11 +59,29 @@ async def run(config: Config, log: Logger, host: Host) -> int:
         for number in (signal.SIGTERM, signal.SIGINT):
             asyncio.get_running_loop().add_signal_handler(number, stop.set)
 
-    reason = await live_in(config, log, host, stop, loaded)
+    if config.more.v2.proxy != "off":
+        if not has_log(config, host.files):
+            await run_proxy(config, log, host)
+        log.warn("--proxy is ignored: the data directory is that of a member")
+    try:
+        reason = await live_in(config, log, host, stop, loaded)
+    except ClusterFullError:
+        if not config.more.v2.proxy_if_full:
+            raise
+        log.warn("discovery cluster is full, falling back to proxy")
+        await run_proxy(config, log, host)
     if reason is None:
         return 0
     print(f"gauntlet-etcd: {reason}", file=sys.stderr)
     return EXIT_FAILED
+
+
+async def run_proxy(config: Config, log: Logger, host: Host) -> NoReturn:
+    """The process as a v2 proxy. It has nothing to save, so signals just end it."""
+    from gauntlet.reference.v2.proxy import Proxy
+
+    gc.enable()
+    await Proxy(config, log, host).run()
 
 
 async def live_in(

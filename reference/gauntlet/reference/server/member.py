@@ -108,6 +108,11 @@ class Member:
         self._tally.disk = boot.disk.tally
         self._tally.promotions = self._api.cluster.promotions
         self._tally.received_snapshots = self._peers.received_snapshots
+        self._v2 = None
+        if config.more.v2.enabled:
+            from gauntlet.reference.v2.api import V2Api
+
+            self._v2 = V2Api(config, log, self._api, self._passwords, self._peers.peers, host.clock.wall)
         self._front = Front(
             config,
             log,
@@ -118,6 +123,7 @@ class Member:
             self._tally,
             host,
             self._turns,
+            self._v2,
         )
         self._upkeep = Upkeep(config, log, self.node, self._tls.dial, self._tally)
         serve_hashes(self._peers.routes, self.node, self._turns)
@@ -264,6 +270,8 @@ class Member:
         self.driver.tick()
         await self._publish()
         await self._upkeep.initial_check(self.restarted)
+        if self._v2 is not None:
+            self._v2.start()
         await self._front.listen(self._listeners)
         self._upkeep.start()
         self.log.info("ready to serve client requests")
@@ -276,6 +284,8 @@ class Member:
         self._listeners.close()
         await self._upkeep.stop()
         await self._front.close(0.5)
+        if self._v2 is not None:
+            await self._v2.stop()
         await self._peers.stop()
         await self._peer_server.close(0.1)
         await self._versions.close()

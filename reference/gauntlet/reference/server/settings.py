@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from gauntlet.api.go_text import parse_bool, parse_duration
+from gauntlet.api.wire.http1_client import Origin
 from gauntlet.reference.server.flags import FLAGS, UsageError
 from gauntlet.reference.server.peers.links import LEAST_TIMEOUT
 
@@ -121,6 +122,22 @@ class Discovery:
 
 
 @dataclass(frozen=True, slots=True)
+class V2Settings:
+    """What etcd 3.4 had for v2. URLs are empty where not given; seconds, 0 for no limit."""
+
+    enabled: bool
+    discovery: str
+    discovery_proxy: str
+    proxy_if_full: bool
+    proxy: str  # off, on or readonly
+    proxy_failure_wait: float
+    proxy_refresh: float
+    proxy_dial_timeout: float
+    proxy_write_timeout: float
+    proxy_read_timeout: float
+
+
+@dataclass(frozen=True, slots=True)
 class Settings:
     tls: TlsSettings
     web: WebSettings
@@ -128,6 +145,7 @@ class Settings:
     upkeep: UpkeepSettings
     sockets: SocketSettings
     discovery: Discovery | None
+    v2: V2Settings
     features: dict[str, tuple[str, bool]]
     """Stage and state of the feature gates, by name."""
 
@@ -172,6 +190,7 @@ def read(given: Mapping[str, str], urls: Callable[[str, str], tuple[str, ...]]) 
             write_timeout=max(LEAST_TIMEOUT, flags.seconds("raft-write-timeout")),
         ),
         discovery=_discovery(flags),
+        v2=_v2(flags),
         features=features,
     )
 
@@ -331,9 +350,40 @@ def _features(flags: _Flags) -> dict[str, tuple[str, bool]]:
     return gates
 
 
+def _v2(flags: _Flags) -> V2Settings:
+    def seconds(name: str) -> float:
+        return int(flags.text(name)) / 1000
+
+    url, proxy = flags.text("discovery"), flags.text("discovery-proxy")
+    if proxy and "://" not in proxy:
+        proxy = f"http://{proxy}"
+    for flag, text in (("discovery", url), ("discovery-proxy", proxy)):
+        try:
+            if text:
+                Origin.parse(text)
+        except ValueError as error:
+            raise UsageError(f"--{flag}: {error}") from None
+    if proxy and url and not url.startswith("http://"):
+        raise UsageError("--discovery-proxy works only with an http URL in --discovery")
+    if not seconds("proxy-refresh-interval"):
+        raise UsageError("--proxy-refresh-interval must be >0")
+    return V2Settings(
+        enabled=flags.truth("enable-v2"),
+        discovery=url,
+        discovery_proxy=proxy,
+        proxy_if_full=flags.text("discovery-fallback") == "proxy",
+        proxy=_one_of(flags, "proxy", ("off", "on", "readonly")),
+        proxy_failure_wait=seconds("proxy-failure-wait"),
+        proxy_refresh=seconds("proxy-refresh-interval"),
+        proxy_dial_timeout=seconds("proxy-dial-timeout"),
+        proxy_write_timeout=seconds("proxy-write-timeout"),
+        proxy_read_timeout=seconds("proxy-read-timeout"),
+    )
+
+
 def _discovery(flags: _Flags) -> Discovery | None:
     fallback = _one_of(flags, "discovery-fallback", ("exit", "proxy"))
-    if fallback == "proxy":
+    if fallback == "proxy" and not flags.text("discovery"):
         raise UsageError(
             f'v2 proxy is deprecated, and --discovery-fallback can\'t be configured as "{fallback}"'
         )

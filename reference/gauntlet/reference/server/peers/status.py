@@ -27,6 +27,7 @@ class PeerStatus:
     last_seen: float = -math.inf
     round_trip: float | None = None
     """Seconds a probe took, smoothed; None before the first."""
+    sent_appends: int = 0
     sent_bytes: int = 0
     received_bytes: int = 0
     sent_failures: int = 0

@@ -115,6 +115,7 @@ class Peer:
             else:
                 self._post(message)
         if to_appends:
+            self.status.sent_appends += len(to_appends)
             appends.send(to_appends)
         if to_others:
             others.send(to_others)

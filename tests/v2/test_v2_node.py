@@ -1,0 +1,118 @@
+"""What follows from keeping v2 in the v3 store: races, snapshots, compactions, v3's users and clients."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from support import wait_until
+from v2_servers import Server, encoded
+
+pytestmark = pytest.mark.chaos
+PREFIX = {"key": encoded("/_etcd/v2/"), "range_end": encoded("/_etcd/v20")}
+
+
+def test_without_its_flags_nothing_of_v2_is_loaded() -> None:
+    code = "import sys, gauntlet.reference.server.life; sys.exit('gauntlet.reference.v2' in sys.modules)"
+    subprocess.run([sys.executable, "-c", code], check=True)
+
+
+def increment(member: Server, times: int) -> list[int]:
+    """The values that it is known to have written."""
+    written: list[int] = []
+    while len(written) < times:
+        member.ask("POST", "/v2/keys/queue")
+        old = int(member.get("/counter").json().get("node", {"value": 0})["value"])
+        if member.put("/counter", value=old + 1, prevValue=old).status == 200:
+            written.append(old + 1)
+    return written
+
+
+def history(member: Server, last: int) -> list[dict]:
+    with member.open("GET", "/v2/keys/?wait=true&stream=true&recursive=true&waitIndex=2") as stream:
+        return [json.loads(stream.readline()) for _ in range(2, last + 1)]
+
+
+def test_three_members_agree_through_races_snapshots_and_restarts(server: Callable[..., Server]) -> None:
+    members = first, second, third = [server() for _ in range(3)]
+    flags = ["--initial-cluster", ",".join(each.listed for each in members)]
+    flags += ["--snapshot-count=5", "--snapshot-catchup-entries=1"]
+    for member in [each.start(*flags) for each in members]:
+        member.ready()
+    wait_until(lambda: first.put("/counter", value=0, prevExist=False).status != 500)
+    with ThreadPoolExecutor(6) as pool:
+        written = [value for own in pool.map(increment, members * 2, [4] * 6) for value in own]
+    third.stop(kill=False)
+    written += increment(first, 8)
+    revision = first.v3("kv/range", **PREFIX, count_only=True)["header"]["revision"]
+    first.v3("kv/compaction", revision=revision, physical=True)
+    written += increment(third.start(*flags).ready(), 1)
+    assert "restored snapshot" in third.log.read_text()
+    second.stop()
+    written += increment(second.start(*flags).ready(), 1)
+
+    last = second.index
+    events = history(first, last)
+    assert history(second, last) == history(third, last) == events
+    assert [event["node"]["modifiedIndex"] for event in events] == list(range(2, last + 1))
+    swaps = [int(event["node"]["value"]) for event in events if event["action"] == "compareAndSwap"]
+    assert swaps == list(range(1, len(swaps) + 1))
+    assert sorted(written) == sorted(set(swaps) & set(written))
+    queue = [event["node"] for event in events if event["node"]["key"].startswith("/queue/")]
+    assert third.get("/queue").json()["node"]["nodes"][: len(queue)] == queue
+
+
+def test_v2_is_no_way_around_the_authentication_of_v3(server: Callable[..., Server]) -> None:
+    member = server().alone()
+    for name, kind in (("root", ""), ("other", ""), ("reader", "READ"), ("writer", "READWRITE")):
+        member.v3("auth/role/add", name=name)
+        member.v3("auth/user/add", name=name, password="p")
+        member.v3("auth/user/grant", user=name, role=name)
+        if kind:
+            member.v3("auth/role/grant", name=name, perm={"permType": kind, **PREFIX})
+    with member.open("GET", "/v2/keys/a?wait=true") as from_before:
+        member.v3("auth/enable")
+        assert member.put("/a", "writer:p", value="secret").status == 201
+        assert from_before.read() == b""
+    for user, status in {"": 401, "other:p": 401, "writer:x": 401, "nobody:p": 401, "reader:p": 200}.items():
+        for page in ("keys/a", "members", "machines", "stats/self", "auth/users", "auth/enable"):
+            assert member.ask("GET", f"/v2/{page}", user=user).status == status, (user, page)
+        assert member.put("/a", user).status == 401
+    assert member.ask("DELETE", "/v2/members/abc", user="writer:p").status == 401
+    assert member.ask("DELETE", "/v2/members/abc", user="root:p").status == 404
+    assert member.put("/a", "writer:p", ttl=0).status == 200
+    wait_until(lambda: member.get("/a", "reader:p").status == 404, "the key to expire")
+
+
+def test_large_and_hostile_requests_fail_alone(server: Callable[..., Server]) -> None:
+    member = server().alone()
+    large = "x" * 500_000
+    assert [member.put(f"/large/{key}", value=large).status for key in "aabc"] == [201, 200, 201, 201]
+    assert [node["value"] for node in member.get("/large").json()["node"]["nodes"]] == [large] * 3
+    assert member.put("/more", value=large * 2).json()["cause"] == "etcdserver: request is too large"
+    assert [member.put("/d" * depth).status for depth in (128, 129, 20_000)] == [201, 400, 414]
+    assert member.get("/d", recursive=True).text.count('"key"') == 128
+    assert member.put("/t", ttl=2**64 - 1).status == 201
+    assert member.ask("PUT", "/v2/keys/%ff", "value=%ff").json()["node"]["value"] == "\ufffd"
+    for body in ("[" * 50_000, '{"user":"u","password":"\\ud800"}', '{"user":"u","roles":[1]}'):
+        assert member.ask("PUT", "/v2/auth/users/u", body).status == 400
+
+    # A member that died while it waited for its turn holds nobody up for long.
+    ticket = encoded("/_etcd/v2/waiting/dead")
+    member.v3("kv/put", key=ticket)
+    assert member.put("/t").status == 200
+    assert "kvs" not in member.v3("kv/range", key=ticket)
+
+    for key in ("keys//t", "index"):
+        member.v3("kv/put", key=encoded(f"/_etcd/v2/{key}"), value=encoded("no JSON"))
+        assert (member.get("/t").status, member.put("/t").status) == (500, 500)
+    member.v3("kv/deleterange", **PREFIX)
+    made = member.put("/t").text
+    wait_until(lambda: member.get("/t", wait=True, waitIndex=2).text == made, "the index to begin anew")
+    member.stop(kill=False)
+    assert member.process.returncode == 0
+    assert "Traceback" not in member.log.read_text()
