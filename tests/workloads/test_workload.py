@@ -88,6 +88,21 @@ def test_what_is_beside_starts_again_when_it_breaks(make_client: Make) -> None:
     assert begun[0] is not etcd
 
 
+def test_a_mistake_in_what_is_beside_is_told(make_client: Make) -> None:
+    class Wrong(Walk):
+        @beside
+        async def look(self, etcd: Client) -> None:
+            raise KeyError("mine")
+
+    async def turn() -> bool:
+        await asyncio.sleep(0)
+        return False
+
+    one = Wrong(make_client()[0], Settings(1, 1), Place(0, ["m1"], lambda _member: make_client()[0]))
+    with pytest.raises(KeyError, match="mine"):
+        asyncio.run(one.live(turn))
+
+
 def test_a_run_does_things_never_rarely_or_mostly() -> None:
     shares = {Swarm(seed).share("delete") for seed in range(60)}
     assert shares == {0.0, 0.05, 0.3, 0.8}

@@ -37,6 +37,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from itertools import count
+from math import inf
 from typing import Any
 
 from gauntlet.api import errors
@@ -174,6 +175,7 @@ class Node:
         """The entry that is applied in steps."""
         self._ready_at = 0.0
         self._last_tick = clock()
+        self._in_doubt_until = -inf
         self._log_cut_at = self._saved_index = storage.first_index() - 1
         self._uncut_bytes = 0  # in the log in memory, since it was cut
         self._unsaved_bytes = 0  # in the log, since it began anew
@@ -323,10 +325,11 @@ class Node:
             self._compacting.append((job, then))
 
     def ensure_leadership(self, then: Callable[[bool], None]) -> None:
-        """Tells `then` whether this member may act as the leader, asking a quorum if it has stalled."""
+        """Tells `then` whether this member may act as the leader, asking a quorum if it has stalled.
+        Raft counts ticks, not time: after a stall it takes two election time-outs more to miss its quorum."""
         if not self.is_leader:
             then(False)
-        elif self.ticking:
+        elif self.ticking and self._clock() > self._in_doubt_until:
             then(True)
         else:
             self.read(lambda error: then(error is None and self.is_leader))
@@ -353,6 +356,8 @@ class Node:
         """One heartbeat interval has passed."""
         now = self._clock()
         stalled = not self.ticking
+        if stalled:
+            self._in_doubt_until = now + 2 * self.config.election_timeout
         self.late_heartbeats += self.is_leader and now - self._last_tick > 2 * self.config.tick_seconds
         self.raft.tick()
         self.proposals.expire(now, self._timeout_reason)

@@ -271,3 +271,20 @@ def test_a_deposed_leader_has_no_lease_revoked_by_the_next(
     cluster.tick(10)
 
     assert set(new.node.machine.lessor.ids()) == alive
+
+
+def test_a_leader_that_stood_still_says_nothing_of_leases_on_its_own(world: MakeWorld) -> None:
+    """Its first tick does not make it the leader again. Found by the simulator, with seed 500120."""
+    cluster = world(3)
+    old = grant(cluster)
+    (lease_id,) = old.node.machine.lessor.ids()
+    cluster.down.add(old.id)
+    assert cluster.ask(cluster.leader(), lease_revoke=pb.LeaseRevokeRequest(ID=lease_id)).error is None
+    old.node.tick()
+    answers: list[object] = []
+    service = LeaseService(old.node, Guard(old.node), Quota(old.node, 1 << 30), Elsewhere())
+    service.local_renew(lease_id, answers.append)
+    service.local_time_to_live(pb.LeaseTimeToLiveRequest(ID=lease_id), answers.append)
+    cluster.down.clear()
+    cluster.tick(10)
+    assert answers == [errors.NOT_LEADER] * 2

@@ -226,6 +226,9 @@ class Workload:
                     break
             while await turn():
                 await self._step()
+            for task in around:
+                if task.done():  # only by a mistake in the workload, which must not pass for a run
+                    task.result()
         finally:
             for task in around:
                 task.cancel()

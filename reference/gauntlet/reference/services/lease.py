@@ -95,11 +95,14 @@ class LeaseService(Service):
             self.fill(result.header)
             reply(result)
 
-        def serve() -> None:
-            if self.node.is_leader:
-                self.local_time_to_live(request, answer)
-            else:
+        def looked_up(result: pb.LeaseTimeToLiveResponse | RpcError) -> None:
+            if result is errors.NOT_LEADER:
                 self._leader.time_to_live(request, answer)
+            else:
+                answer(result)
+
+        def serve() -> None:
+            self.local_time_to_live(request, looked_up)
 
         if request.keys:
             check = self.guard.permissions.check_lease_reads
@@ -108,7 +111,7 @@ class LeaseService(Service):
             self.guard.require_user(context, serve, reply)
 
     def local_time_to_live(self, request: pb.LeaseTimeToLiveRequest, then: LookedUp) -> None:
-        """The leader's own answer, once it has applied everything committed."""
+        """The leader's own answer, once it has applied everything committed. NOT_LEADER."""
 
         def look(error: RpcError | None) -> None:
             if error is not None:
@@ -134,7 +137,9 @@ class LeaseService(Service):
                 yield
             then(response)
 
-        self.node.when_applied(look)
+        self.node.ensure_leadership(
+            lambda leading: self.node.when_applied(look) if leading else then(errors.NOT_LEADER)
+        )
 
     def renew(self, context: Context, lease_id: int, then: Renewed) -> None:
         """Renews here if this member leads, else through the leader; for who may write the lease's keys."""
@@ -147,24 +152,14 @@ class LeaseService(Service):
         )
 
     def _renew(self, lease_id: int, then: Renewed) -> None:
-        if not self.node.is_leader:
-            self._leader.renew(lease_id, then)
-            return
-
         def renewed(result: int | RpcError) -> None:
             if result == errors.NOT_LEADER:
-                # Elected, but without an entry of its own term applied; or deposed meanwhile.
+                # Or elected, but without an entry of its own term applied.
                 self._leader.renew(lease_id, then)
             else:
                 then(result)
 
-        def lead(leading: bool) -> None:
-            if leading:
-                self.local_renew(lease_id, renewed)
-            else:
-                then(errors.NOT_LEADER)
-
-        self.node.ensure_leadership(lead)
+        self.local_renew(lease_id, renewed)
 
     def local_renew(self, lease_id: int, then: Renewed) -> None:
         """Renews in this member's lessor. A lease not there yet may be in an entry not applied yet."""
@@ -192,10 +187,15 @@ class LeaseService(Service):
             else:
                 then(ttl)
 
-        if node.config.fast_keep_alive and lessor.lookup(lease_id) is not None:
-            applied(None)
-        else:
-            node.when_applied(applied)
+        def lead(leading: bool) -> None:
+            if not leading:
+                then(errors.NOT_LEADER)
+            elif node.config.fast_keep_alive and lessor.lookup(lease_id) is not None:
+                applied(None)
+            else:
+                node.when_applied(applied)
+
+        node.ensure_leadership(lead)
 
     def keep_alive(self, stream: ServerStream) -> KeepAliveStream:
         return KeepAliveStream(self, stream)
