@@ -15,6 +15,7 @@ import grpc
 import pytest
 from gauntlet.api.messages import authpb
 from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.harness.tools.cache import cached
 from support import DEADLINE, REFERENCE, free_port
 
 TOKEN = "files"
@@ -111,6 +112,20 @@ class Member:
     def everything(self) -> dict[bytes, bytes]:
         request = pb.RangeRequest(key=b"\0", range_end=b"\0")
         return {kv.key: kv.value for kv in self.call("KV/Range", request, pb.RangeResponse).kvs}
+
+
+def upstream(tool: str, version: str, program: str, *arguments: object) -> tuple[int, str]:
+    """Exit code and stdout of a program in the cache; skips the test where there is none."""
+    path = cached(tool, version, program)
+    if path is None:
+        pytest.skip(f"there is no {program}: gauntlet tools install {tool}@{version}")
+    command = [str(path), *map(str, arguments)]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE, check=False)
+    return done.returncode, done.stdout
+
+
+def sound(database: Path) -> None:
+    assert upstream("bbolt", "1.5.0", "bbolt", "check", database) == (0, "OK\n")
 
 
 def fill(member: Member) -> None:

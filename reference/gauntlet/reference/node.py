@@ -299,13 +299,17 @@ class Node:
         self.when_whole(copy)
 
     def defragment(self, then: Callable[[str | None], None]) -> None:
-        """Gives the free pages of the database back; `then` hears None, or what went wrong."""
+        """Gives the free pages of the database back, also those that a compaction has freed just now; `then`
+        hears None, or what went wrong."""
 
         def done(problem: str | None) -> None:
             self.machine.backend.follow(self._disk.sizes)
             then(problem)
 
-        self._disk.defragment(done)
+        def commit() -> None:
+            self._disk.commit(self.take_changes() or {}, lambda: self._disk.defragment(done))
+
+        self.when_whole(commit)
 
     def when_index_applied(self, index: int, done: Done) -> Callable[[], None]:
         """Calls `done` once this member has applied `index`; the result gives up waiting."""

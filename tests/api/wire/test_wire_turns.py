@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Iterator
 from itertools import groupby
 from types import SimpleNamespace
@@ -96,6 +97,19 @@ def test_tiny_messages_of_one_stream_take_turns(frame_clients: Callable[[], Any]
         assert len(seen) - before <= 10 + MESSAGES_A_LOOK
     assert len(seen) == 1001
     assert 30 < turns < 100
+
+
+def test_a_call_that_is_answered_leaves_nothing_for_the_collector(frame_clients: Callable[[], Any]) -> None:
+    client = frame_clients()
+    method = Method(PUT, pb.PutRequest, pb.PutResponse, unary=lambda context, request, reply: reply(b""))
+    dispatcher = Dispatcher({PUT: method}, None, Limits(), Deadlines(lambda when: None))
+    connection = Connection(dispatcher.accept, lambda: None, Limits())
+    connection.receive(client.opening() + client.request(1, PUT), 0.0)
+    call = connection.streams[1]
+    connection.receive(frames.frame(frames.DATA, frames.END_STREAM, 1, bytes(5)), 0.0)
+    unheld = object()
+    counts = sys.getrefcount(call), sys.getrefcount(unheld)
+    assert counts[0] == counts[1]
 
 
 def test_long_work_takes_turns_with_other_work_and_what_has_just_come_is_not_behind_it() -> None:

@@ -54,14 +54,15 @@ def test_every_fault_takes_effect(
     assert [record for record in lines.lines if not record["evidence"]["took_effect"]] == []
 
 
+@pytest.mark.parametrize(("old", "new"), [("3.6", "3.7"), ("3.6", "reference"), ("3.7", "reference")])
 def test_a_cluster_goes_to_the_next_release_and_back(
-    run: Run, lines: Any, carried_out: Any, tmp_path: Path
+    old: str, new: str, run: Run, lines: Any, carried_out: Any, tmp_path: Path
 ) -> None:
     """All of its members, so that it has to agree to go back."""
     versions = {each[:3]: each for each in cache.versions("etcd")}
     if not versions.keys() >= {"3.6", "3.7"}:
         pytest.skip("there is no etcd of 3.6 and of 3.7 in the cache")
-    old, new = versions["3.6"], versions["3.7"]
+    old, new = versions[old], versions.get(new, new)
     options = TargetOptions(directory=tmp_path, toxiproxy="embedded")
     target = create_target(f"etcd:{old},{old},{old},{new}", options)
     params = {"members": target.member_names, "rolling": True}

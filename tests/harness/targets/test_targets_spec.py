@@ -61,7 +61,7 @@ def test_a_program_for_each_member(tmp_path: Path) -> None:
     [
         ("etcd:3.6.17,3.7.4", "names 2 programs for 3 members"),
         ("etcd:3.5.36,3.6.17,3.7.4", "3.5.36 and 3.7.4 cannot be in one cluster"),
-        ("etcd:3.6.17,reference,3.6.17", "reference and 3.6.17 cannot be in one cluster"),
+        ("etcd:3.5.36,reference,3.5.36", "3.5.36 and reference cannot be in one cluster"),
     ],
 )
 def test_programs_that_cannot_be_together(tmp_path: Path, spec: str, why: str) -> None:

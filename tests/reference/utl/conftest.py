@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 
 import pytest
 from gauntlet.harness.tools.cache import cached
@@ -32,12 +33,21 @@ def releases(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Etcd]:
     return release
 
 
-@pytest.fixture(params=VERSIONS)
+@pytest.fixture(params=[*VERSIONS, "ours"])
 def etcd(request: pytest.FixtureRequest, releases: Callable[[str], Etcd]) -> Etcd:
-    """Each release, with the directory that it left."""
-    return releases(request.param)
+    """Each release, with the directory that it left; and the node's."""
+    return request.getfixturevalue("ours") if request.param == "ours" else releases(request.param)
 
 
 @pytest.fixture
 def newest(releases: Callable[[str], Etcd]) -> Etcd:
     return releases(VERSIONS[0])
+
+
+@pytest.fixture(scope="session")
+def ours(releases: Callable[[str], Etcd], tmp_path_factory: pytest.TempPathFactory) -> Etcd:
+    """The programs of the newest release, with a directory that the node left."""
+    etcd = replace(releases(VERSIONS[0]), data=tmp_path_factory.mktemp("ours") / "data")
+    with etcd.start_ours(etcd.data, "--snapshot-count", "100") as member:
+        fill(member)
+    return etcd

@@ -4,25 +4,16 @@ from __future__ import annotations
 
 import signal
 import subprocess
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness import cli
-from gauntlet.harness.tools.cache import cached
-from released_etcd import Etcd, Member, fill
-from support import DEADLINE
+from released_etcd import Etcd, Member, fill, sound
+from support import DEADLINE, wait_until
 
 pytestmark = [pytest.mark.upstream, pytest.mark.slow]
-
-
-def sound(data: Path) -> None:
-    bbolt = cached("bbolt", "1.5.0", "bbolt")
-    if bbolt is None:
-        pytest.skip("there is no bbolt: gauntlet tools install bbolt")
-    command = [str(bbolt), "check", str(data / "member/snap/db")]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE, check=False)
-    assert done.stdout == "OK\n", done.stderr
 
 
 def put(member: Member, key: bytes) -> None:
@@ -48,7 +39,7 @@ def test_members_take_turns_on_a_directory(etcd: Etcd, how: signal.Signals, tmp_
             compact = pb.CompactionRequest(revision=member.hash_kv().header.revision - 10, physical=True)
             member.call("KV/Compact", compact, pb.CompactionResponse)
             wanted, hashed = member.everything(), member.hash_kv().hash
-        sound(data)
+        sound(data / "member/snap/db")
         if etcd.version.startswith("3.7"):
             assert etcd.utl("snapshot", "status", data / "member/snap/db").returncode == 0
 
@@ -59,7 +50,7 @@ def test_a_directory_of_ours_is_etcds(etcd: Etcd, tmp_path: Path) -> None:
     with etcd.start_ours(data, "--snapshot-count=100") as member:
         fill(member)
         wanted, hashed = member.everything(), member.hash_kv()
-    sound(data)
+    sound(data / "member/snap/db")
     if etcd.version.startswith("3.7"):  # older ones refuse the cluster's version
         said = etcd.utl("hashkv", data / "member/snap/db")
         assert said.stdout == f"{hashed.hash}, {hashed.hash_revision}, {hashed.compact_revision}\n"
@@ -72,28 +63,70 @@ def test_a_directory_of_ours_is_etcds(etcd: Etcd, tmp_path: Path) -> None:
             assert list(users.users) == ["eve"]
 
 
-def test_a_snapshot_of_ours_restores_into_etcd_and_the_reverse(newest: Etcd, tmp_path: Path) -> None:
+def test_a_snapshot_of_ours_restores_into_etcd_and_the_reverse(etcd: Etcd, tmp_path: Path) -> None:
     data, saved = tmp_path / "ours", tmp_path / "saved"
-    etcdctl = newest.programs / "etcdctl"
+    etcdctl = etcd.programs / "etcdctl"
     flags = (
         "--name",
         "m",
         "--initial-cluster",
-        f"m={newest.peer}",
+        f"m={etcd.peer}",
         "--initial-advertise-peer-urls",
-        newest.peer,
+        etcd.peer,
     )
-    with newest.start_ours(data) as member:
+    with etcd.start_ours(data) as member:
         fill(member)
         command = [str(etcdctl), "--endpoints", member.endpoint, "snapshot", "save", str(saved)]
         subprocess.run(command, check=True, timeout=DEADLINE, capture_output=True)
         wanted, hashed = member.everything(), member.hash_kv().hash
     theirs, ours = tmp_path / "theirs", tmp_path / "again"
-    done = newest.utl("snapshot", "restore", saved, "--data-dir", theirs, *flags)
+    done = etcd.utl("snapshot", "restore", saved, "--data-dir", theirs, *flags)
     assert done.returncode == 0, done.stderr
-    with newest.start(theirs) as member:
+    with etcd.start(theirs) as member:
         assert (member.everything(), member.hash_kv().hash) == (wanted, hashed)
         assert cli.call(["utl", "snapshot", "save", f"{saved}2", "--endpoints", member.endpoint]) == 0
     assert cli.call(["utl", "snapshot", "restore", f"{saved}2", "--data-dir", str(ours), *flags]) == 0
-    with newest.start_ours(ours) as member:
+    with etcd.start_ours(ours) as member:
         assert (member.everything(), member.hash_kv().hash) == (wanted, hashed)
+
+
+def test_etcdutl_defragments_and_migrates_a_directory_of_ours(ours: Etcd, tmp_path: Path) -> None:
+    data = ours.copy(tmp_path)
+    before = ours.utl("hashkv", ours.db).stdout
+    for words in (("defrag",), ("migrate", "--target-version", "3.6", "--force")):
+        done = ours.utl(*words, "--data-dir", data)
+        assert done.returncode == 0, done.stderr
+        sound(data / "member/snap/db")
+        with ours.start_ours(data) as member:
+            assert before.startswith(f"{member.hash_kv().hash}, ")
+
+
+@pytest.mark.parametrize("how", [signal.SIGTERM, signal.SIGKILL])
+def test_older_releases_start_on_a_directory_of_ours_after_a_downgrade(
+    ours: Etcd, releases: Callable[[str], Etcd], how: signal.Signals, tmp_path: Path
+) -> None:
+    """One release at a time, as with a directory of etcd 3.7."""
+    data = ours.copy(tmp_path)
+    middle, oldest = releases("3.6.17"), releases("3.5.36")
+    seen = []
+    for start, version in ((ours.start_ours, "3.6.0"), (middle.start, "3.5.0"), (oldest.start, "")):
+        with start(data) as member:
+            seen.append((member.everything(), member.hash_kv().hash))
+            if version:
+                downgrade(member, version)
+            if start == ours.start_ours:
+                member.how = how
+    assert seen[0] == seen[1] == seen[2]
+
+
+def downgrade(member: Member, version: str) -> None:
+    """Returns when the member says that it may be stopped."""
+
+    def status() -> pb.StatusResponse:
+        return member.call("Maintenance/Status", pb.StatusRequest(), pb.StatusResponse)
+
+    wait_until(lambda: not status().downgradeInfo.enabled, "the last downgrade to end")
+    request = pb.DowngradeRequest(action=pb.DowngradeRequest.ENABLE, version=version)
+    member.call("Maintenance/Downgrade", request, pb.DowngradeResponse)
+    wait_until(lambda: status().storageVersion == version, f"a store for {version}")
+    member.call("Maintenance/Defragment", pb.DefragmentRequest(), pb.DefragmentResponse)  # commits it

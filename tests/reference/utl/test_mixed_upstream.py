@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import json
+from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.harness import cli
 from released_etcd import Etcd, Member
 from support import REFERENCE, free_port, wait_until
 
@@ -50,8 +53,9 @@ def agree(members: dict[str, Member]) -> None:
     assert len(set(hashes.values())) == 1, hashes
 
 
-def test_snapshots_go_both_ways(newest: Etcd, tmp_path: Path) -> None:
-    theirs = [str(newest.programs / "etcd")]
+@pytest.mark.parametrize("version", ["3.7.4", "3.6.17"])
+def test_snapshots_go_both_ways(version: str, releases: Callable[[str], Etcd], tmp_path: Path) -> None:
+    theirs = [str(releases(version).programs / "etcd")]
     programs = {"ours": REFERENCE, "one": theirs, "two": theirs}
     peers = {name: f"http://127.0.0.1:{free_port()}" for name in programs}
     cluster = ",".join(f"{name}={peer}" for name, peer in peers.items())
@@ -72,3 +76,13 @@ def test_snapshots_go_both_ways(newest: Etcd, tmp_path: Path) -> None:
             members[away] = running.enter_context(start(away))
             agree(members)
             assert "restored snapshot" in (tmp_path / f"{away}.log").read_text()
+
+
+@pytest.mark.parametrize("seed", range(1, 21))
+def test_three_programs_under_all_faults(seed: int, releases: Callable[[str], Etcd], tmp_path: Path) -> None:
+    programs = ["reference", releases("3.7.4").version, releases("3.6.17").version]
+    target = "etcd:" + ",".join(programs[seed % 3 :] + programs[: seed % 3])
+    load = ("--faults", "all", "--duration", "15", "--rate", "100", "--seed", str(seed))
+    assert cli.call(["run", "--target", target, *load, "--out", str(tmp_path / "run")]) == 0
+    checks = json.loads((tmp_path / "run" / "results.json").read_text())["checks"]
+    assert [each["verdict"] for each in checks if each["name"] == "hashes"] == ["valid"]

@@ -5,16 +5,13 @@ from __future__ import annotations
 
 import re
 import shutil
-import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 from gauntlet.harness import cli
-from gauntlet.harness.tools.cache import cached
 from gauntlet.reference.formats.bolt.reader import Reader
-from released_etcd import Etcd
-from support import DEADLINE
+from released_etcd import Etcd, sound, upstream
 
 pytestmark = [pytest.mark.upstream, pytest.mark.slow]
 
@@ -35,19 +32,6 @@ def utl(capsys: Capture) -> Callable[..., Said]:
         return code, out
 
     return run
-
-
-def upstream(tool: str, version: str, program: str, *arguments: object) -> Said:
-    path = cached(tool, version, program)
-    if path is None:
-        pytest.skip(f"there is no {program}: gauntlet tools install {tool}@{version}")
-    command = [str(path), *map(str, arguments)]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE, check=False)
-    return done.returncode, done.stdout
-
-
-def sound(database: Path) -> None:
-    assert upstream("bbolt", "1.5.0", "bbolt", "check", database) == (0, "OK\n")
 
 
 def test_status_and_hash_are_etcdutls(etcd: Etcd, newest: Etcd, utl: Callable[..., Said]) -> None:

@@ -63,6 +63,10 @@ class Route:
         self.opening: Block = status.opening("", False)
 
 
+def _never(work: Callable[[], None]) -> None:
+    """What becomes of work for a call that is over."""
+
+
 class Call(Stream):
     """What unary and streaming calls have in common: messages out of bytes, and a status at the end."""
 
@@ -214,6 +218,8 @@ class Call(Stream):
         self.connection.send_block(self, block)
 
     def _done(self) -> None:
+        # Call and context hold each other: without this every call would wait for the collector.
+        self.context.in_line = _never
         if size := self.context.request_bytes:
             self.connection.done(size)
 

@@ -176,6 +176,7 @@ class HttpServerProtocol(asyncio.Protocol):
         # Connection, requests and their handlers hold each other: without this what was read would wait for
         # the collector.
         self._buffer.clear()
+        self._head.forget()
         request, self._request = self._request, None
         if request is not None:
             request.body.forget()
@@ -502,6 +503,10 @@ class Head:
             return  # offers to change the protocol are declined by going on in this one
         except httptools.HttpParserCallbackError as error:
             raise error.__context__ or error from None
+
+    def forget(self) -> None:
+        """No more of it comes."""
+        self._parser = NO_PARSER
 
     # What the parser calls.
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import shutil
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -27,7 +27,7 @@ from gauntlet.harness.bench.cells import (
     units_of,
     varied,
 )
-from gauntlet.harness.bench.generator import Job, channel
+from gauntlet.harness.bench.generator import Job, channel, send_all
 from gauntlet.harness.bench.generators import WARM_UP, BenchError, Generators, Load
 from gauntlet.harness.bench.loads import LOADS, SETUP_SECONDS, TXN, Sizes
 from gauntlet.harness.bench.meter import Cost, cost, fdatasync_ms
@@ -39,7 +39,6 @@ from gauntlet.harness.machine import machine
 from gauntlet.harness.targets import PROCESS, Member, Target, TargetOptions, TargetSpecError, create_target
 from gauntlet.harness.targets.foreign import not_offered
 from gauntlet.harness.targets.links import Toxic
-from gauntlet.harness.tasks import ended
 from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
 from gauntlet.harness.versions import commit, versions
 from hdrh.histogram import HdrHistogram
@@ -48,7 +47,6 @@ KEEPS_UP: Final = 0.95  # of the planned rate
 STATUS: Final = "/etcdserverpb.Maintenance/Status"
 FILL: Final = 100  # keys written in one transaction
 FILL_BYTES: Final = 1 << 20
-FILL_CALLERS: Final = 8
 
 # What a plan takes beside its measurements, in seconds, and the open loops until a target does not keep up.
 START_SECONDS, CELL_SECONDS, USUAL_RATES = 3.0, 0.3, 5
@@ -259,25 +257,12 @@ async def _write_all(to: Http2Channel, sizes: Sizes) -> None:
 
     parts = (range(first, min(first + many, sizes.keys)) for first in range(0, sizes.keys, many))
     try:
-        await _send_all(to, (pb.TxnRequest(success=[put(each) for each in part]) for part in parts))
+        await send_all(to, TXN, (pb.TxnRequest(success=[put(each) for each in part]) for part in parts))
     except RpcError as error:
         if not not_offered(error):
             raise
         one_by_one = (pb.TxnRequest(compare=[absent(key)], success=[put(key)]) for key in range(sizes.keys))
-        await _send_all(to, one_by_one)
-
-
-async def _send_all(to: Http2Channel, requests: Iterator[pb.TxnRequest]) -> None:
-    async def send() -> None:
-        for request in requests:
-            await to.unary(TXN, request.SerializeToString(), SETUP_SECONDS)
-
-    tasks = [asyncio.create_task(send()) for _ in range(FILL_CALLERS)]
-    try:
-        for task in tasks:
-            await task
-    finally:
-        await ended(*tasks)
+        await send_all(to, TXN, one_by_one)
 
 
 async def _leader(members: Sequence[Member]) -> Member:

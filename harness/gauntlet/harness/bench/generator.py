@@ -14,7 +14,7 @@ import selectors
 import sys
 import time
 from collections import Counter
-from collections.abc import Coroutine, Sequence
+from collections.abc import Coroutine, Iterator, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from multiprocessing.connection import Connection
@@ -24,7 +24,9 @@ from gauntlet.api.errors import RpcError
 from gauntlet.api.wire.http2_client import Http2Channel
 from gauntlet.harness.bench.loads import LOADS, SETUP_SECONDS, Sizes
 from gauntlet.harness.bench.loops import Loop, Tally, Window
+from gauntlet.harness.tasks import ended
 from gauntlet.harness.tls import Tls
+from google.protobuf.message import Message
 from hdrh.histogram import HdrHistogram
 
 GRACE: Final = 5.0  # seconds that answers may still come after the end
@@ -149,3 +151,18 @@ if __name__ == "__main__":
     from gauntlet.harness.bench import generator  # else what we send would be of a module __main__
 
     generator.main(Connection(int(sys.argv[1])))
+
+
+async def send_all(to: Http2Channel, path: str, requests: Iterator[Message], callers: int = 8) -> None:
+    """Unary calls, so many at a time. RpcError."""
+
+    async def send() -> None:
+        for request in requests:
+            await to.unary(path, request.SerializeToString(), SETUP_SECONDS)
+
+    tasks = [asyncio.create_task(send()) for _ in range(callers)]
+    try:
+        for task in tasks:
+            await task
+    finally:
+        await ended(*tasks)

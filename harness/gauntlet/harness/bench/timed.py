@@ -7,23 +7,28 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
+from random import Random
 from typing import ClassVar, Final
 
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.wire.http2_client import Http2Channel
-from gauntlet.harness.bench.generator import channel
-from gauntlet.harness.bench.loads import PUT, Described, Sizes
+from gauntlet.harness.bench.generator import channel, send_all
+from gauntlet.harness.bench.loads import PUT, RANGE, Described, Sizes
 from gauntlet.harness.bench.meter import process_cost
 from gauntlet.harness.targets import Member, Target, TargetError
+from gauntlet.harness.tasks import ended
 from gauntlet.workloads.membership import cluster
 from google.protobuf.message import Message
 
 SNAPSHOT: Final = "/etcdserverpb.Maintenance/Snapshot"
+HASH_KV: Final = "/etcdserverpb.Maintenance/HashKV"
 MEMBER_ADD: Final = "/etcdserverpb.Cluster/MemberAdd"
 MEMBER_PROMOTE: Final = "/etcdserverpb.Cluster/MemberPromote"
 MEMBER_REMOVE: Final = "/etcdserverpb.Cluster/MemberRemove"
 LONGEST: Final = 120.0  # seconds
+PUTS: Final = 12_000
+BYSTANDER_PAUSE: Final = 0.002  # seconds
 LOOK: Final = 0.02  # seconds between two looks, and two writes
 LOOK_SECONDS: Final = 0.5  # that one look may take: a member that begins may let the first ones wait for ever
 
@@ -50,6 +55,8 @@ class Restart(Timed):
         found = {"seconds": time.monotonic() - begin}
         if (process := process_cost(leader.pid)) is not None and process.cpu is not None:
             found["cpu"] = process.cpu * 1e6
+            if process.memory is not None:
+                found["memory"] = process.memory / 1e6
         return found
 
 
@@ -71,21 +78,66 @@ class Failover(Timed):
         return {"seconds": found}
 
 
-class Snapshot(Timed):
-    """A client fetches the whole store, as `etcdctl snapshot save` does."""
+class Disturbing(Timed):
+    """Work that may hold others up. The latencies are those of a bystander, who reads one key from the
+    member's memory every 2 ms meanwhile."""
 
     processes = False
 
+    @abstractmethod
+    async def work(self, to: Http2Channel, sizes: Sizes) -> int:
+        """Returns how many requests it made."""
+
     async def measure(self, target: Target, leader: Member, sizes: Sizes) -> dict[str, float]:
+        read = pb.RangeRequest(key=sizes.key(0), serializable=True).SerializeToString()
+        waits = []
         async with AsyncExitStack() as stack:
-            to = await _to(stack, leader)
-            begin = time.monotonic()
-            stream = await to.stream(SNAPSHOT, LONGEST)
-            await stream.send(b"")
-            await stream.half_close()
-            while await stream.receive() is not None:
-                pass
-            return {"seconds": time.monotonic() - begin}
+            to, bystander = await _to(stack, leader), await _to(stack, leader)
+            before, begin = process_cost(leader.pid), time.monotonic()
+            work = asyncio.create_task(self.work(to, sizes))
+            stack.push_async_callback(ended, work)
+            while not work.done():
+                asked = time.monotonic()
+                await bystander.unary(RANGE, read, LONGEST)
+                waits.append((time.monotonic() - asked) * 1000)
+                await asyncio.wait([work], timeout=BYSTANDER_PAUSE)
+            requests, seconds, after = work.result(), time.monotonic() - begin, process_cost(leader.pid)
+        found = {"seconds": seconds, "p99": sorted(waits)[int(0.99 * len(waits))], "max": max(waits)}
+        if before and after and before.written is not None and after.written is not None:
+            found["written"] = (after.written - before.written) / requests
+        return found
+
+
+class Snapshot(Disturbing):
+    """A client fetches the whole store, as `etcdctl snapshot save` does. Latencies are a bystander's."""
+
+    async def work(self, to: Http2Channel, sizes: Sizes) -> int:
+        stream = await to.stream(SNAPSHOT, LONGEST)
+        await stream.send(b"")
+        await stream.half_close()
+        while await stream.receive() is not None:
+            pass
+        return 1
+
+
+class Hash(Disturbing):
+    """A client asks for the hash of the whole store, as members do to compare. Latencies are a
+    bystander's."""
+
+    async def work(self, to: Http2Channel, sizes: Sizes) -> int:
+        await to.unary(HASH_KV, b"", LONGEST)
+        return 1
+
+
+class Commit(Disturbing):
+    """12,000 puts, eight at a time: many commits of the database, and a snapshot that cuts the log.
+    Latencies are a bystander's."""
+
+    async def work(self, to: Http2Channel, sizes: Sizes) -> int:
+        random, value = Random(sizes.seed), bytes(sizes.value_size)
+        puts = (pb.PutRequest(key=sizes.key(random.randrange(sizes.keys)), value=value) for _ in range(PUTS))
+        await send_all(to, PUT, puts)
+        return PUTS
 
 
 class Join(Timed):
@@ -111,7 +163,9 @@ class Join(Timed):
         return {"seconds": found}
 
 
-TIMED: Final[dict[str, type[Timed]]] = {each.name(): each for each in (Restart, Failover, Snapshot, Join)}
+TIMED: Final[dict[str, type[Timed]]] = {
+    each.name(): each for each in (Restart, Failover, Snapshot, Hash, Commit, Join)
+}
 
 
 async def _to(stack: AsyncExitStack, member: Member) -> Http2Channel:

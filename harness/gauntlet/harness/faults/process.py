@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from abc import abstractmethod
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
@@ -13,6 +14,7 @@ from typing import Any, Final
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused
 from gauntlet.harness.targets.base import PROCESS, PROGRAMS, Member, TargetError
+from gauntlet.harness.targets.programs import FOLLOWS, REFERENCE
 
 AGREED_SECONDS: Final = 60.0  # until the cluster can go back to an older release: it looks every four
 GRACE: Final = 10.0  # seconds for a member to end
@@ -281,6 +283,8 @@ class Downgrade(Restart):
 
 
 def _version(program: str) -> tuple[int, ...]:
-    """Empty for what is named by a path, or is our own."""
+    """Empty for what is named by a path. Our node comes after all of etcd's versions of its release."""
+    if program == REFERENCE:
+        return (*FOLLOWS, sys.maxsize)
     parts = program.split(".")
     return tuple(map(int, parts)) if all(part.isdecimal() for part in parts) else ()

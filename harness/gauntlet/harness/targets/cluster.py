@@ -47,9 +47,7 @@ from gauntlet.harness.targets.links import CLIENT, PEER, Links
 from gauntlet.harness.targets.programs import (
     MemberPlan,
     Program,
-    check_follows,
     check_together,
-    flags_together,
 )
 from gauntlet.harness.targets.short_log import short_log
 from gauntlet.harness.targets.switchboard_client import SwitchboardClient
@@ -129,11 +127,11 @@ class LocalMember(Member):
         options = self._cluster.options
         environment = {name: value for name, value in os.environ.items() if not name.startswith("ETCD_")}
         flags = [*options.flags, *options.member_flags.get(self.name, ())]
-        if options.short_log and not self._cluster.common_flags:  # which ask for a long one
+        if options.short_log:
             settings, self.log_entries = short_log(options.seed, flags, self.runs.release)
             environment |= settings
         environment |= {**options.env, **options.member_env.get(self.name, {})}
-        command = [*self.runs.command(self.plan), *self._cluster.common_flags, *flags]
+        command = [*self.runs.command(self.plan), *flags]
         assert self.log is not None
         self._log_start = self.log.stat().st_size if self.log.exists() else 0
         self._told_to_end = self._paused = False
@@ -271,7 +269,6 @@ class LocalCluster(Target):
         self._switchboard: SwitchboardClient | None = None
         self._ports: PortPool | None = None
         self._local: dict[str, LocalMember] = {}
-        self.common_flags = flags_together(programs)
 
     @property
     def capabilities(self) -> frozenset[str]:
@@ -308,7 +305,7 @@ class LocalCluster(Target):
         program = self._programs.get(name)
         if program is None:
             raise TargetError(f"{name} is none of the programs of {self.name}")
-        check_follows(member.runs, program)
+        check_together((member.runs, program))
         others = (self._local[each].runs for each in self.members if each != member.name)
         check_together((program, *others))
         return program

@@ -7,9 +7,7 @@
 Rules:
 1. Members of one cluster are of one minor release of etcd, or of two that follow each other: that is what
    etcd promises.
-2. Our node can be among members of its own release. It cannot read etcd's database, nor etcd its store, so
-   no member may need a snapshot from another: the log of a mixed cluster is kept whole.
-3. For the same reason a member never changes between our node and etcd.
+2. Our node counts as the release that it follows. It and etcd read each other's data and snapshots.
 """
 
 from __future__ import annotations
@@ -34,8 +32,7 @@ if TYPE_CHECKING:
 REFERENCE = "reference"
 MODULE = "gauntlet.reference.server.main"
 _MUTANTS = "gauntlet.reference.mutants"
-_FOLLOWS = 3, 7  # the release of members that our node can be with
-_WHOLE_LOG = "--snapshot-count=1000000000"  # entries
+FOLLOWS = 3, 7  # the release of etcd that our node is
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,7 +105,7 @@ class Reference(Program):
 
     @property
     def release(self) -> tuple[int, int] | None:
-        return _FOLLOWS
+        return FOLLOWS
 
     def find(self, say: Callable[[str], None]) -> None:
         try:
@@ -177,21 +174,3 @@ def check_together(programs: Iterable[Program]) -> None:
             f"{there[first].name} and {there[last].name} cannot be in one cluster: etcd promises that only"
             " for releases that follow each other"
         )
-    if first != last and any(isinstance(each, Reference) for each in programs):
-        other = next(release for release in releases if release != _FOLLOWS)
-        raise TargetSpecError(
-            f"{REFERENCE} and {there[other].name} cannot be in one cluster: our node follows"
-            f" {_FOLLOWS[0]}.{_FOLLOWS[1]}"
-        )
-
-
-def check_follows(old: Program, new: Program) -> None:
-    """TargetSpecError unless `new` can go on with the data of `old`."""
-    if isinstance(old, Reference) != isinstance(new, Reference):
-        raise TargetSpecError(f"{new.name} cannot read the data of {old.name}")
-    check_together((old, new))
-
-
-def flags_together(programs: Iterable[Program]) -> tuple[str, ...]:
-    """What members must be told because of whom they are with."""
-    return (_WHOLE_LOG,) if len({isinstance(each, Reference) for each in programs}) > 1 else ()

@@ -34,7 +34,7 @@ def live(config: Config, log: Logger) -> int:
     # Requests live until they are applied: the default of looking for garbage after every 700 objects mostly
     # finds live ones, and hands them on to be looked at again. A look stops everything, for up to a
     # microsecond an object: so the middle generation stays small, too.
-    gc.set_threshold(10_000, 0, 200)
+    gc.set_threshold(10_000, 0, 50)
     try:
         return asyncio.run(run(config, log, real_host()))
     except (

@@ -364,6 +364,7 @@ class Call:
 
     def _end(self) -> None:
         self._over = True
+        self._values = JsonValues()  # megabytes, which would wait for the collector with the call
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
