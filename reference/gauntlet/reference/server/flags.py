@@ -8,8 +8,9 @@ setting that does nothing.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from itertools import groupby
 from typing import Final
 
 from gauntlet.api.go_text import parse_bool, parse_duration
@@ -22,7 +23,7 @@ class UsageError(Exception):
 @dataclass(frozen=True, slots=True)
 class Flag:
     name: str
-    kind: str  # string, bool, int, signed, duration
+    kind: str  # string, bool, int, signed, duration, or list: a string that a repeated flag adds to
     default: str
     group: str
     words: str
@@ -322,19 +323,34 @@ Gauntlet
 """
 
 
-def _flags() -> Iterator[Flag]:
+def read_table(table: str, refused: Mapping[str, str]) -> dict[str, Flag]:
+    """The flags of a table like the one above, by name."""
+    flags = {}
     group, row = "", ""
-    for line in _TABLE.splitlines():
+    for line in table.splitlines():
         if line.startswith("    "):
             name, kind, *default = row.split(" ", 2)
-            yield Flag(name, kind, "".join(default), group, line.strip(), _REFUSED.get(name, ""))
+            flags[name] = Flag(name, kind, "".join(default), group, line.strip(), refused.get(name, ""))
         elif line.startswith("  "):
             row = line.strip()
         elif line:
             group = line
+    return flags
 
 
-FLAGS: Final[dict[str, Flag]] = {flag.name: flag for flag in _flags()}
+def describe(table: Mapping[str, Flag]) -> list[str]:
+    """The lines of `--help`: the flags in groups, each with its default and what it does."""
+    lines = []
+    for group, flags in groupby(table.values(), lambda flag: flag.group):
+        lines += ["", f"{group}:"]
+        for flag in flags:
+            lines += [f"  --{flag.name} '{flag.default}'", f"    {flag.words}"]
+            if flag.refused:
+                lines.append(f"    Only the default: {flag.refused}.")
+    return lines
+
+
+FLAGS: Final[dict[str, Flag]] = read_table(_TABLE, _REFUSED)
 
 IGNORED: Final = frozenset(
     [
@@ -410,13 +426,15 @@ def overridden(arguments: Iterable[str], environment: Mapping[str, str]) -> list
     )
 
 
-def parse(arguments: Iterable[str], environment: Mapping[str, str]) -> dict[str, str]:
+def parse(
+    arguments: Iterable[str], environment: Mapping[str, str], table: Mapping[str, Flag] = FLAGS
+) -> dict[str, str]:
     """Values of the flags that were given, by name; the command line wins over the environment.
 
     Accepts `--flag value`, `--flag=value`, `-flag value` and, for booleans, `--flag` alone, as Go does.
     """
     given: dict[str, str] = {}
-    for flag in FLAGS.values():
+    for flag in table.values():
         if flag.variable in environment and flag.name not in ("version", "help"):
             given[flag.name] = check(
                 flag, environment[flag.variable], f"environment variable {flag.variable}"
@@ -428,11 +446,11 @@ def parse(arguments: Iterable[str], environment: Mapping[str, str]) -> dict[str,
             raise UsageError(f"{argument!r} is not a valid flag")
         name, has_value, value = argument.lstrip("-").partition("=")
         name = "help" if name == "h" else name
-        if name in IGNORED:
+        if name in IGNORED and table is FLAGS:
             if not has_value and queue:
                 queue.pop(0)
             continue
-        known = FLAGS.get(name)
+        known = table.get(name)
         if known is None:
             raise UsageError(f"flag provided but not defined: -{name}")
         if not has_value:
@@ -442,5 +460,7 @@ def parse(arguments: Iterable[str], environment: Mapping[str, str]) -> dict[str,
                 value = queue.pop(0)
             else:
                 raise UsageError(f"flag needs an argument: -{name}")
+        if known.kind == "list" and name in given:
+            value = f"{given[name]},{value}"
         given[name] = check(known, value, f"flag --{name}")
     return given

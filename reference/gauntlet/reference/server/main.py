@@ -10,9 +10,8 @@ import os
 import signal
 import sys
 from collections.abc import Sequence
-from itertools import groupby
 
-from gauntlet.reference.server.flags import FLAGS, UsageError, parse
+from gauntlet.reference.server.flags import FLAGS, UsageError, describe, parse
 from gauntlet.reference.server.release import VERSION
 
 EXIT_USAGE = 2
@@ -72,20 +71,14 @@ def version_text() -> str:
 
 
 def usage() -> str:
-    """What `--help` prints: the flags in groups, each with its default and what it does."""
+    """What `--help` prints."""
     lines = [
         "Usage: gauntlet-etcd [flags]",
         "",
         "Starts an etcd member, in Python. It takes etcd's flags: --flag VALUE or --flag=VALUE, as an",
         "environment variable (ETCD_DATA_DIR for --data-dir), or in the file that --config-file names.",
     ]
-    for group, flags in groupby(FLAGS.values(), lambda flag: flag.group):
-        lines += ["", f"{group}:"]
-        for flag in flags:
-            lines += [f"  --{flag.name} '{flag.default}'", f"    {flag.words}"]
-            if flag.refused:
-                lines.append(f"    Only the default: {flag.refused}.")
-    return "\n".join(lines)
+    return "\n".join([*lines, *describe(FLAGS)])
 
 
 if __name__ == "__main__":

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from gauntlet.api.go_text import parse_bool, parse_duration
 from gauntlet.api.wire.http1_client import Origin
-from gauntlet.reference.server.flags import FLAGS, UsageError
+from gauntlet.reference.server.flags import FLAGS, Flag, UsageError
 from gauntlet.reference.server.peers.links import LEAST_TIMEOUT
 
 HOUR = 3600.0
@@ -170,11 +170,11 @@ FEATURES: dict[str, tuple[str, bool]] = {
 
 def read(given: Mapping[str, str], urls: Callable[[str, str], tuple[str, ...]]) -> Settings:
     """UsageError where values do not fit; `urls` checks the URLs of a flag."""
-    flags = _Flags(given)
+    flags = FlagValues(given)
     _one_of(flags, "v2-deprecation", ("not-yet", "write-only", "write-only-drop-data", "gone"))
     _one_of(flags, "logger", ("zap",))
     return Settings(
-        tls=_tls(flags),
+        tls=tls_settings(flags),
         web=WebSettings(
             http_urls=urls("listen-client-http-urls", flags.text("listen-client-http-urls")),
             cors=flags.strings("cors"),
@@ -195,12 +195,15 @@ def read(given: Mapping[str, str], urls: Callable[[str, str], tuple[str, ...]]) 
     )
 
 
-class _Flags:
-    def __init__(self, given: Mapping[str, str]) -> None:
+class FlagValues:
+    """The values that were given, and the table's defaults for the others."""
+
+    def __init__(self, given: Mapping[str, str], table: Mapping[str, Flag] = FLAGS) -> None:
         self._given = given
+        self._table = table
 
     def text(self, name: str) -> str:
-        return self._given.get(name, FLAGS[name].default)
+        return self._given.get(name, self._table[name].default)
 
     def truth(self, name: str) -> bool:
         return parse_bool(self.text(name))
@@ -212,14 +215,15 @@ class _Flags:
         return tuple(part.strip() for part in self.text(name).split(",") if part.strip())
 
 
-def _one_of(flags: _Flags, name: str, allowed: tuple[str, ...]) -> str:
+def _one_of(flags: FlagValues, name: str, allowed: tuple[str, ...]) -> str:
     value = flags.text(name)
     if value not in allowed:
         raise UsageError(f"--{name}: {value!r} is none of {', '.join(allowed)}")
     return value
 
 
-def _tls(flags: _Flags) -> TlsSettings:
+def tls_settings(flags: FlagValues) -> TlsSettings:
+    """UsageError where the TLS flags do not fit together."""
     client, peer = _files(flags, ""), _files(flags, "peer-")
     for prefix, files in (("", client), ("peer-", peer)):
         if bool(files.cert_file) != bool(files.key_file):
@@ -248,7 +252,7 @@ def _tls(flags: _Flags) -> TlsSettings:
     return TlsSettings(client, peer, suites, low, high, int(years))
 
 
-def _files(flags: _Flags, prefix: str) -> TlsFiles:
+def _files(flags: FlagValues, prefix: str) -> TlsFiles:
     crl = "peer-crl-file" if prefix else "client-crl-file"
     hosts = "peer-cert-allowed-hostname" if prefix else "client-cert-allowed-hostname"
     return TlsFiles(
@@ -266,7 +270,7 @@ def _files(flags: _Flags, prefix: str) -> TlsFiles:
     )
 
 
-def _rotation(flags: _Flags) -> LogRotation | None:
+def _rotation(flags: FlagValues) -> LogRotation | None:
     if not flags.truth("enable-log-rotation"):
         return None
     outputs = flags.strings("log-outputs")
@@ -289,7 +293,7 @@ def _rotation(flags: _Flags) -> LogRotation | None:
         raise UsageError(f"--log-rotation-config-json: {error}") from None
 
 
-def _upkeep(flags: _Flags, features: dict[str, tuple[str, bool]]) -> UpkeepSettings:
+def _upkeep(flags: FlagValues, features: dict[str, tuple[str, bool]]) -> UpkeepSettings:
     mode = _one_of(flags, "auto-compaction-mode", ("periodic", "revision"))
     hash_interval = flags.seconds("compact-hash-check-time")
     if hash_interval <= 0:
@@ -324,7 +328,7 @@ def _retention(mode: str, text: str) -> float:
     return seconds * 1e9 if mode == "revision" else seconds
 
 
-def _features(flags: _Flags) -> dict[str, tuple[str, bool]]:
+def _features(flags: FlagValues) -> dict[str, tuple[str, bool]]:
     wanted: dict[str, bool] = {}
     for part in flags.strings("feature-gates"):
         name, equals, value = part.partition("=")
@@ -350,7 +354,7 @@ def _features(flags: _Flags) -> dict[str, tuple[str, bool]]:
     return gates
 
 
-def _v2(flags: _Flags) -> V2Settings:
+def _v2(flags: FlagValues) -> V2Settings:
     def seconds(name: str) -> float:
         return int(flags.text(name)) / 1000
 
@@ -381,7 +385,7 @@ def _v2(flags: _Flags) -> V2Settings:
     )
 
 
-def _discovery(flags: _Flags) -> Discovery | None:
+def _discovery(flags: FlagValues) -> Discovery | None:
     fallback = _one_of(flags, "discovery-fallback", ("exit", "proxy"))
     if fallback == "proxy" and not flags.text("discovery"):
         raise UsageError(

@@ -20,6 +20,7 @@ from gauntlet.reference.server.flags import FLAGS, UsageError
 from gauntlet.reference.server.tls import addresses_of
 
 LIFETIME = 10.0
+_FAILED = "error querying DNS SRV records for _"
 
 
 def with_srv(given: Mapping[str, str], resolver: dns.resolver.Resolver | None = None) -> dict[str, str]:
@@ -53,20 +54,14 @@ def _members(
     resolver: dns.resolver.Resolver, scheme: str, service: str, domain: str, name: str, advertised: list[str]
 ) -> list[str]:
     """`name=url` for each record of a service; UsageError when none can be used."""
-    prefix = f"error querying DNS SRV records for _{service}"
-    try:
-        answer = resolver.resolve(f"_{service}._tcp.{domain}", "SRV", lifetime=LIFETIME)
-    except dns.exception.DNSException as error:
-        raise UsageError(f"{prefix} {error}") from None
     own: dict[tuple[str, int], str] = {}
     for url in advertised:
         parts = urlsplit(url.strip())
         for address in addresses_of(parts.hostname or ""):
             own[address, parts.port or 0] = url
     members, problem = [], "no usable record"
-    records = sorted((r for r in answer if isinstance(r, SRV)), key=_order)
     number = 0
-    for record in records:
+    for record in records(service, domain, resolver):
         host = record.target.to_text().rstrip(".")
         addresses = addresses_of(host)
         if not addresses:
@@ -85,8 +80,18 @@ def _members(
         else:
             members.append(f"{name}={url}")
     if not members:
-        raise UsageError(f"{prefix} {problem}")
+        raise UsageError(f"{_FAILED}{service} {problem}")
     return members
+
+
+def records(service: str, domain: str, resolver: dns.resolver.Resolver | None = None) -> list[SRV]:
+    """The records of a TCP service, the preferred first; UsageError when there are none."""
+    try:
+        asked = resolver or dns.resolver.get_default_resolver()
+        answer = asked.resolve(f"_{service}._tcp.{domain}", "SRV", lifetime=LIFETIME)
+    except dns.exception.DNSException as error:
+        raise UsageError(f"{_FAILED}{service} {error}") from None
+    return sorted((record for record in answer if isinstance(record, SRV)), key=_order)
 
 
 def _order(record: SRV) -> tuple[int, int, str, int]:

@@ -83,6 +83,8 @@ class FileContext(ssl.SSLContext):
     sslobject_class = _Checked
     on_rejected: Callable[[str], None] | None = None
     """Hears why a handshake failed."""
+    accepts: Callable[[str], bool] | None = None
+    """Whether a certificate file that has changed may be taken over."""
     _pair: tuple[str, str] = ("", "")
     _stamp: tuple[int, ...] = ()
     _crl_file = ""
@@ -110,7 +112,7 @@ class FileContext(ssl.SSLContext):
         """Every new connection begins here."""
         if self._pair[0]:
             stamp = file_stamp(self._pair)
-            if stamp and stamp != self._stamp:
+            if stamp and stamp != self._stamp and (self.accepts is None or self.accepts(self._pair[0])):
                 try:
                     self.load_cert_chain(*self._pair)
                     self._stamp = stamp
