@@ -119,8 +119,12 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     ),
     # Programs that talk to any etcd. The commands find them by name, and nothing imports them.
     "gauntlet.ctl": ("gauntlet.ctl", "gauntlet.api"),
-    # The gateway and the gRPC proxy.
-    "gauntlet.proxy": ("gauntlet.proxy", "gauntlet.api"),
+    # The gateway and the gRPC proxy. As commands of gauntlet-etcd they share its flags, log, TLS and DNS.
+    "gauntlet.proxy": (
+        "gauntlet.proxy",
+        "gauntlet.api",
+        *(f"{SERVER}.{name}" for name in ("flags", "settings", "log", "tls", "certificates", "srv")),
+    ),
     # The web page.
     "gauntlet.ui": ("gauntlet.ui", "gauntlet.api"),
     # The node.

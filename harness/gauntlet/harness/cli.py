@@ -31,7 +31,7 @@ from gauntlet.harness.rundir import RUNS
 
 TARGETS = (
     "reference, simulated, etcd:VERSION, etcd:/path/to/etcd, etcd:VERSION,VERSION,... (one for each member), "
-    "command:PROGRAM ... {port} ... {data} or endpoints:HOST:PORT,... (docs/targets.md)"
+    "command:PROGRAM ... {port} ... {data}, proxy:TARGET or endpoints:HOST:PORT,... (docs/targets.md)"
 )
 TOXIPROXIES = "auto, real, embedded or http://HOST:PORT; with docker: an image."
 UNTIL = "End the load after so many of them; the faults stay as they are."

@@ -34,6 +34,7 @@ def targets(_incomplete: str) -> Words:
         *((f"etcd:{version}", "upstream's, in the cache") for version in cache.versions("etcd")),
         ("etcd:", "VERSION or /path/to/etcd"),
         ("command:", "PROGRAM ... {port} ... {data}"),
+        ("proxy:", "TARGET, behind proxies"),
         ("endpoints:", "HOST:PORT,..."),
     ]
 

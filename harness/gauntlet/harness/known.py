@@ -12,7 +12,8 @@ from gauntlet.workloads.known_bugs import KnownBug, affecting
 def known_to(plan: Plan, versions: Mapping[str, str]) -> list[KnownBug]:
     """versions: member -> version, at the start. Faults may install the others that the target names. Only
     etcd is excused by them, not our node, nor a store that tells etcd's version."""
-    if not plan.target.startswith(("etcd:", "docker:", "endpoints:")):
+    target = re.sub(r"^proxy:((grpc|gateway)[^:]*:)?", "", plan.target)
+    if not target.startswith(("etcd:", "docker:", "endpoints:")):
         return []
-    named = re.findall(r"\d+\.\d+\.\d+", plan.target) if plan.target.startswith("etcd:") else ()
+    named = re.findall(r"\d+\.\d+\.\d+", target) if target.startswith("etcd:") else ()
     return affecting({*versions.values(), *named})

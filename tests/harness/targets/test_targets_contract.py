@@ -48,6 +48,10 @@ TARGETS: dict[str, tuple[Callable[[], str], bool]] = {  # name -> its words, wit
     "reference": (lambda: "reference", True),
     "command": (lambda: AS_A_COMMAND, False),
     "etcd": (lambda: f"etcd:{support.etcd()}", True),
+    "proxy": (lambda: "proxy:reference", True),
+    "gateway": (lambda: f"proxy:gateway:etcd:{support.etcd()}", True),
+    "etcd proxy": (lambda: f"proxy:grpc@{support.etcd()}:etcd:{support.etcd()}", False),
+    "etcd gateway": (lambda: f"proxy:gateway@{support.etcd()}:reference", False),
     "mixed": (mixed, False),
     "docker": (lambda: f"docker:{support.etcd()}", False),
 }
@@ -55,7 +59,7 @@ TARGETS: dict[str, tuple[Callable[[], str], bool]] = {  # name -> its words, wit
 
 def marked(name: str) -> Any:
     marks = [] if name == "simulated" else [pytest.mark.chaos]
-    if name in ("etcd", "mixed", "docker"):
+    if name in ("etcd", "mixed", "docker", "gateway", "etcd proxy", "etcd gateway"):
         marks = [pytest.mark.upstream, pytest.mark.slow]
     return pytest.param(name, marks=marks)
 

@@ -165,8 +165,8 @@ class Http2Channel:
                 timeout -= asyncio.get_running_loop().time() - begin
         return connection, timeout
 
-    async def close(self) -> None:
-        """Ends what is under way with CANCELLED. Safe to call twice."""
+    async def close(self, failure: RpcError | None = None) -> None:
+        """Ends what is under way with `failure`, or CANCELLED. Safe to call twice."""
         self._closed = True
         if self._dialing is not None:
             self._dialing.cancel()
@@ -174,7 +174,7 @@ class Http2Channel:
             self._dialed.set_result(CLOSED)
         connection, self._connection = self._connection, None
         if connection is not None:
-            connection.close(RpcError(Code.CANCELLED, "the client was closed during the call"))
+            connection.close(failure or RpcError(Code.CANCELLED, "the client was closed during the call"))
 
     def _head(self, path: str, timeout: float | None, metadata: Metadata) -> bytes:
         key = (path, timeout, tuple(metadata))
@@ -192,7 +192,9 @@ class Http2Channel:
             if timeout is not None:
                 ms = max(1, math.ceil(timeout * 1000))
                 fields.append((b"grpc-timeout", b"%dm" % ms if ms < 10**8 else b"%dS" % (ms // 1000)))
-            fields += [(name.lower().encode(), value.encode()) for name, value in metadata]
+            fields += [
+                (name.lower().encode(), value.encode(errors="surrogateescape")) for name, value in metadata
+            ]
             if len(self._heads) >= CACHED_BLOCKS:
                 self._heads.clear()
             head = self._heads[key] = encode_headers(fields)

@@ -158,7 +158,9 @@ class _Visit:
     async def _measure(self, target: Target, cell: Cell, sizes: Sizes) -> Load:
         plan, members = self._plan, list(target.members.values())
         asked = [await _leader(members)] if plan.to == LEADER else members
-        endpoints = tuple(member.endpoint if plan.delay else member.direct for member in asked)
+        endpoints = tuple(
+            member.endpoint if plan.delay else target.tested_endpoints[member.name] for member in asked
+        )
         callers = cell.callers or max(plan.in_flight)
         job = Job(
             cell.load, sizes, endpoints, asked[0].tls, min(plan.connections, callers), callers, cell.rate

@@ -78,7 +78,7 @@ class Arena:
         if len(target.members) < needs.nodes:
             raise NotPossible(f"needs {needs.nodes} members")
         assert self.version is not None
-        return Place(target.direct_endpoints, self.version, target.connect, self._token)
+        return Place(target.tested_endpoints, self.version, target.connect, self._token)
 
     def crash(self, needs: Needs) -> str:
         """How a member ended by itself since the cluster started, with the line of its log that says most; or
@@ -96,7 +96,7 @@ class Arena:
         if self._pages is None:
             target = next(iter(self._clusters.values()))
             member = next(iter(target.members.values()))
-            self._pages = member.tls is None
+            self._pages = member.tls is None and target.passes_http
             if self._pages and not self.whole:
                 try:
                     await http1.request(member.direct, "GET", "/version", timeout=3.0)

@@ -261,6 +261,7 @@ class Target(ABC):
         self.versions: dict[str, str] = {}
         self.waiting: set[str] = set()  # members that somebody waits for now
         self.whole = True  # has it all of etcd's API? Known once it is started
+        self.passes_http = True  # False where a proxy keeps clients from the members' HTTP
         self._links: Links | None = None
 
     @property
@@ -313,6 +314,11 @@ class Target(ABC):
     def direct_endpoints(self) -> dict[str, str]:
         """`HOST:PORT` by member name, bypassing the links that faults break."""
         return {name: member.direct for name, member in self.members.items()}
+
+    @property
+    def tested_endpoints(self) -> dict[str, str]:
+        """Like `direct_endpoints`, but through the proxies of a target that has some under test."""
+        return self.direct_endpoints
 
     @property
     @abstractmethod

@@ -11,13 +11,14 @@ from gauntlet.harness.targets.commands import CommandCluster
 from gauntlet.harness.targets.containers import ContainerCluster
 from gauntlet.harness.targets.endpoints import EndpointsTarget
 from gauntlet.harness.targets.programs import REFERENCE, Reference, parse_programs
+from gauntlet.harness.targets.proxies import ProxyCluster
 
 SIMULATED = "gauntlet.simulation.target"
 
 
 def create_target(spec: str, options: TargetOptions) -> Target:
     """`reference`, `simulated`, `etcd:VERSION`, `etcd:/path/to/etcd`, `command:...`,
-    `docker:IMAGE`, `endpoints:HOST:PORT,...`; nothing starts yet."""
+    `docker:IMAGE`, `proxy:TARGET`, `endpoints:HOST:PORT,...`; nothing starts yet."""
     if spec == REFERENCE:
         return LocalCluster(spec, options, [Reference(options.mutant)] * options.nodes)
     if spec == "simulated":
@@ -29,6 +30,8 @@ def create_target(spec: str, options: TargetOptions) -> Target:
         return CommandCluster(spec, options)
     if colon and kind == "docker":
         return ContainerCluster(spec, options)
+    if colon and kind == "proxy":
+        return ProxyCluster(spec, options)
     if colon and kind == "etcd":
         return LocalCluster(spec, options, parse_programs(rest, options.nodes))
     if rest.partition(",")[0].isdigit():  # HOST:PORT
@@ -45,6 +48,7 @@ def _like(rest: str) -> list[str]:
         "etcd:/path/to/etcd",
         "command:PROGRAM ... {port} ... {data}",
         "docker:IMAGE",
+        "proxy:TARGET",
         f"endpoints:{rest or 'HOST:PORT,...'}",
     ]
 

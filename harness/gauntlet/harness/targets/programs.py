@@ -73,6 +73,7 @@ class Program(ABC):
     def __init__(self, name: str, version: str = "") -> None:
         self.name = name
         self.version = version
+        self.executable: Sequence[str] = ()  # what takes etcd's arguments, if anything; known after `find`
 
     @abstractmethod
     def find(self, say: Callable[[str], None]) -> None:
@@ -101,7 +102,7 @@ class Reference(Program):
 
     def __init__(self, mutant: str = "") -> None:
         super().__init__(REFERENCE)
-        self._module = (_MUTANTS, mutant) if mutant else (MODULE,)
+        self.executable = [sys.executable, "-m", *((_MUTANTS, mutant) if mutant else (MODULE,))]
 
     @property
     def release(self) -> tuple[int, int] | None:
@@ -116,7 +117,7 @@ class Reference(Program):
             raise TargetError(f"the reference node is not installed: there is no module {MODULE}")
 
     def command(self, plan: MemberPlan) -> Sequence[str]:
-        return [sys.executable, "-m", *self._module, *plan.etcd_flags()]
+        return [*self.executable, *plan.etcd_flags()]
 
 
 class Etcd(Program):
@@ -125,14 +126,13 @@ class Etcd(Program):
 
     def __init__(self, name: str) -> None:
         super().__init__(name, "" if "/" in name else name)
-        self._path = ""
 
     def find(self, say: Callable[[str], None]) -> None:
         found = find_etcd(self.name, say)
-        self._path, self.version = str(found.path), found.version
+        self.executable, self.version = [str(found.path)], found.version
 
     def command(self, plan: MemberPlan) -> Sequence[str]:
-        return [self._path, *plan.etcd_flags()]
+        return [*self.executable, *plan.etcd_flags()]
 
 
 def parse_programs(text: str, members: int) -> list[Program]:

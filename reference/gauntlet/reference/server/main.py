@@ -6,6 +6,7 @@ Tools ask for the version before they start a member, so what a member needs is 
 from __future__ import annotations
 
 import gc
+import importlib
 import os
 import signal
 import sys
@@ -16,12 +17,16 @@ from gauntlet.reference.server.release import VERSION
 
 EXIT_USAGE = 2
 EXIT_FAILED = 1
+PROXIES = "gauntlet.proxy.main"  # by name: they are programs of their own, which the node does not know
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Runs a member until it is told to stop. Errors are one line on stderr."""
     arguments = sys.argv[1:] if arguments is None else arguments
     try:
+        if arguments and arguments[0] in ("gateway", "grpc-proxy"):
+            status: int = importlib.import_module(PROXIES).main(arguments[0], arguments[1:])
+            return status
         given = parse(arguments, os.environ)
         if given.get("version") == "true":
             return say(version_text())
@@ -74,6 +79,8 @@ def usage() -> str:
     """What `--help` prints."""
     lines = [
         "Usage: gauntlet-etcd [flags]",
+        "       gauntlet-etcd gateway start [flags]       a TCP proxy; see its own --help",
+        "       gauntlet-etcd grpc-proxy start [flags]    a gRPC proxy; see its own --help",
         "",
         "Starts an etcd member, in Python. It takes etcd's flags: --flag VALUE or --flag=VALUE, as an",
         "environment variable (ETCD_DATA_DIR for --data-dir), or in the file that --config-file names.",

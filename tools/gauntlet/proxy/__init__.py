@@ -1,0 +1,1 @@
+"""etcd's two proxies, for any etcd: the TCP gateway and the gRPC proxy. See docs/proxies.md."""

@@ -1,0 +1,124 @@
+"""Responses to serializable reads, kept for a moment.
+
+Rules:
+1. A response is reused only for the same request with the same credentials. Refusals are not kept.
+2. When a call through this proxy ends, however it ends, what it may have changed is dropped. That includes
+   reads still under way, whose responses may be from before the change.
+3. The proxy does not see what others do to keys or permissions, so an entry lasts LIFETIME from the moment
+   the member was asked.
+4. Beyond MAX_ENTRIES or MAX_BYTES the oldest entries go.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Callable, Hashable
+from dataclasses import dataclass
+
+from gauntlet.api.messages import etcdserverpb as pb
+from google.protobuf.message import Message
+
+LIFETIME = 1.0  # seconds
+MAX_ENTRIES = 2048
+MAX_BYTES = 64 << 20
+
+# Frequent requests that change no key and no permission. Any other that is no plain write empties the cache.
+_HARMLESS = (
+    pb.RangeRequest,
+    pb.LeaseGrantRequest,
+    pb.LeaseTimeToLiveRequest,
+    pb.LeaseLeasesRequest,
+    pb.StatusRequest,
+    pb.MemberListRequest,
+    pb.AuthenticateRequest,
+)
+
+
+@dataclass(slots=True, eq=False)
+class Entry:
+    """`response` is None until the member has answered. `size` is in bytes."""
+
+    name: Hashable
+    key: bytes
+    range_end: bytes
+    expires: float
+    size: int
+    response: pb.RangeResponse | None = None
+
+
+class Cache:
+    def __init__(self, clock: Callable[[], float]) -> None:
+        self._clock = clock
+        self._entries: OrderedDict[Hashable, Entry] = OrderedDict()
+        self._by_key: dict[bytes | None, set[Entry]] = {}  # reads of ranges are under None
+        self._bytes = 0
+
+    def __len__(self) -> int:
+        self._trim()
+        return len(self._entries)
+
+    def entry(self, request: pb.RangeRequest, credentials: Hashable) -> Entry:
+        """The entry of this read. If it has no response, ask the member and `fill` it."""
+        self._trim()
+        encoded = request.SerializeToString()
+        name = encoded, credentials
+        entry = self._entries.get(name)
+        if entry is None:
+            entry = Entry(name, request.key, request.range_end, self._clock() + LIFETIME, 2 * len(encoded))
+            self._entries[name] = entry
+            self._by_key.setdefault(None if entry.range_end else entry.key, set()).add(entry)
+            self._bytes += entry.size
+        return entry
+
+    def fill(self, entry: Entry, response: pb.RangeResponse) -> None:
+        if self._entries.get(entry.name) is entry:
+            growth = response.ByteSize() - (0 if entry.response is None else entry.response.ByteSize())
+            entry.response = response
+            entry.size += growth
+            self._bytes += growth
+            self._trim()
+
+    def invalidate(self, request: Message) -> None:
+        """Drops what the request may have changed."""
+        if not self._entries or isinstance(request, _HARMLESS):
+            return
+        if isinstance(request, pb.TxnRequest):
+            # A client whose comparison failed will read again, and should get the new value.
+            for compare in request.compare:
+                self._drop_range(compare.key, compare.range_end)
+            for operation in (*request.success, *request.failure):
+                for _, inner in operation.ListFields():
+                    self.invalidate(inner)
+        elif isinstance(request, pb.PutRequest):
+            self._drop_range(request.key, b"")
+        elif isinstance(request, pb.DeleteRangeRequest):
+            self._drop_range(request.key, request.range_end)
+        else:
+            self._drop_range(b"", b"\0")
+
+    def _drop_range(self, key: bytes, end: bytes) -> None:
+        near = [*self._entries.values()] if end else [*self._by_key.get(key, ()), *self._by_key.get(None, ())]
+        for entry in near:
+            if _before_end(key, entry.key, entry.range_end) and _before_end(entry.key, key, end):
+                self._drop(entry)
+
+    def _trim(self) -> None:
+        now = self._clock()
+        while self._entries:
+            oldest = next(iter(self._entries.values()))
+            if oldest.expires > now and len(self._entries) <= MAX_ENTRIES and self._bytes <= MAX_BYTES:
+                return
+            self._drop(oldest)
+
+    def _drop(self, entry: Entry) -> None:
+        del self._entries[entry.name]
+        self._bytes -= entry.size
+        key = None if entry.range_end else entry.key
+        self._by_key[key].remove(entry)
+        if not self._by_key[key]:
+            del self._by_key[key]
+
+
+def _before_end(key: bytes, start: bytes, end: bytes) -> bool:
+    """Whether the key is not beyond the range, as etcd writes ranges."""
+    return end == b"\0" or key < (end or start + b"\0")
