@@ -94,9 +94,11 @@ def test_a_mistake_in_what_is_beside_is_told(make_client: Make) -> None:
         async def look(self, etcd: Client) -> None:
             raise KeyError("mine")
 
+    turns = iter([True, False])
+
     async def turn() -> bool:
         await asyncio.sleep(0)
-        return False
+        return next(turns)
 
     one = Wrong(make_client()[0], Settings(1, 1), Place(0, ["m1"], lambda _member: make_client()[0]))
     with pytest.raises(KeyError, match="mine"):

@@ -143,6 +143,9 @@ class StateMachine:
         self.alarms.recover(backend)
         self.auth.recover(backend)
         self.applied_index, self.applied_term = backend.position()
+        self.downgraded_at = self.applied_index if self.cluster.downgrade.enabled else 0
+        """The log has to begin behind this entry before an older release can start on it: that ends when it
+        replays a cluster version newer than its own."""
         self.conf_state = self._stored_conf_state()
         self.watches.open(store)
 
@@ -355,6 +358,8 @@ class StateMachine:
 
     def _cluster_version_set(self, request: Any, now: float) -> Applied:
         self.cluster.set_version(request.ver)
+        if self.cluster.downgrade.enabled:
+            self.downgraded_at = self.applied_index
         version = self.cluster.version
         if version is not None and self.cluster.at_least(STORAGE_VERSIONS):
             minor = version.rpartition(".")[0]

@@ -213,9 +213,13 @@ class Driver:
             self.network.send(effects.messages_after_write)
         node.persisted()
         if (due := node.due_snapshot()) is not None:
-            self._disk.save_snapshot(*due, self._follow)
+            self._disk.save_snapshot(*due, partial(self._saved, due[0].index))
         if node.removed:
             self.leave()
+
+    def _saved(self, index: int) -> None:
+        self.node.durable_snapshot = max(self.node.durable_snapshot, index)
+        self._follow()
 
     def _compact(self) -> None:
         self._compaction_timer = None

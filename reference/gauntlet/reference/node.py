@@ -177,6 +177,8 @@ class Node:
         self._last_tick = clock()
         self._in_doubt_until = -inf
         self._log_cut_at = self._saved_index = storage.first_index() - 1
+        self.durable_snapshot = self._saved_index
+        """The index behind which a restart reads the log."""
         self._uncut_bytes = 0  # in the log in memory, since it was cut
         self._unsaved_bytes = 0  # in the log, since it began anew
         self._stopped = False
@@ -488,7 +490,7 @@ class Node:
         machine = self.machine
         applied = machine.applied_index - self._saved_index
         long = applied and self._unsaved_bytes > LONG_LOG and self._unsaved_bytes > self._most_logged()
-        if applied < self.config.snapshot_count and not long:
+        if applied < self.config.snapshot_count and not long and self._saved_index >= machine.downgraded_at:
             return None
         changes = self.take_changes()
         if changes is None:
@@ -602,7 +604,7 @@ class Node:
         self._committed, self._long = [], None
         self.machine.open(snapshot.data)
         self.machine.backend.follow(self._disk.sizes)
-        self._log_cut_at = self._saved_index = snapshot.index
+        self._log_cut_at = self._saved_index = self.durable_snapshot = snapshot.index
         self.commit_index = max(self.commit_index, snapshot.index)
         self.learner = self.machine.cluster.is_learner(self.config.member_id)
         self._tell_peers()

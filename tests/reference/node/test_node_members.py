@@ -331,3 +331,15 @@ def test_urls_of_no_member(world: MakeWorld, urls: list[str]) -> None:
     cluster = world(1)
     request = pb.MemberAddRequest(peerURLs=urls)
     assert call(cluster, service(cluster.leader().node).member_add, request) == errors.MEMBER_BAD_URLS
+
+
+def test_after_a_downgrade_the_log_begins_behind_the_newer_version(world: MakeWorld) -> None:
+    """etcd 3.6 panics when it replays the entry that made the cluster 3.7."""
+    cluster = world(3)
+    leader = cluster.leader()
+    cluster.ask(leader, cluster_version_set=membershippb.ClusterVersionSetRequest(ver="3.7.0"))
+    cluster.ask(leader, downgrade_info_set=membershippb.DowngradeInfoSetRequest(enabled=True, ver="3.6.0"))
+    cluster.ask(leader, cluster_version_set=membershippb.ClusterVersionSetRequest(ver="3.6.0"))
+    cluster.tick()
+    for member in cluster.members.values():
+        assert member.recovered().snapshot.index == member.node.machine.applied_index

@@ -76,6 +76,8 @@ def test_a_snapshot_of_ours_restores_into_etcd_and_the_reverse(etcd: Etcd, tmp_p
     )
     with etcd.start_ours(data) as member:
         fill(member)
+        if etcd.version.startswith("3.6"):  # refuses a store of 3.7, whoever made it
+            downgrade(member, "3.6.0")
         command = [str(etcdctl), "--endpoints", member.endpoint, "snapshot", "save", str(saved)]
         subprocess.run(command, check=True, timeout=DEADLINE, capture_output=True)
         wanted, hashed = member.everything(), member.hash_kv().hash
@@ -129,4 +131,3 @@ def downgrade(member: Member, version: str) -> None:
     request = pb.DowngradeRequest(action=pb.DowngradeRequest.ENABLE, version=version)
     member.call("Maintenance/Downgrade", request, pb.DowngradeResponse)
     wait_until(lambda: status().storageVersion == version, f"a store for {version}")
-    member.call("Maintenance/Defragment", pb.DefragmentRequest(), pb.DefragmentResponse)  # commits it

@@ -205,7 +205,7 @@ class Workload:
     # ---- what subclasses may add ----
 
     async def begin(self) -> None:
-        """Before the first step; done again until it succeeds."""
+        """Before the first step, and before what goes on beside the steps; done again until it succeeds."""
 
     async def finish(self, etcd: Client) -> None:
         """When all faults are over, once for each member, with a client of that member: reads everything, so
@@ -216,13 +216,14 @@ class Workload:
 
     async def live(self, turn: Callable[[], Awaitable[bool]]) -> None:
         """Until `turn`, which waits for the run's pace, says no."""
-        around = [
-            asyncio.create_task(self._beside(method), name=f"{self.name()} {method.__name__}")
-            for method in _marked(type(self), "beside")
-        ]
+        around: list[asyncio.Task[None]] = []
         try:
             while await turn():
                 if await _attempt(_if_possible, self.begin):
+                    around += (
+                        asyncio.create_task(self._beside(method), name=f"{self.name()} {method.__name__}")
+                        for method in _marked(type(self), "beside")
+                    )
                     break
             while await turn():
                 await self._step()
