@@ -84,6 +84,7 @@ nav:
       - Hunt for bugs: hunt.md
       - Use the simulated cluster: simulation.md
       - Check a saved history: histories.md
+      - Browse a cluster: ui.md
       - Recover a member: recovery.md
 
   - Reference:

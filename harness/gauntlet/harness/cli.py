@@ -226,6 +226,8 @@ def _defaults_of_the_project(context: click.Context, _param: click.Parameter, ig
     is_flag=True,
     help="Keep the members' data after a valid run too, and their logs when the run never began.",
 )
+@output("--ui", is_flag=True, help="Follow the run on a read-only web page, which stays until Ctrl-C.")
+@output("--ui-listen", metavar="[HOST:]PORT", help="Where that page is served. Else on a free loopback port.")
 @option(
     "--no-config",
     is_flag=True,
@@ -234,7 +236,7 @@ def _defaults_of_the_project(context: click.Context, _param: click.Parameter, ig
     expose_value=False,
     help="Ignore the defaults that [tool.gauntlet] in pyproject.toml gives for these options.",
 )
-def run(out: Path | None, seed: int | None, **values: Any) -> int:
+def run(out: Path | None, seed: int | None, ui: bool, ui_listen: str | None, **values: Any) -> int:
     """Run a workload on a cluster under faults, judge every answer, and write a report.
 
     Exit codes: 0 valid, 1 invalid, 2 unknown (the run proves nothing), 3 the harness failed, was interrupted
@@ -243,6 +245,8 @@ def run(out: Path | None, seed: int | None, **values: Any) -> int:
     plan = Plan(seed=secrets.randbelow(2**31) if seed is None else seed, **values)
     from gauntlet.harness import cli_run
 
+    if ui or ui_listen:
+        return cli_run.run_with_page(plan, out, ui_listen or "0")
     return cli_run.run(plan, out)
 
 
@@ -708,6 +712,36 @@ def list_tools() -> int:
 
 main.add_command(ctl)
 main.add_command(utl)
+
+
+as_etcdctl = partial(cluster, show_envvar=True, metavar="FILE")
+page = partial(option, group="Page")
+
+
+@main.command()
+@as_etcdctl(
+    "--endpoints",
+    metavar="LIST",
+    envvar="ETCDCTL_ENDPOINTS",
+    default="127.0.0.1:2379",
+    help="Members as HOST:PORT or URLs, with commas.",
+)
+@as_etcdctl("--cacert", envvar="ETCDCTL_CACERT", help="Use TLS, and trust this certificate authority.")
+@as_etcdctl("--cert", envvar="ETCDCTL_CERT", help="The client certificate to show to members.")
+@as_etcdctl("--key", envvar="ETCDCTL_KEY", help="The key of the client certificate.")
+@page("--listen", metavar="[HOST:]PORT", default="127.0.0.1:8379", help="Where to serve; 0 is any free port.")
+@page("--listen-cert", metavar="FILE", help="Serve HTTPS with this certificate.")
+@page("--listen-key", metavar="FILE", help="The key of that certificate.")
+@page("--allow-host", "hosts", metavar="NAME", multiple=True, help="A DNS name of the page. Repeatable.")
+@page("--read-only", is_flag=True, help="Refuse every change.")
+def ui(**values: Any) -> int:
+    """Serve a web page with the keys, leases and members of a cluster.
+
+    Where authentication is on, the page asks for a user and a password.
+    """
+    from gauntlet.harness import cli_ui
+
+    return cli_ui.ui(**values)
 
 
 @main.command("completion")

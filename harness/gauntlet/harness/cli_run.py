@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import sys
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from gauntlet.harness.cli_errors import in_a_line
 from gauntlet.harness.errors import HarnessError
@@ -19,14 +20,19 @@ from gauntlet.harness.progress import SHOW_CURSOR, make_display
 from gauntlet.harness.rundir import RunDirectory
 from rich.console import Console
 
+if TYPE_CHECKING:
+    from gauntlet.harness.live_page import LivePage
 
-def run(plan: Plan, out: Path | None) -> int:
+
+def run(plan: Plan, out: Path | None, page: LivePage | None = None) -> int:
     """The exit code of the verdict. HarnessError when there is none, or when the run was interrupted."""
     console = Console()
     with answered_by(leave(terminal=_restored(console))), make_display(console, plan) as display:
-        from gauntlet.harness.cli_result import show_result
+        from gauntlet.harness.cli_result import headline, show_result
         from gauntlet.harness.run import conclude, default_directory, tidy
 
+        if page is not None:
+            display.also = page.look
         path = (out or default_directory(plan)).absolute()
         try:
             directory = asyncio.run(_record(plan, path, display))
@@ -39,7 +45,21 @@ def run(plan: Plan, out: Path | None) -> int:
     show_result(console, result)
     if result.interrupted:
         raise HarnessError(f"interrupted; what was recorded is judged above and lies in {near(path)}")
+    if page is not None:
+        page.conclude(result, headline(result))
     return result.exit_code
+
+
+def run_with_page(plan: Plan, out: Path | None, listen: str) -> int:
+    """`run`, followed by a web page at [HOST:]PORT that stays after the verdict."""
+    from gauntlet.harness.cli_ui import wait_for_interrupt
+    from gauntlet.harness.live_page import live_page
+
+    with live_page(plan, listen) as page:
+        print(f"{page.server.url} follows this run", flush=True)
+        code = run(plan, out, page)
+        wait_for_interrupt(f"{page.server.url} shows the verdict; press Ctrl-C to stop")
+    return code
 
 
 async def _record(plan: Plan, path: Path, observer: Observer) -> RunDirectory:

@@ -6,11 +6,14 @@ import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.recorder import Counts, RunClock
 from gauntlet.harness.tasks import ended
+
+if TYPE_CHECKING:
+    from gauntlet.harness.tls import Tls
 
 T = TypeVar("T")
 
@@ -38,6 +41,8 @@ class View:
     leader: Callable[[], str | None] = _nobody
     active: Callable[[], Sequence[str]] = _nothing  # the faults in force
     waiting: Callable[[], Sequence[str]] = _nothing  # members that are waited for
+    endpoints: Sequence[str] = ()  # past the links that faults break, while a real cluster stands
+    tls: Tls | None = None  # what they ask for
 
     @property
     def loading(self) -> bool:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import threading
 import time
 from collections import deque
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from types import TracebackType
@@ -57,6 +58,7 @@ class Display(Observer):
         self.console = console
         self.view = View(plan, Path(), "loading")
         self.rate = Rate()
+        self.also: Callable[[View], None] = lambda _view: None  # is given every look at the run
         self._begun = self._since = time.monotonic()
         self._lock = threading.Lock()
         self._over = threading.Event()
@@ -78,6 +80,7 @@ class Display(Observer):
         while not self._over.wait(LOOK_EVERY):
             with self._lock:
                 self.draw()
+                self.also(self.view)
 
     def draw(self, news: bool = False) -> None:
         """Shows the run as it is now; `news`: another phase has begun."""
@@ -90,6 +93,7 @@ class Display(Observer):
         with self._lock:
             self._since = time.monotonic()
             self.draw(news=True)
+            self.also(self.view)
 
     def wait_for(self, what: str) -> None:
         """A phase without a cluster: judging."""

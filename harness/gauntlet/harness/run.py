@@ -30,7 +30,7 @@ from gauntlet.harness.faults.plan_file import read_plan
 from gauntlet.harness.faults.recovery import SnapshotRecovery
 from gauntlet.harness.judge import Tell, judge, quietly
 from gauntlet.harness.observer import Observer, Stop, Stopped, View
-from gauntlet.harness.plan import NotPossible, Plan, PlanError
+from gauntlet.harness.plan import SIMULATED, NotPossible, Plan, PlanError
 from gauntlet.harness.play import Play
 from gauntlet.harness.report import write_report
 from gauntlet.harness.rundir import COMPLETE, FAILED, INTERRUPTED, RUNNING, RUNS, RunDirectory
@@ -244,8 +244,12 @@ async def _attempt(
         view.phase = f"starting {plan.target}"
         observer.phase(view)
         await stop.unless(target.start())
+        if plan.target != SIMULATED.target:
+            view.tls = next(iter(target.members.values())).tls
+            view.endpoints = list(target.direct_endpoints.values())
         await play(plan, target, directory, view, observer, stop)
     finally:
+        view.endpoints = ()
         view.phase = "stopping the cluster"
         observer.phase(view)
         await target.stop()

@@ -56,7 +56,7 @@ class Schedule:
     @property
     def active(self) -> list[str]:
         """What is in force now, for people: `m1 and m2 cut apart`."""
-        return [_words(fault) for fault in self._active.values()]
+        return [_words(fault) for fault in list(self._active.values())]  # displays ask from their thread
 
     async def run(self, clock: Clock) -> None:
         """Returns when all faults are healed and the cluster serves; else TargetError or ToxiproxyError."""
