@@ -10,7 +10,6 @@ from gauntlet.harness.errors import unknown
 from gauntlet.harness.faults import alarm, machine, network, process, recovery
 from gauntlet.harness.faults.fault import Fault
 from gauntlet.harness.tools.cache import ToolError
-from porcupine.names import imported
 
 GROUP = "gauntlet.faults"  # of entry points
 BUILT_IN: tuple[type[Fault], ...] = (
@@ -73,6 +72,8 @@ def _meant(word: str, known: dict[str, type[Fault]]) -> list[type[Fault]]:
 
 
 def _imported(name: str) -> type[Fault]:
+    from porcupine.names import imported  # loads the whole checker, which help and Tab must not wait for
+
     try:
         found: type[Fault] = imported("fault", name, Fault)
     except ValueError as error:
