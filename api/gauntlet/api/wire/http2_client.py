@@ -567,8 +567,12 @@ class _Connection(asyncio.Protocol):
 
     def _hang_up(self) -> None:
         self._flush()
-        if self._transport is not None:
+        if self._transport is None or self._transport.is_closing():
+            return
+        if self._transport.get_extra_info("ssl_object") is None:
             self._transport.close()
+        else:
+            self._transport.abort()  # close() would wait for the server's goodbye, perhaps beyond the loop
 
     # For calls.
 
