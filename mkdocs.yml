@@ -80,6 +80,7 @@ nav:
       - how-to/write-a-check.md
       - how-to/benchmark-two-versions.md
       - how-to/run-the-node.md
+      - Use the etcd client: ctl.md
       - Suites and CI jobs: ci.md
       - Hunt for bugs: hunt.md
       - Use the simulated cluster: simulation.md
@@ -89,6 +90,7 @@ nav:
 
   - Reference:
       - Command line: reference/cli.md
+      - Client commands: reference/ctl.md
       - Runs and settings: reference/runs.md
       - pytest plugin: reference/pytest.md
       - Targets: targets.md

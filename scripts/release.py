@@ -33,6 +33,7 @@ DISTRIBUTIONS = {
         [
             "gauntlet --version",
             "gauntlet-etcd --version",
+            "gauntlet-etcdctl version",
             "gauntlet simulate --seed 1",
             "gauntlet init",
             "pip uninstall -q -y etcd-gauntlet",  # from here on, the wheel that init wrote

@@ -18,6 +18,7 @@ from types import SimpleNamespace
 
 import click
 from click.testing import CliRunner
+from gauntlet.ctl.usage import described
 from gauntlet.harness import cli, pytest_plugin
 from gauntlet.harness.testing import Settings
 from gauntlet.simulation.testing import simulated_cluster
@@ -70,6 +71,12 @@ def commands(parent: click.Context | None = None) -> Iterator[str]:
         yield f"{'##' if parent.parent is None else '###'} {child.command_path}"
         yield from command_help(child)
         yield from commands(child)
+
+
+def client_commands() -> Iterator[str]:
+    context = click.Context(described(), info_name="gauntlet ctl")
+    yield from command_help(context)
+    yield from commands(context)
 
 
 def command_help(context: click.Context) -> Iterator[str]:
@@ -170,5 +177,15 @@ async def scrape() -> str:
 
 SECTIONS: dict[str, Callable[[], Iterator[str]]] = {
     section.__name__: section
-    for section in (commands, fixtures, marks, mark_arguments, pytest_options, workloads, checks, metrics)
+    for section in (
+        commands,
+        client_commands,
+        fixtures,
+        marks,
+        mark_arguments,
+        pytest_options,
+        workloads,
+        checks,
+        metrics,
+    )
 }

@@ -119,14 +119,13 @@ def _without_new_member(out: str, new: int) -> str:
         ("ours", "node"),
     ],
 )
-def test_the_session(client: str, server: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.chdir(tmp_path)
+def test_the_session(client: str, server: str) -> None:
     program = [support.etcdctl()] if client == "etcdctl" else []
     witness = [support.etcdctl()] if (client, server) == ("ours", "etcd") else []
     with member(FLAGS, [support.etcd()] if server == "etcd" else support.REFERENCE):
         played = asyncio.run(_play(program, witness))
     if os.environ.get("GAUNTLET_RECORD") and (client, server) == ("etcdctl", "etcd"):
         SESSION.write_text(played, "utf-8")
-    assert played.count("\n$ ") > 300
+    assert played.count("\n$ ") > 400
     difference = "\n".join(unified_diff(SESSION.read_text("utf-8").splitlines(), played.splitlines(), n=2))
     assert not difference, difference

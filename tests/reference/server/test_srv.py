@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-import socket
-import threading
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
-import dns.message
 import dns.name
-import dns.rcode
 import dns.resolver
-import dns.rrset
 import pytest
+from dns_server import resolver_of
 from gauntlet.reference.server.config import build
 from gauntlet.reference.server.flags import UsageError
 from gauntlet.reference.server.srv import with_srv
@@ -23,43 +20,8 @@ Table = dict[str, list[str]]
 @pytest.fixture
 def resolver_for() -> Iterator[Callable[[Table], dns.resolver.Resolver]]:
     """Makes a resolver that asks a server with the given records: priority, weight, port, target."""
-    sockets: list[socket.socket] = []
-    threads: list[threading.Thread] = []
-
-    def start(table: Table) -> dns.resolver.Resolver:
-        server = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-        server.bind(("127.0.0.1", 0))
-        sockets.append(server)
-
-        def serve() -> None:
-            while True:
-                data, client = server.recvfrom(4096)
-                if not data:
-                    return
-                query = dns.message.from_wire(data)
-                answer = dns.message.make_response(query)
-                name = query.question[0].name
-                records = table.get(name.to_text(omit_final_dot=True))
-                if records is None:
-                    answer.set_rcode(dns.rcode.NXDOMAIN)
-                else:
-                    answer.answer.append(dns.rrset.from_text(name, 60, "IN", "SRV", *records))
-                server.sendto(answer.to_wire(), client)
-
-        thread = threading.Thread(target=serve)
-        thread.start()
-        threads.append(thread)
-        resolver = dns.resolver.Resolver(configure=False)
-        resolver.nameservers = ["127.0.0.1"]
-        resolver.port = server.getsockname()[1]
-        return resolver
-
-    yield start
-    for server, thread in zip(sockets, threads, strict=True):
-        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as last:
-            last.sendto(b"", server.getsockname())
-        thread.join(5)
-        server.close()
+    with ExitStack() as servers:
+        yield lambda table: servers.enter_context(resolver_of(table))
 
 
 def given(folder: Path, **more: str) -> dict[str, str]:
