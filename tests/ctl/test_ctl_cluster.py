@@ -185,6 +185,20 @@ async def test_a_lock_has_one_holder_and_signals_release_it(plain: str) -> None:
     assert "expired" in await printed(f"lease timetolive {holder.out.removeprefix('one/')}", plain)
 
 
+@pytest.mark.upstream
+@in_a_loop
+async def test_a_lock_is_shared_with_etcdctl(plain: str) -> None:
+    queue = []
+    for program in ([], [support.etcdctl()], []):
+        queue.append(Run("lock both --ttl 900", plain, program))
+        await eventually("get both/ --prefix", plain, r"both/\w+\n\n" * len(queue))
+    while queue:
+        await queue[0].prints("both/")
+        await printed("get both", plain)  # time for a contender that does not wait
+        assert not any(run.out for run in queue[1:])
+        assert (await queue.pop(0).interrupted()).code == 0
+
+
 @in_a_loop
 async def test_a_lease_is_renewed_until_it_is_revoked(plain: str) -> None:
     holder = Run("lock two --ttl 9", plain)
