@@ -82,6 +82,8 @@ BESIDE_THE_HOST: dict[str, set[str]] = {
     f"{SERVER}.srv": {"pathlib.Path"},
     f"{SERVER}.discovery_tunnel": {"pathlib.Path", "tempfile"},
     # Offline tools: processes of their own.
+    "gauntlet.reference.utl.backup": {"pathlib.Path", "secrets", "time"},
+    "gauntlet.reference.utl.v2_store": {"datetime"},
     "gauntlet.reference.utl.file": {"fcntl", "os", "pathlib.Path", "time"},
     "gauntlet.reference.utl.commands": {"os", "pathlib.Path"},
     "gauntlet.reference.utl.dump_database": {"pathlib.Path"},

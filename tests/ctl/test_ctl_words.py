@@ -25,9 +25,11 @@ LISTED = Path(__file__).parents[3] / "shared" / "facts" / "etcdctl.txt"
 
 
 def every(command: Command = ROOT) -> Iterator[Command]:
+    """Those that etcdctl 3.7 has. `migrate` is of 3.4, and is tested in tests/v2."""
     yield command
-    for child in command.commands.values():
-        yield from every(child)
+    for name, child in command.commands.items():
+        if name != "migrate":
+            yield from every(child)
 
 
 def ran(command: str) -> Result:
@@ -61,7 +63,9 @@ def test_commands_and_flags_are_those_in_the_help_of_etcdctl() -> None:
 
     for command in every():
         page = said(*command.path, "--help").rpartition("Usage:")[2]
-        assert set(re.findall(r"(?m)^  (?!etcdctl)([a-z][a-z-]+) ", page)) == set(command.commands)
+        assert set(re.findall(r"(?m)^  (?!etcdctl)([a-z][a-z-]+) ", page)) == set(command.commands) - {
+            "migrate"
+        }
         own = said("options") if command is ROOT else page.partition("Global Flags:")[0]
         theirs = {
             name: (short, default.strip('"[]'))

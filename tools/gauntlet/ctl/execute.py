@@ -20,6 +20,10 @@ _SECRET = {"user", "password", "auth-jwt-token"}
 
 async def execute(arguments: Sequence[str], console: Console, program: str = PROGRAM) -> int:
     """`program` is what the help calls the command. Cancelling the task acts as Ctrl-C does."""
+    if console.environment.get("ETCDCTL_API") == "2":
+        from gauntlet.ctl.v2.execute import execute_v2
+
+        return await execute_v2(arguments, console, program)
     command = ROOT
     try:
         command, rest = ROOT.find(arguments)

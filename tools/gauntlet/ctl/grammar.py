@@ -12,15 +12,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from gauntlet.api.go_text import parse_bool, parse_duration, quoted
 from gauntlet.ctl.failure import Failure
 
-if TYPE_CHECKING:
-    from gauntlet.ctl.invocation import Invocation
-
-    Action = Callable[[Invocation], Awaitable[None]]
+Action = Callable[[Any], Awaitable[None]]
+"""Is given an Invocation, or in the v2 mode a Session."""
 
 
 class UsageError(Failure):

@@ -53,7 +53,8 @@ def help_text(command: Command, program: str) -> str:
     context = click.Context(
         described(command), info_name=name, help_option_names=["-h", "--help"], max_content_width=100
     )
-    more = f"\n\n`{program} options` lists the options that every command takes." if command.path else ""
+    left_out = any(flag in ROOT.flags for flag in command.inherited)
+    more = f"\n\n`{program} options` lists the options that every command takes." if left_out else ""
     return context.get_help() + more
 
 

@@ -149,9 +149,10 @@ class HttpClientConnection(asyncio.Protocol):
         tls: ssl.SSLContext | None = None,
         timeout: float = 5.0,
         local_host: str = "",
+        server_name: str = "",
     ) -> HttpClientConnection:
         """Dial within `timeout` seconds, from the address `local_host` if given; NotSentError when that
-        fails."""
+        fails. The certificate must have `server_name`, by default the host."""
         loop = asyncio.get_running_loop()
         context: ssl.SSLContext | None = None
         if origin.scheme.endswith("s"):
@@ -166,7 +167,12 @@ class HttpClientConnection(asyncio.Protocol):
                     )
                 else:
                     _, connection = await loop.create_connection(
-                        lambda: cls(origin), origin.host, origin.port, ssl=context, local_addr=local_address
+                        lambda: cls(origin),
+                        origin.host,
+                        origin.port,
+                        ssl=context,
+                        local_addr=local_address,
+                        server_hostname=server_name if context and server_name else None,
                     )
         except TimeoutError as error:
             raise NotSentError(f"dial {origin.authority}: no connection within {timeout:g} s") from error

@@ -129,11 +129,11 @@ def encode_snapshot_mark(index: int, term: int, conf_state: ConfState | None) ->
     return mark
 
 
-def decode_snapshot_mark(data: bytes) -> tuple[int, int]:
-    """(index, term)."""
+def decode_snapshot_mark(data: bytes, *, old_too: bool = False) -> tuple[int, int]:
+    """(index, term). With `old_too` the configuration may be missing, as it was before etcd 3.5."""
     numbers = _numbers(data)
     index, term = numbers.get(1, 0), numbers.get(2, 0)
-    if not data or (index and not numbers.get(3)):
+    if not data or (index and not numbers.get(3) and not old_too):
         raise DecodeError("a snapshot without its configuration")
     return index, term
 

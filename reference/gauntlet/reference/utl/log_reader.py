@@ -7,8 +7,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from gauntlet.reference.formats import raftpb, wal
+from gauntlet.reference.formats.snapshot import BrokenSnapshotError, decode_snapshot_file, snapshot_name
 from gauntlet.reference.formats.varint import DecodeError
-from gauntlet.reference.raft.types import Entry, HardState
+from gauntlet.reference.raft.types import Entry, HardState, Snapshot
+from gauntlet.reference.server.disk import wal_directory
 from gauntlet.reference.utl.file import UtlError
 
 
@@ -63,9 +65,30 @@ def read_log(directory: Path) -> Log:
             elif record.type == wal.RecordType.STATE:
                 log.hard_state = raftpb.decode_hard_state(record.data)
             elif record.type == wal.RecordType.SNAPSHOT:
-                log.marks.append(wal.decode_snapshot_mark(record.data))
+                log.marks.append(wal.decode_snapshot_mark(record.data, old_too=True))
             elif record.type == wal.RecordType.METADATA:
                 log.metadata = wal.decode_metadata(record.data)
     except (UtlError, DecodeError) as error:
         log.problem = str(error)
     return log
+
+
+def read_member(data_dir: str, wal_dir: str) -> tuple[Snapshot | None, Log]:
+    """The newest snapshot of a data directory, and its log with only the entries after that. UtlError.
+
+    The last entries may have been acknowledged although the log does not call them committed yet.
+    """
+    log = read_log(Path(wal_directory(data_dir, wal_dir)))
+    if log.problem:
+        raise UtlError(log.problem)
+    index, snapshot = log.newest_mark, None
+    if index:
+        path = Path(data_dir, "member", "snap", snapshot_name(dict(log.marks)[index], index))
+        try:
+            snapshot = decode_snapshot_file(path.read_bytes())
+        except BrokenSnapshotError as error:
+            raise UtlError(f"{path}: {error}") from None
+    log.entries = log.after(index)
+    if log.entries and log.entries[-1].index != index + len(log.entries):
+        raise UtlError(f"the log lacks entries after index {index}")
+    return snapshot, log

@@ -74,6 +74,10 @@ class Keys:
             raise KeysError(Code.RAFT, failure.message) from None
 
     async def _get(self, exchange: Exchange, form: Form) -> None:
+        # Over HTTP/2, one connection must not have any number of large answers made at once.
+        turn = asyncio.Event()
+        exchange.request.in_line(turn.set)
+        await turn.wait()
         draft, now = Draft(self._node.machine.store), self._now()
         tree = Tree(draft, now)
         pieces = listing(draft, tree.find(form.change.path), now, form.change.recursive)

@@ -13,6 +13,7 @@ from gauntlet.ctl.commands import (  # noqa: F401
     lock,
     maintenance,
     member,
+    migrate,
     mirror,
     txn,
     watch,

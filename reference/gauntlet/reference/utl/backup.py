@@ -1,0 +1,49 @@
+"""A copy of a member's data directory under a new cluster id, so that it cannot disturb the old cluster."""
+
+from __future__ import annotations
+
+import secrets
+import time
+from pathlib import Path
+
+from gauntlet.reference.raft.types import HardState
+from gauntlet.reference.server.config import SEGMENT_BYTES
+from gauntlet.reference.server.disk import FileDisk
+from gauntlet.reference.server.system import SystemFiles
+from gauntlet.reference.utl.commands import rewrite
+from gauntlet.reference.utl.file import DatabaseFile, UtlError, whole
+from gauntlet.reference.utl.log_reader import read_member
+
+_PATIENCE = 1.0  # seconds
+
+
+def backup(data_dir: str, wal_dir: str, backup_dir: str, backup_wal_dir: str) -> None:
+    """The directories of the logs are empty strings where they lie in the data directories."""
+    for folder in map(Path, filter(None, (backup_dir, backup_wal_dir))):
+        if folder.exists() and any(folder.iterdir()):
+            raise UtlError(f"{folder} is not empty")
+    source = Path(data_dir, "member", "snap", "db")
+    with DatabaseFile(source, _PATIENCE) as file:
+        reader = whole(source, file)
+        snapshot, log = read_member(data_dir, wal_dir)
+        if log.entries:  # --force-new-cluster would drop what is not called committed
+            log.hard_state = HardState(log.hard_state.term, log.hard_state.vote, log.entries[-1].index)
+        disk = FileDisk(
+            SystemFiles(),
+            time.monotonic,
+            backup_dir,
+            wal_dir=backup_wal_dir or None,
+            segment_bytes=SEGMENT_BYTES,
+            max_wals=0,
+        )
+        try:
+            buckets = {name: reader.pairs(name) for name in reader.buckets}
+            rewrite(Path(disk.snap_dir, "db"), reader.meta.page_bytes, buckets, _PATIENCE)
+            ids = log.metadata.node_id, secrets.randbits(63) + 1
+            if snapshot is None:
+                disk.create(*ids, log.hard_state, log.entries)
+            else:
+                disk.create(*ids)
+                disk.save_snapshot(snapshot, log.hard_state, log.entries)
+        finally:
+            disk.close()
