@@ -86,6 +86,18 @@ async def test_watches_of_a_range_share_one_and_each_gets_its_own_view(stage: St
     await support.until(lambda: stage.member.metric(WATCHERS) <= before, "the end of the shared watch")
 
 
+@case(etcd_fails="it attaches the new watch to the one that has ended")
+async def test_a_compacted_watch_does_not_silence_later_ones(stage: Stage) -> None:
+    client = await stage.connect(stage.proxy)
+    revision = (await client.put(b"compacted", b"1")).header.revision
+    await (await stage.connect(stage.member)).compact(revision)
+    old = await watch(client, b"compacted", start_revision=1)
+    assert (await old.receive()).compact_revision == revision
+    new = await watch(await stage.connect(stage.proxy), b"compacted", start_revision=revision + 1)
+    await client.put(b"compacted", b"2")
+    assert [event.kv.value for event in await events(new, 1)] == [b"2"]
+
+
 @case(etcd_fails="it ignores watch_id")
 async def test_a_watch_has_the_id_that_its_client_chose(stage: Stage) -> None:
     create = pb.WatchRequest(create_request={"key": b"id", "watch_id": 7})

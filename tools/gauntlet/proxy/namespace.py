@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from gauntlet.api import errors
+from gauntlet.api.keys import prefix_end
 from google.protobuf.message import Message
 
 _TO_THE_END = b"\0"
@@ -30,8 +31,6 @@ class Namespace:
 
     def __init__(self, prefix: bytes) -> None:
         self._prefix = prefix
-        stem = prefix.rstrip(b"\xff")
-        self._end = stem[:-1] + bytes([stem[-1] + 1]) if stem else _TO_THE_END
 
     def add(self, request: Message) -> None:
         """RpcError for an empty key, which the member could no longer recognize."""
@@ -40,7 +39,7 @@ class Namespace:
             if field == "key" and not value:
                 raise errors.EMPTY_KEY.fresh()
             if field == "range_end" and value == _TO_THE_END:
-                message.range_end = self._end
+                message.range_end = prefix_end(self._prefix)
             elif value or field == "name":
                 setattr(message, field, self._prefix + value)
 

@@ -23,7 +23,7 @@ from gauntlet.harness.conformance.talk import Exchange, Place, Talk
 from gauntlet.harness.targets.base import TargetError
 
 JOBS = 4
-OVER_HTTP = ("gateway", "http", "health")  # areas
+OVER_HTTP = ("gateway.", "http.", "health.", "auth.the_gateway_")  # how the names of cases begin
 PIECE = 60  # cases of a piece of work at most
 
 
@@ -98,7 +98,7 @@ async def run_case(case: Case, arena: Arena, nonce: str) -> Result:
         if case.area == "v2" and not await arena.has_v2(case.needs):
             return Result(case, Status.NOT_OFFERED, "there is no v2 API")
         place = await arena.place(case.needs)
-        if case.area in OVER_HTTP and not await arena.has_pages():
+        if case.name.startswith(OVER_HTTP) and not await arena.has_pages():
             return Result(case, Status.NOT_OFFERED, "there is no plain HTTP/1.1 for clients")
     except NotPossible as error:
         return Result(case, Status.NOT_POSSIBLE, str(error))

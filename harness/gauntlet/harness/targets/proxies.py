@@ -14,8 +14,10 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from gauntlet.api.errors import PERMISSION_DENIED, USER_EMPTY, RpcError
 from gauntlet.harness.targets.base import MemberDied, TargetOptions, TargetSpecError
 from gauntlet.harness.targets.cluster import LocalCluster, LocalMember
 from gauntlet.harness.targets.programs import REFERENCE, parse_programs
@@ -26,19 +28,38 @@ from gauntlet.harness.tools.spawn import Child, spawn, tail
 if TYPE_CHECKING:
     from gauntlet.harness.channel import Dial
 
-SPEC = re.compile(
-    r"proxy:(?:(?P<kind>grpc|gateway)(?:@(?P<program>[^:,]+))?:)?(?P<target>reference|etcd:(?P<members>.+))"
+_SPEC = re.compile(
+    r"proxy:(?:(?P<kind>grpc|gateway)(?:@(?P<program>[^:,]+))?:)?(?:reference|etcd:(?P<members>.+))"
 )
 
 
+class ProxiedMember(LocalMember):
+    async def is_healthy(self, timeout: float = 3.0, through_link: bool = False) -> bool:
+        """The proxy is asked for a key: with authentication on, /health of etcd's always fails."""
+        if not through_link:
+            return await super().is_healthy(timeout)
+        async with self.connect(self.endpoint, timeout) as client:
+            try:
+                await client.get(b"health")
+            except RpcError as error:
+                return error.message in (USER_EMPTY.message, PERMISSION_DENIED.message)
+        return True
+
+
 class ProxyCluster(LocalCluster):
+    member_kind = ProxiedMember
+
     def __init__(self, name: str, options: TargetOptions) -> None:
-        spec = SPEC.fullmatch(name)
+        spec = _SPEC.fullmatch(name)
         if spec is None:
             raise TargetSpecError(
                 f"{name!r} is not proxy:TARGET, proxy:KIND:TARGET or proxy:KIND@VERSION:TARGET,"
                 " where KIND is grpc or gateway, and TARGET is reference or etcd:..."
             )
+        # A limit on a client's connection belongs where that connection ends.
+        limits = [flag for flag in options.flags if flag.startswith("--max-concurrent-streams=")]
+        self._flags = [] if spec["kind"] == "gateway" else limits
+        options = replace(options, flags=tuple(flag for flag in options.flags if flag not in self._flags))
         super().__init__(name, options, parse_programs(spec["members"] or REFERENCE, options.nodes))
         self.passes_http = spec["kind"] == "gateway"
         (self._proxy,) = parse_programs(spec["program"] or REFERENCE, 1)
@@ -101,7 +122,7 @@ class ProxyCluster(LocalCluster):
             flags += [f"--{flag}={files.authority}" for flag in ("cacert", "trusted-ca-file")]
             flags += [f"--{flag}={files.certificate}" for flag in ("cert", "cert-file")]
             flags += [f"--{flag}={files.key}" for flag in ("key", "key-file")]
-        return ["grpc-proxy", "start", *flags]
+        return ["grpc-proxy", "start", *flags, *self._flags]
 
     async def _halt(self, grace: float) -> None:
         children, self._children = self._children, {}

@@ -1,0 +1,336 @@
+"""Races, bounds and refusals of our proxies, in this process, against members that follow a script."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import subprocess
+import sys
+from collections.abc import AsyncIterator, Callable
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import dns.resolver
+import dns.rrset
+import pytest
+import support
+from cryptography import x509
+from gauntlet.api import errors
+from gauntlet.api.errors import RpcError
+from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.api.messages import services
+from gauntlet.api.wire.server import Server
+from gauntlet.api.wire.types import Method
+from gauntlet.harness.client import EtcdClient
+from gauntlet.harness.known import known_to
+from gauntlet.harness.plan import Plan
+from gauntlet.harness.targets import TargetOptions, TargetSpecError, certificates, create_target
+from gauntlet.proxy import cache, calls, endpoints, server, tls
+from gauntlet.proxy.cluster import MEMBER_LIST, RANGE, WATCH
+from gauntlet.proxy.endpoints import Endpoint
+from gauntlet.proxy.flags import COMMANDS
+from gauntlet.proxy.gateway import Gateway
+from gauntlet.proxy.leases import KEEP_ALIVE
+from gauntlet.reference.server.flags import UsageError, parse
+from gauntlet.reference.server.log import Logger
+from gauntlet.reference.server.main import main
+from gauntlet.reference.server.settings import FlagValues
+
+QUIET = Logger("fatal")
+PUT = "/etcdserverpb.KV/Put"
+
+
+def flags(*arguments: str) -> FlagValues:
+    return FlagValues(parse(arguments, {}, COMMANDS["grpc-proxy"]), COMMANDS["grpc-proxy"])
+
+
+class Scripted:
+    """A member that the test answers for. `next` gives a request, and its reply function or its stream."""
+
+    def __init__(self) -> None:
+        self.asked: asyncio.Queue[tuple[Any, Any]] = asyncio.Queue()
+        self.next = self.asked.get
+        methods = {}
+        for path in (RANGE, PUT, MEMBER_LIST, WATCH, KEEP_ALIVE):
+            info = services[path]
+            handler = {"unary": self._unary} if info.unary else {"stream": self._stream}
+            methods[path] = Method(path, info.request, info.response, **handler)
+        self.server = Server(methods)
+
+    def _unary(self, _context: Any, request: Any, reply: Any) -> None:
+        self.asked.put_nowait((request, reply))
+
+    def _stream(self, stream: Any) -> Any:
+        return SimpleNamespace(
+            on_message=lambda request: self.asked.put_nowait((request, stream)), on_cancel=lambda: None
+        )
+
+
+@asynccontextmanager
+async def proxied(*more: str) -> AsyncIterator[tuple[Scripted, EtcdClient]]:
+    member, address = Scripted(), f"127.0.0.1:{support.free_port()}"
+    async with asyncio.timeout(support.DEADLINE), AsyncExitStack() as stack:
+        stack.push_async_callback(member.server.close)
+        url = await member.server.listen("http://127.0.0.1:0")
+        await stack.enter_async_context(
+            server.serving(flags("--endpoints", url, "--listen-addr", address, *more), QUIET)
+        )
+        yield member, await stack.enter_async_context(EtcdClient(address, timeout=support.DEADLINE))
+
+
+def scripted(*more: str) -> Callable[[Any], Callable[[], None]]:
+    async def run(body: Any) -> None:
+        async with proxied(*more) as pair:
+            await body(*pair)
+
+    return lambda body: lambda: asyncio.run(run(body))
+
+
+def told(revision: int, *events: int, **fields: Any) -> pb.WatchResponse:
+    return pb.WatchResponse(
+        header={"revision": revision}, events=[{"kv": {"mod_revision": each}} for each in events], **fields
+    )
+
+
+async def create(member: Scripted, stream: Any, key: bytes, revision: int) -> Any:
+    """Makes a watch at this revision, and returns the member's end of it."""
+    await stream.send(pb.WatchRequest(create_request={"key": key}))
+    _, upstream = await member.next()
+    upstream.send(told(revision, created=True))
+    assert (await stream.receive()).created
+    return upstream
+
+
+@scripted()
+async def test_a_watcher_that_joins_gets_nothing_from_before_its_start(
+    member: Scripted, client: EtcdClient
+) -> None:
+    stream = await client.watch()
+    shared, own = await create(member, stream, b"k", 5), await create(member, stream, b"k", 7)
+    await support.until(lambda: own.context.cancelled)
+    shared.send(told(8, 6, 7, 8))
+    for expected in ([6, 7, 8], [8]):
+        assert [event.kv.mod_revision for event in (await stream.receive()).events] == expected
+
+
+@scripted()
+async def test_a_compaction_ends_only_watchers_that_need_what_is_gone(
+    member: Scripted, client: EtcdClient
+) -> None:
+    stream = await client.watch()
+    shared = await create(member, stream, b"k", 5)
+    await create(member, stream, b"k", 20)
+    shared.send(compacted := told(0, canceled=True, compact_revision=10))
+    assert await stream.receive() == compacted
+    request, resumed = await member.next()
+    assert request.create_request.start_revision == 21
+    resumed.send(told(20, created=True, canceled=True, cancel_reason="the token has expired"))
+    with pytest.raises(RpcError, match=r"UNAVAILABLE.*the token has expired"):
+        await stream.receive()
+
+
+@scripted()
+async def test_progress_is_neither_ahead_of_a_range_nor_behind_an_event(
+    member: Scripted, client: EtcdClient
+) -> None:
+    stream = await client.watch()
+    one, other = await create(member, stream, b"a", 5), await create(member, stream, b"b", 5)
+    await stream.send(pb.WatchRequest(progress_request={}))
+    assert {(await member.next())[1] for _ in range(2)} == {one, other}
+    one.send(told(6, watch_id=-1))
+    other.send(told(7, 7))
+    other.send(told(7, watch_id=-1))
+    for revision in (8, 9):
+        (await member.next())[1].send(told(revision, watch_id=-1))
+    assert (await stream.receive()).events
+    assert await stream.receive() == told(8, watch_id=-1)
+
+
+@scripted()
+async def test_renewals_are_gathered_and_a_refusal_hits_only_its_lease(
+    member: Scripted, client: EtcdClient
+) -> None:
+    first = await client.lease_keep_alive(1)
+    _, upstream = await member.next()
+    refused, *later = [await client.lease_keep_alive(lease) for lease in (2, 1, 1)]
+    await client.member_list()  # by its answer the proxy has read those
+    upstream.send(pb.LeaseKeepAliveResponse(ID=1, TTL=10))
+    assert (await first.receive()).TTL == 10
+    assert [(await member.next())[0].ID for _ in range(2)] == [2, 1]
+    upstream.finish(errors.PERMISSION_DENIED)
+    with pytest.raises(RpcError, match="permission denied"):
+        await refused.receive()
+    (await member.next())[1].send(pb.LeaseKeepAliveResponse(ID=1, TTL=20))
+    assert [(await stream.receive()).TTL for stream in later] == [20, 20]
+
+
+@scripted("--experimental-serializable-ordering")
+async def test_a_read_from_the_past_is_repeated(member: Scripted, client: EtcdClient) -> None:
+    writing = asyncio.create_task(client.put(b"k", b""))
+    (await member.next())[1](pb.PutResponse(header={"revision": 9}))
+    await writing
+    reading = asyncio.create_task(client.get(b"k", serializable=True))
+    for serializable, revision in ((True, 8), (False, 9)):
+        request, reply = await member.next()
+        assert request.serializable == serializable
+        reply(pb.RangeResponse(header={"revision": revision}))
+    assert (await reading).header.revision == 9
+
+
+@scripted("--endpoints-auto-sync-interval=10ms")
+async def test_endpoints_follow_the_member_list(member: Scripted, client: EtcdClient) -> None:
+    _, reply = await member.next()
+    writing = asyncio.create_task(client.put(b"k", b""))
+    await member.next()
+    new = Scripted()
+    reply(pb.MemberListResponse(members=[{"clientURLs": [await new.server.listen("http://127.0.0.1:0")]}]))
+    with pytest.raises(RpcError, match="moved to another member"):  # and is not sent twice
+        await writing
+    assert isinstance((await new.next())[0], pb.MemberListRequest)
+    await new.server.close()
+
+
+@scripted()
+async def test_what_a_connection_has_waiting_is_bounded(member: Scripted, client: EtcdClient) -> None:
+    reads = [asyncio.create_task(client.get(b"k")) for _ in range(calls.MAX_READS + 5)]
+    replies = [(await member.next())[1] for _ in range(calls.MAX_READS)]
+    await client.member_list()
+    assert member.asked.empty()
+    for _ in reads:
+        (replies.pop() if replies else (await member.next())[1])(pb.RangeResponse())
+    await asyncio.gather(*reads)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(calls, "MAX_UNREAD", 5000)
+        stream = await client.watch(pb.WatchRequest(create_request={"key": bytes(5000)}))
+        with pytest.raises(RpcError, match="too many requests"):
+            await stream.receive()
+
+
+@pytest.mark.parametrize(
+    ("change", "kept"),
+    [
+        (pb.PutRequest(key=b"b"), "ce"),
+        (pb.PutRequest(key=b"d"), "bce"),
+        (pb.PutRequest(key=b"z"), "bc"),
+        (pb.DeleteRangeRequest(key=b"a", range_end=b"c"), "ce"),
+        (pb.DeleteRangeRequest(key=b"cc", range_end=b"\0"), "b"),
+        (pb.TxnRequest(failure=[{"request_txn": {"success": [{"request_put": {"key": b"c"}}]}}]), "be"),
+        (pb.LeaseRevokeRequest(), ""),
+        (pb.AuthEnableRequest(), ""),
+    ],
+)
+def test_a_change_drops_the_reads_that_it_overtakes(change: Any, kept: str) -> None:
+    store = cache.Cache(lambda: 0.0)
+    reads = [
+        pb.RangeRequest(key=key, range_end=end) for key, end in ((b"b", b""), (b"c", b"d"), (b"e", b"\0"))
+    ]
+    under_way = [store.entry(read, ()) for read in reads]
+    store.invalidate(change)
+    for entry in under_way:
+        store.fill(entry, pb.RangeResponse())
+    assert "".join(read.key.decode() for read in reads if store.entry(read, ()).response is not None) == kept
+
+
+def test_the_cache_is_bounded() -> None:
+    store = cache.Cache(lambda: 0.0)
+    for caller in range(cache.MAX_ENTRIES + 5):
+        store.entry(pb.RangeRequest(), caller)
+    assert len(store) == cache.MAX_ENTRIES
+    large = pb.RangeResponse(kvs=[{"value": bytes(cache.MAX_BYTES // 64)}])
+    for caller in range(100):
+        store.fill(store.entry(pb.RangeRequest(key=b"k"), caller), large)
+    assert len(store) == 63
+
+
+def test_discovered_endpoints_must_prove_their_domain(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    made, port = certificates.make_certificates(tmp_path), support.free_port()  # for localhost
+    records = {"_etcd-client-ssl-a": f"1 5 {port} 127.0.0.1.", "_etcd-client-a": "2 0 9 127.0.0.1."}
+
+    def resolve(_self: object, name: str, kind: str, lifetime: float) -> Any:
+        return dns.rrset.from_text(name, 60, "IN", kind, records[name.partition("._tcp.")[0]])
+
+    monkeypatch.setattr(dns.resolver, "default_resolver", dns.resolver.Resolver(configure=False))
+    monkeypatch.setattr(dns.resolver.Resolver, "resolve", resolve)
+
+    async def find(*more: str) -> list[Endpoint]:
+        given = flags(*made.etcd_flags()[:2], f"--cacert={made.authority}", "--discovery-srv-name=a", *more)
+        member = Server({})
+        await member.listen(f"https://127.0.0.1:{port}", tls.for_clients(given, QUIET))
+        try:
+            return await endpoints.find(given, "http", tls.for_members(given), QUIET)
+        finally:
+            await member.close()
+
+    both = [Endpoint(f"https://127.0.0.1:{port}", 1, 5), Endpoint("http://127.0.0.1:9", 2, 0)]
+    assert asyncio.run(find("--discovery-srv=localhost")) == both[:1]
+    assert asyncio.run(find("--discovery-srv=example.test", "--insecure-discovery")) == both
+    with pytest.raises(UsageError, match="no endpoint has a trusted certificate"):
+        asyncio.run(find("--discovery-srv=example.test"))
+
+
+def test_the_gateway_goes_by_priority_and_weight() -> None:
+    known = [Endpoint("standby", 2, 100), Endpoint("heavy", 1, 9), Endpoint("light", 1, 1)]
+    picked = [Gateway(known, QUIET)._pick(known).url for _ in range(1000)]
+    assert picked.count("standby") == 0 < picked.count("light") < 300
+
+
+def test_a_certificate_that_names_a_user_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(certificates, "_named", lambda _: x509.Name.from_rfc4514_string("CN=root"))
+    made = certificates.make_certificates(tmp_path)
+    with pytest.raises(UsageError, match="has a common name"):
+        tls.for_members(flags(f"--cert={made.certificate}", f"--key={made.key}"))
+
+
+@pytest.mark.parametrize(
+    ("command", "complaint"),
+    [
+        ("gateway --endpoints=a:1", "a command is missing"),
+        ("gateway start --namespace=a", "not defined"),
+        ("gateway start --endpoints=nowhere", "neither HOST:PORT"),
+        ("gateway start --endpoints=localhost:23790", "own --listen-addr"),
+        ("gateway start --listen-addr=:9 --endpoints=127.0.0.1:9", "own --listen-addr"),
+        ("grpc-proxy start --endpoints=", "is empty"),
+        ("grpc-proxy start --enable-pprof", "only the default"),
+        ("grpc-proxy start --permit-without-stream", "only the default"),
+        ("grpc-proxy start --experimental-leasing-prefix=a", "only the default"),
+        ("grpc-proxy start --resolver-ttl=5", "together"),
+        ("grpc-proxy start --trusted-ca-file=ca", "needs --cert-file"),
+        ("grpc-proxy start --cacert=/nowhere", "cannot use"),
+        ("grpc-proxy start --tls-min-version=TLS1.3 --listen-cipher-suites=a", "cipher suites"),
+    ],
+)
+def test_bad_arguments(
+    command: str, complaint: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Logger, "relay", lambda _: None)  # it would take over pytest's logging
+    assert main(command.split()) == 2
+    assert complaint in capsys.readouterr().err
+
+
+@pytest.mark.upstream
+@pytest.mark.parametrize("command", COMMANDS)
+def test_the_flags_are_etcds(command: str) -> None:
+    text = subprocess.check_output([support.etcd(), command, "start", "--help"], text=True)
+    theirs = dict(re.findall(r"^ +(?:-h, )?--([\w-]+) (.*)", text, re.MULTILINE))
+    assert theirs.keys() == COMMANDS[command].keys()
+    for name, flag in COMMANDS[command].items():
+        default = re.search(r"\(default (\S+)\)$", theirs[name])
+        assert flag.default in ([default[1].strip('"[]')] if default else ["", "0", "0s", "false"]), name
+
+
+def test_the_words_of_the_target(tmp_path: Path) -> None:
+    for spec in ("proxy:", "proxy:simulated", "proxy:tcp:reference", "proxy:grpc@new:reference"):
+        with pytest.raises(TargetSpecError):
+            create_target(spec, TargetOptions(tmp_path))
+    assert known_to(Plan(target="proxy:gateway:etcd:3.7.4"), {})
+    assert not known_to(Plan(target="proxy:grpc@/bin/etcd:reference"), {"m1": "3.7.4"})
+
+
+def test_the_page_is_current() -> None:
+    subprocess.run(
+        [sys.executable, Path(__file__).parents[3] / "scripts/document_proxies.py", "--check"], check=True
+    )
