@@ -112,6 +112,7 @@ nav:
           - Flags: flags.md
           - Metrics: metrics.md
           - Data files: utl.md
+          - Proxies: proxies.md
           - The v2 API: v2.md
 
   - Explanation:

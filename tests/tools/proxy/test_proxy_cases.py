@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import json
 import signal
+from contextlib import closing
 from dataclasses import replace
+from http.client import HTTPSConnection
 from typing import Any
 
 import pytest
@@ -118,6 +120,16 @@ async def test_progress_speaks_for_all_ranges_of_a_stream(stage: Stage) -> None:
     assert (await stream.receive()).events
     progress = await stream.receive()
     assert (progress.watch_id, progress.header.revision) == (-1, revision)
+
+
+@case(etcd_fails="it drops progress requests")
+async def test_progress_does_not_wait_for_the_start_of_another_watch(stage: Stage) -> None:
+    client = await stage.connect(stage.proxy)
+    revision = (await client.put(b"quiet", b"")).header.revision
+    async with await watch(client, b"quiet", start_revision=revision + 1):
+        stream = await watch(client, b"quiet")
+        await stream.send(PROGRESS)
+        assert (await stream.receive()).header.revision == revision
 
 
 @case(etcd_fails="it ignores fragment")
@@ -377,15 +389,14 @@ async def test_tls_on_both_sides(stage: Stage) -> None:
 @case(etcd_fails="its certificate names no host")
 async def test_self_signed_certificates(stage: Stage) -> None:
     member = stage.start_member("--auto-tls", tls=True)
+    await support.until(lambda: "serving client traffic" in member.log.read_text())
     proxy = stage.start_proxy(
         member.address, "--insecure-skip-tls-verify", "--auto-tls", "--advertise-client-url="
     )
     made = Tls((stage.folder / "default.proxy/fixtures/proxy/cert.pem").read_bytes())
-    channel = Http2Channel(f"https://{proxy.address}", tls=made.context())
-    stage.clients.push_async_callback(channel.close)
-    await channel.ready()
-    answer = await channel.unary("/etcdserverpb.KV/Range", pb.RangeRequest(key=b"k").SerializeToString())
-    assert pb.RangeResponse.FromString(answer).header.revision == 1
+    with closing(HTTPSConnection(proxy.address, context=made.context())) as connection:
+        connection.request("GET", "/metrics")
+        assert b"etcd_server_has_leader" in connection.getresponse().read()
 
 
 # The gateway.

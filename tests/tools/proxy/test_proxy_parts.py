@@ -6,9 +6,12 @@ import asyncio
 import re
 import subprocess
 import sys
+import threading
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
+from http.server import HTTPServer
 from pathlib import Path
+from socketserver import BaseRequestHandler
 from types import SimpleNamespace
 from typing import Any
 
@@ -258,12 +261,13 @@ def test_discovered_endpoints_must_prove_their_domain(
 
     async def find(*more: str) -> list[Endpoint]:
         given = flags(*made.etcd_flags()[:2], f"--cacert={made.authority}", "--discovery-srv-name=a", *more)
-        member = Server({})
-        await member.listen(f"https://127.0.0.1:{port}", tls.for_clients(given, QUIET))
-        try:
-            return await endpoints.find(given, "http", tls.for_members(given), QUIET)
-        finally:
-            await member.close()
+        with HTTPServer(("127.0.0.1", port), BaseRequestHandler) as member:  # it only shakes hands
+            member.socket = tls.for_clients(given, QUIET).wrap_socket(member.socket, server_side=True)
+            threading.Thread(target=member.serve_forever, args=(0.01,)).start()
+            try:
+                return await endpoints.find(given, "http", tls.for_members(given), QUIET)
+            finally:
+                await asyncio.to_thread(member.shutdown)
 
     both = [Endpoint(f"https://127.0.0.1:{port}", 1, 5), Endpoint("http://127.0.0.1:9", 2, 0)]
     assert asyncio.run(find("--discovery-srv=localhost")) == both[:1]

@@ -124,14 +124,17 @@ class Watches:
 
 
 class Broadcast:
-    def __init__(self, service: Watches, stream: ClientStream, first: Watcher, revision: int) -> None:
-        """`revision`: the member's, when it created the watch."""
+    def __init__(
+        self, service: Watches, stream: ClientStream, first: Watcher, start: int, revision: int
+    ) -> None:
+        """`start`: the revision asked for. `revision`: the member's, when it created the watch."""
         self.watchers = {first: None}
         self.next_revision = first.next_revision
         self._service = service
         self._stream = stream
         self._topic = first.topic
         self._asked = False  # for progress
+        self._started = start <= revision  # until then the member ignores progress requests
         self._task = service.tasks.start(self._run())
         first.broadcast = self
         self._merge(revision)
@@ -162,6 +165,7 @@ class Broadcast:
                 while fragments[-1].fragment:
                     fragments.append(await _receive(self._stream))
                 response = fragments[-1]
+                self._started = True
                 if response.canceled:
                     self._cancelled(response)
                 elif response.events:
@@ -219,9 +223,8 @@ class Broadcast:
             return
         same = self._service.caught_up.setdefault(self._topic, set())
         same.add(self)
-        other = next(
-            (each for each in same if each is not self and each.next_revision <= self.next_revision), None
-        )
+        others = (each for each in same if each is not self and (each._started or not self._started))
+        other = next((each for each in others if each.next_revision <= self.next_revision), None)
         if other is not None:
             for watcher in list(self.watchers):
                 self.remove(watcher)
@@ -278,7 +281,7 @@ class WatchStream:
                 self, response.watch_id, topic, view, request.progress_notify, start, start or now + 1
             )
             self._watchers[watcher.id] = watcher
-            Broadcast(self._service, stream, watcher, now)
+            Broadcast(self._service, stream, watcher, start, now)
         self._send(response)
 
     def _free_id(self) -> int:
@@ -328,7 +331,7 @@ class WatchStream:
                         Code.UNAVAILABLE, f"the proxy cannot resume a watch: {response.cancel_reason}"
                     )
                 else:
-                    Broadcast(self._service, stream, watcher, response.header.revision)
+                    Broadcast(self._service, stream, watcher, watcher.next_revision, response.header.revision)
         except RpcError as error:
             self.client.fail(error)
 
