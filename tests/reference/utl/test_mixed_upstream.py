@@ -71,6 +71,11 @@ def test_snapshots_go_both_ways(version: str, releases: Callable[[str], Etcd], t
         # etcd drops its log in memory after a hundred entries, whatever the flags say.
         for leader, away in (("ours", "one"), ("two", "ours")):
             lead(members, leader)
+            lease = members[away].call(
+                "Lease/LeaseGrant", pb.LeaseGrantRequest(TTL=600), pb.LeaseGrantResponse
+            )
+            asked = pb.LeaseTimeToLiveRequest(ID=lease.ID)  # which is passed on to the leader
+            assert members[away].call("Lease/LeaseTimeToLive", asked, pb.LeaseTimeToLiveResponse).TTL > 0
             members.pop(away).__exit__()
             write(members[leader], 260)
             members[away] = running.enter_context(start(away))

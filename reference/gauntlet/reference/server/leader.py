@@ -157,6 +157,7 @@ def serve_leases(routes: Routes, leases: LeaseService) -> None:
 
     def look_up(request: HttpRequest, responder: HttpResponder) -> None:
         def encode(found: pb.LeaseTimeToLiveResponse) -> bytes:
+            found.header.SetInParent()  # a member of etcd fills it in, and panics where there is none
             return leasepb.LeaseInternalResponse(LeaseTimeToLiveResponse=found).SerializeToString()
 
         def body(data: bytes) -> None:
