@@ -63,13 +63,21 @@ class StoreWatch:
             self._seen[member] = max(self._seen[member], answer.events[-1].kv.mod_revision)
 
     async def told(self, revision: int, seconds: float = 1.0) -> None:
-        """Waits, no longer than that, until a member has told what this revision did."""
-        loop = asyncio.get_running_loop()
-        deadline = loop.time() + seconds
-        while self._tasks and loop.time() < deadline:
-            if max(self._seen.values()) >= revision:
-                return
+        """Waits until a member has told what this revision did: so many seconds, and longer if the store has
+        reached it. On a busy machine all watches may be far behind."""
+        if not await self._told_within(revision, seconds):
+            answer = await self._read(0.0, count_only=True)
+            if answer is None or answer.header.revision >= revision:
+                await self._told_within(revision, PATIENCE * seconds)
+
+    async def _told_within(self, revision: int, seconds: float) -> bool:
+        now = asyncio.get_running_loop().time
+        deadline = now() + seconds
+        while self._tasks and max(self._seen.values()) < revision:
+            if now() >= deadline:
+                return False
             await asyncio.sleep(_LOOK_AGAIN)
+        return True
 
     async def drain(self, seconds: float, members: Collection[str] | None = None) -> None:
         """Until these members, or all, have told of the newest change there is, or the last of them has told

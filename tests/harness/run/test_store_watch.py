@@ -104,3 +104,22 @@ def test_nobody_waits_for_a_member_that_is_gone() -> None:
         await store.close()
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize(("revision", "waits"), [(7, True), (8, False)])
+def test_a_compaction_waits_longer_for_a_revision_that_exists(revision: int, waits: bool) -> None:
+    async def run() -> None:
+        member: Any = Member()
+        store = StoreWatch({"m1": member}, b"\0", ALL)
+        await store.start(1.0)
+        member.revision = 7
+        told = asyncio.create_task(store.told(revision, 100.0))
+        await asyncio.sleep(0)
+        pass_time(101.0)
+        _, pending = await asyncio.wait({told}, timeout=0.2 if waits else 30.0)
+        assert bool(pending) is waits
+        member.tells.set()
+        await told
+        await store.close()
+
+    run_with_clock(run())
