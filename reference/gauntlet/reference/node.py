@@ -279,12 +279,10 @@ class Node:
 
     def when_whole(self, then: Callable[[], None]) -> None:
         """Calls `then` when no entry is half applied, and no snapshot from the leader half installed."""
-        ready = self._ready
-        if ready is not None and ready.snapshot is not None:
-            index = ready.snapshot.index
+        if self._long is None and not self.installing:
+            then()
         else:
-            index = self.machine.applied_index + (self._long is not None)
-        self.when_index_applied(index, lambda _: then())
+            self.when_index_applied(self.machine.applied_index + 1, lambda _: self.when_whole(then))
 
     def copy_database(self, then: Callable[[DatabaseCopy], None]) -> None:
         """Gives `then` the whole state as a database file."""
@@ -457,6 +455,7 @@ class Node:
                 if self._clock() >= until:
                     return
             self._long = None
+            self._release_applied()  # while the state is whole: the next entry may be long, too
         if self._committed:
             self._apply_entries(until)
         self._release_applied()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from itertools import count
+from math import inf
 from typing import Any
 
 import pytest
@@ -176,3 +177,50 @@ def test_writes_meanwhile_do_not_give_it_more_of_each_turn(world: MakeWorld) -> 
         leader.node.propose("put", pb.PutRequest(key=b"a"), lambda _: None)
         leader.turn()
         assert len(leader.calls.soon) <= 1
+
+
+def test_the_database_is_copied_between_two_long_entries(world: MakeWorld) -> None:
+    cluster, leader = filled(world, 3)
+    node = leader.node
+    looks = pb.TxnRequest(compare=[pb.Compare(**ALL, result=pb.Compare.GREATER)], success=[put])
+    for member in cluster.members.values():
+        if member is not leader:
+            member.node.propose("txn", looks, lambda _: None)
+    while not node.applying:
+        assert cluster.turn()
+    first = node.machine.applied_index + 1
+    assert node.commit_index == first + 1
+    copies: list[Any] = []
+    whole: list[int] = []
+    node.copy_database(copies.append)
+    node.when_whole(lambda: whole.append(node.machine.applied_index))
+    cluster.settle()
+    assert (len(copies), whole) == (1, [first])
+
+
+def test_a_copy_also_waits_for_a_snapshot_that_arrives_meanwhile(world: MakeWorld) -> None:
+    cluster, leader = filled(world, 3, snapshot_count=10, catch_up_entries=1)
+    behind = next(member for member in cluster.members.values() if member is not leader)
+    leader.node.propose("delete_range", delete, lambda _: None)
+    halfway(cluster, behind)
+    node, persisted = behind.node, behind.node.persisted
+    copies: list[Any] = []
+    node.copy_database(copies.append)
+    cluster.down.add(behind.id)
+    for _ in range(20):
+        cluster.put(leader, b"other", b"")
+    cluster.down.remove(behind.id)
+    overtaken: list[bool] = []
+
+    def after_a_slow_write() -> None:
+        if node.installing:
+            overtaken.append(node.applying)
+            node.apply(inf)
+        persisted()
+
+    node.persisted = after_a_slow_write
+    for _ in range(50):
+        leader.driver.tick()
+        cluster.turn()
+    assert overtaken[0]
+    assert len(copies) == 1
