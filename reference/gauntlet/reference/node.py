@@ -221,6 +221,13 @@ class Node:
         limit = 3 * self.config.tick_seconds
         return now - self._last_tick < limit and not (self._ready and now - self._ready_at >= limit)
 
+    def storage_version(self, own: str) -> str | None:
+        """The oldest release that can start on this member's data; `own` is the one it runs. A downgrade
+        waits for this. None while the cluster has no version."""
+        if self.durable_snapshot < self.machine.downgraded_at:
+            return own.rpartition(".")[0] + ".0"
+        return self.machine.cluster.version
+
     def propose(
         self,
         name: str,

@@ -70,7 +70,7 @@ class Front:
         Applies(self.tally, clock, node, limit, partial(self._slow_apply, limit))
         metrics = on_first_request(partial(self._metrics_page, node, calls, peers, host))
         health: dict[str, HttpHandler] = {"/metrics": metrics, **health_pages(node, self.tally)}
-        version, debug_vars = version_page(node.machine.cluster), partial(vars_page, node)
+        version, debug_vars = version_page(node.machine.cluster, node), partial(vars_page, node)
         max_message = config.max_request_bytes + OVERHEAD
         web = client_web(
             pages_handler({"/version": version, "/debug/vars": debug_vars, **health}),

@@ -32,14 +32,15 @@ def health_pages(node: Node, tally: Tally) -> dict[str, HttpHandler]:
     return routes
 
 
-def version_page(cluster: Cluster) -> HttpHandler:
-    """/version, which the peer port has too."""
+def version_page(cluster: Cluster, node: Node | None = None) -> HttpHandler:
+    """/version. The peer port has it without a `node`: members do not read each other's storage version."""
 
     def page(request: HttpRequest, responder: HttpResponder) -> None:
+        storage = cluster.version if node is None else node.storage_version(VERSION)
         body = {
             "etcdserver": VERSION,
             "etcdcluster": cluster.version or "not_decided",
-            "storage": cluster.version or "unknown",
+            "storage": storage or "unknown",
         }
         responder.send(200, json.dumps(body, separators=(",", ":")).encode(), "application/json")
 

@@ -52,7 +52,7 @@ class MaintenanceService(Service):
             dbSizeInUse=sizes.in_use,
             isLearner=machine.cluster.is_learner(node.config.member_id),
             dbSizeQuota=self._quota,
-            storageVersion=self._storage_version(),
+            storageVersion=node.storage_version(self._version) or "",
             downgradeInfo=pb.DowngradeInfo(
                 enabled=machine.cluster.downgrade.enabled,
                 targetVersion=machine.cluster.downgrade.target_version,
@@ -64,13 +64,6 @@ class MaintenanceService(Service):
             member = f"memberID:{alarm.memberID} " if alarm.memberID else ""
             response.errors.append(f"{member}alarm:{alarm_name(alarm.alarm)}")
         reply(response)
-
-    def _storage_version(self) -> str:
-        """Who downgrades waits for this before the older release is started."""
-        machine = self.node.machine
-        if self.node.durable_snapshot < machine.downgraded_at:
-            return self._version.rpartition(".")[0] + ".0"
-        return machine.cluster.version or ""
 
     def hash(self, context: Context, request: pb.HashRequest, reply: Reply) -> None:
         def hashed(header: pb.ResponseHeader, steps: Steps[int]) -> Steps[pb.HashResponse]:
