@@ -36,6 +36,7 @@ PURE = [
     "gauntlet.reference.membership",
     "gauntlet.reference.alarm",
     "gauntlet.reference.backend",
+    "gauntlet.reference.bucket",
     "gauntlet.reference.ports",
     "gauntlet.reference.peer_messages",
     "gauntlet.reference.services",
