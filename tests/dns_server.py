@@ -38,6 +38,7 @@ def resolver_of(table: dict[str, list[str]]) -> Iterator[dns.resolver.Resolver]:
     thread.start()
     resolver = dns.resolver.Resolver(configure=False)
     resolver.nameservers = ["127.0.0.1"]
+    resolver.timeout = 60  # asking again does not help on a busy machine
     resolver.port = server.getsockname()[1]
     try:
         yield resolver

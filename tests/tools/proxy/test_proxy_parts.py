@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+import ssl
 import subprocess
 import sys
 import threading
@@ -16,14 +17,15 @@ from types import SimpleNamespace
 from typing import Any
 
 import dns.resolver
-import dns.rrset
 import pytest
 import support
 from cryptography import x509
+from dns_server import resolver_of
 from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
+from gauntlet.api.srv import Endpoint
 from gauntlet.api.wire.server import Server
 from gauntlet.api.wire.types import Method
 from gauntlet.harness.client import EtcdClient
@@ -32,7 +34,6 @@ from gauntlet.harness.plan import Plan
 from gauntlet.harness.targets import TargetOptions, TargetSpecError, certificates, create_target
 from gauntlet.proxy import cache, calls, endpoints, server, tls
 from gauntlet.proxy.cluster import MEMBER_LIST, RANGE, WATCH
-from gauntlet.proxy.endpoints import Endpoint
 from gauntlet.proxy.flags import COMMANDS
 from gauntlet.proxy.gateway import Gateway
 from gauntlet.proxy.leases import KEEP_ALIVE
@@ -40,6 +41,7 @@ from gauntlet.reference.server.flags import UsageError, parse
 from gauntlet.reference.server.log import Logger
 from gauntlet.reference.server.main import main
 from gauntlet.reference.server.settings import FlagValues
+from silent_peer import HELLO, PING, silent_peer
 
 QUIET = Logger("fatal")
 PUT = "/etcdserverpb.KV/Put"
@@ -252,12 +254,8 @@ def test_discovered_endpoints_must_prove_their_domain(
 ) -> None:
     made, port = certificates.make_certificates(tmp_path), support.free_port()  # for localhost
     records = {"_etcd-client-ssl-a": f"1 5 {port} 127.0.0.1.", "_etcd-client-a": "2 0 9 127.0.0.1."}
-
-    def resolve(_self: object, name: str, kind: str, lifetime: float) -> Any:
-        return dns.rrset.from_text(name, 60, "IN", kind, records[name.partition("._tcp.")[0]])
-
-    monkeypatch.setattr(dns.resolver, "default_resolver", dns.resolver.Resolver(configure=False))
-    monkeypatch.setattr(dns.resolver.Resolver, "resolve", resolve)
+    domains = "localhost", "example.test"
+    table = {f"{name}._tcp.{domain}": [records[name]] for name in records for domain in domains}
 
     async def find(*more: str) -> list[Endpoint]:
         given = flags(*made.etcd_flags()[:2], f"--cacert={made.authority}", "--discovery-srv-name=a", *more)
@@ -270,10 +268,63 @@ def test_discovered_endpoints_must_prove_their_domain(
                 await asyncio.to_thread(member.shutdown)
 
     both = [Endpoint(f"https://127.0.0.1:{port}", 1, 5), Endpoint("http://127.0.0.1:9", 2, 0)]
-    assert asyncio.run(find("--discovery-srv=localhost")) == both[:1]
-    assert asyncio.run(find("--discovery-srv=example.test", "--insecure-discovery")) == both
-    with pytest.raises(UsageError, match="no endpoint has a trusted certificate"):
-        asyncio.run(find("--discovery-srv=example.test"))
+    with resolver_of(table) as resolver:
+        monkeypatch.setattr(dns.resolver, "default_resolver", resolver)
+        assert asyncio.run(find("--discovery-srv=localhost")) == both[:1]
+        assert asyncio.run(find("--discovery-srv=example.test", "--insecure-discovery")) == both
+        with pytest.raises(UsageError, match="no endpoint has a trusted certificate"):
+            asyncio.run(find("--discovery-srv=example.test"))
+        with pytest.raises(UsageError, match="dns lookup errors"):
+            asyncio.run(find("--discovery-srv=unknown.test"))
+
+
+@pytest.mark.parametrize(
+    ("options", "sent", "expected"),
+    [
+        ("--max-concurrent-streams=7", b"", bytes.fromhex("0003 00000007")),
+        ("--grpc-keepalive-min-time=1h", 9 * (PING + bytes(8)), b"too_many_pings"),
+        ("", b"", PING),
+    ],
+    ids=["streams", "too many pings", "silence"],
+)
+def test_what_a_client_is_told_before_it_is_dropped(options: str, sent: bytes, expected: bytes) -> None:
+    async def run() -> None:
+        port = support.free_port()
+        quick = ("--grpc-keepalive-interval=1s", "--grpc-keepalive-timeout=50ms")
+        given = flags("--endpoints=127.0.0.1:1", f"--listen-addr=127.0.0.1:{port}", *quick, *options.split())
+        async with server.serving(given, QUIET):
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            writer.write(HELLO + sent)
+            assert expected in await asyncio.wait_for(reader.read(), 19)  # the default time-out is 20 s
+            writer.close()
+
+    asyncio.run(run())
+
+
+def test_a_silent_member_is_pinged_and_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(server, "PING_SECONDS", 0.1)
+
+    async def run() -> None:
+        own = f"127.0.0.1:{support.free_port()}"
+        options = (f"--listen-addr={own}", "--dial-keepalive-time=200ms", "--dial-keepalive-timeout=200ms")
+        async with (
+            silent_peer() as (address, lifetimes),
+            server.serving(flags("--endpoints", address, *options), QUIET),
+            EtcdClient(own, timeout=support.DEADLINE) as client,
+        ):
+            with pytest.raises(RpcError, match="UNAVAILABLE"):
+                await client.put(b"k", b"")
+            assert 0.35 < await asyncio.wait_for(lifetimes.get(), support.DEADLINE) < 20
+
+    asyncio.run(run())
+
+
+def test_the_options_of_a_self_signed_certificate(tmp_path: Path) -> None:
+    options = "--auto-tls", "--self-signed-cert-validity=3", "--tls-max-version=TLS1.2"
+    context = tls.for_clients(flags(f"--data-dir={tmp_path}", *options), QUIET)
+    assert context.maximum_version == ssl.TLSVersion.TLSv1_2
+    made = x509.load_pem_x509_certificate((tmp_path / "fixtures/proxy/cert.pem").read_bytes())
+    assert (made.not_valid_after_utc - made.not_valid_before_utc).days // 365 == 3
 
 
 def test_the_gateway_goes_by_priority_and_weight() -> None:

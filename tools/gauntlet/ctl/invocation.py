@@ -58,14 +58,14 @@ class Invocation:
         return endpoints
 
     def _discover(self) -> list[str]:
-        from gauntlet.api.srv import client_urls
+        from gauntlet.api.srv import client_endpoints
 
         usable = []
-        for url in client_urls(self.line["discovery-srv"], self.line["discovery-srv-name"]):
-            if self.line["insecure-discovery"] or url.startswith("https:"):
-                usable.append(url)
+        for each in client_endpoints(self.line["discovery-srv"], self.line["discovery-srv-name"]):
+            if self.line["insecure-discovery"] or each.url.startswith("https:"):
+                usable.append(each.url)
             else:
-                self.console.complain(f"ignoring discovered insecure endpoint {quoted(url)}")
+                self.console.complain(f"ignoring discovered insecure endpoint {quoted(each.url)}")
         return usable
 
     @cached_property

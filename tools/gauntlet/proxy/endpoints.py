@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from dataclasses import dataclass
 from ipaddress import ip_address
 from urllib.parse import urlsplit
 
+from gauntlet.api.srv import Endpoint, client_endpoints
 from gauntlet.api.wire.http1_client import Origin
 from gauntlet.reference.server.flags import UsageError
 from gauntlet.reference.server.log import Logger
@@ -19,15 +19,6 @@ from gauntlet.reference.server.settings import FlagValues
 from gauntlet.reference.server.tls import addresses_of
 
 DIAL_SECONDS = 5.0
-
-
-@dataclass(frozen=True, slots=True)
-class Endpoint:
-    """Priority (lowest first) and weight are those of RFC 2782."""
-
-    url: str
-    priority: int = 0
-    weight: int = 0
 
 
 def as_url(address: str, flag: str, scheme: str = "http") -> str:
@@ -48,7 +39,10 @@ async def find(flags: FlagValues, scheme: str, tls: ssl.SSLContext | None, log: 
     """At least one endpoint, or UsageError. `scheme` is for addresses without one; `tls` verifies those that
     are discovered."""
     if domain := flags.text("discovery-srv"):
-        found = await asyncio.to_thread(_look_up, domain, flags.text("discovery-srv-name"))
+        try:
+            found = await asyncio.to_thread(client_endpoints, domain, flags.text("discovery-srv-name"))
+        except OSError as error:
+            raise UsageError(str(error)) from None
         if not flags.truth("insecure-discovery"):
             found = [each for each in found if await _is_of_domain(each, domain, tls, log)]
             if not found:
@@ -61,22 +55,6 @@ async def find(flags: FlagValues, scheme: str, tls: ssl.SSLContext | None, log: 
             raise UsageError("--endpoints is empty")
     for endpoint in found:
         _check(endpoint.url, as_url(flags.text("listen-addr"), "listen-addr"))
-    return found
-
-
-def _look_up(domain: str, name: str) -> list[Endpoint]:
-    from gauntlet.reference.server.srv import records  # loads the DNS library
-
-    found, problems = [], []
-    for scheme, service in (("https", "etcd-client-ssl"), ("http", "etcd-client")):
-        try:
-            for record in records(f"{service}-{name}" if name else service, domain):
-                host = record.target.to_text(omit_final_dot=True)
-                found.append(Endpoint(f"{scheme}://{host}:{record.port}", record.priority, record.weight))
-        except UsageError as problem:
-            problems.append(str(problem))
-    if not found:
-        raise UsageError("; ".join(problems))
     return found
 
 

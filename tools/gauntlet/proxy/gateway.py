@@ -17,9 +17,10 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, closing
 from itertools import count
 
+from gauntlet.api.srv import Endpoint
 from gauntlet.api.wire.http1_client import Origin
 from gauntlet.api.wire.listening import open_socket
-from gauntlet.proxy.endpoints import DIAL_SECONDS, Endpoint, as_url, find
+from gauntlet.proxy.endpoints import DIAL_SECONDS, as_url, find
 from gauntlet.proxy.tasks import Tasks
 from gauntlet.reference.server.log import Logger
 from gauntlet.reference.server.settings import FlagValues, tls_settings

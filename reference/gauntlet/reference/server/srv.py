@@ -61,7 +61,7 @@ def _members(
             own[address, parts.port or 0] = url
     members, problem = [], "no usable record"
     number = 0
-    for record in records(service, domain, resolver):
+    for record in _records(service, domain, resolver):
         host = record.target.to_text().rstrip(".")
         addresses = addresses_of(host)
         if not addresses:
@@ -84,11 +84,10 @@ def _members(
     return members
 
 
-def records(service: str, domain: str, resolver: dns.resolver.Resolver | None = None) -> list[SRV]:
+def _records(service: str, domain: str, resolver: dns.resolver.Resolver) -> list[SRV]:
     """The records of a TCP service, the preferred first; UsageError when there are none."""
     try:
-        asked = resolver or dns.resolver.get_default_resolver()
-        answer = asked.resolve(f"_{service}._tcp.{domain}", "SRV", lifetime=LIFETIME)
+        answer = resolver.resolve(f"_{service}._tcp.{domain}", "SRV", lifetime=LIFETIME)
     except dns.exception.DNSException as error:
         raise UsageError(f"{_FAILED}{service} {error}") from None
     return sorted((record for record in answer if isinstance(record, SRV)), key=_order)

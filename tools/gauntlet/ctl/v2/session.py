@@ -161,9 +161,10 @@ class Session:
     def _discover(self) -> list[str]:
         if not (domain := self._setting("discovery-srv")):
             return []
-        from gauntlet.api.srv import client_urls
+        from gauntlet.api.srv import client_endpoints
 
-        urls = client_urls(domain, self.console.environment.get("ETCDCTL_DISCOVERY_SRV_NAME", ""))
+        name = self.console.environment.get("ETCDCTL_DISCOVERY_SRV_NAME", "")
+        urls = [each.url for each in client_endpoints(domain, name)]
         ignored = [url for url in urls if url.startswith("http:") and not self._setting("insecure-discovery")]
         self.console.complain(*(f"ignoring discovered insecure endpoint {quoted(url)}" for url in ignored))
         return [url for url in urls if url not in ignored]
