@@ -6,6 +6,7 @@ import asyncio
 import json
 import re
 import sys
+import urllib.request
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import ExitStack
 from functools import wraps
@@ -19,9 +20,11 @@ from ctl_runs import Run, member, printed
 from dns_server import resolver_of
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.snapshot_file import save_responses
+from gauntlet.ctl import invocation
 from gauntlet.ctl.commands import check, mirror
 from gauntlet.harness import cli
 from gauntlet.harness.targets.certificates import make_certificates
+from silent_peer import silent_peer
 
 PROCESS = [sys.executable, "-m", "gauntlet.ctl"]
 
@@ -329,3 +332,43 @@ async def test_answers_of_many_frames(plain: str) -> None:
         await printed(f"put {key} {value}", plain)
     for how in ("", "--stream"):
         assert await printed(f"get big --prefix {how}", plain) == f"big1\n{value}\nbig2\n{value}\n"
+
+
+def test_a_token_stands_for_a_login(plain: str) -> None:
+    async def use(token: str) -> None:
+        assert "user name is empty" in (await Run("put token 1", plain).ended()).err
+        assert await printed(f"put token 1 --auth-jwt-token {token} --user root:wrong", plain) == "OK\n"
+
+    for command in ("user add root:pw", "auth enable"):
+        asyncio.run(printed(command, plain))
+    try:
+        login = f"http://{plain}/v3/auth/authenticate", b'{"name": "root", "password": "pw"}'
+        with urllib.request.urlopen(*login, timeout=support.DEADLINE) as answer:
+            asyncio.run(use(json.load(answer)["token"]))
+    finally:
+        asyncio.run(printed("auth disable --user root:pw", plain))
+
+
+@pytest.mark.parametrize(
+    ("least", "given", "timeout"), [(0.3, 0.001, 0.2), pytest.param(0.001, 3, 7, marks=pytest.mark.slow)]
+)
+@in_a_loop
+async def test_a_silent_member_is_pinged_and_dropped(
+    least: float, given: float, timeout: float, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(invocation, "_LEAST_PING_SECONDS", least)
+    async with silent_peer() as (address, lifetimes):
+        run = Run(f"put a 1 --keepalive-time {given}s --keepalive-timeout {timeout}s", address)
+        assert await asyncio.wait_for(lifetimes.get(), support.DEADLINE) > max(least, given) + timeout - 0.1
+        assert (await run.ended()).code == 1
+
+
+@pytest.mark.slow
+@in_a_loop
+async def test_a_downgrade_is_called_off(server: list[str], tmp_path: Path) -> None:
+    endpoint, flags = support.lone_member(tmp_path / "data")
+    with member(flags, server):
+        await eventually("downgrade enable 3.6", endpoint, "Downgrade enable success.*")
+        assert '"enabled":true' in await printed("endpoint status -w json", endpoint)
+        assert "Downgrade cancel success" in await printed("downgrade cancel", endpoint)
+        assert '"enabled":true' not in await printed("endpoint status -w json", endpoint)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import re
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -145,6 +146,30 @@ def test_tab_in_bash() -> None:
     program = Path(sys.executable).with_name("gauntlet-etcdctl")
     press = f"COMP_WORDS=(x member pr) COMP_CWORD=2; _gauntlet_etcdctl_completion {program}; echo $COMPREPLY"
     assert subprocess.check_output(["bash", "-c", ran("completion bash").out + press]) == b"promote\n"
+
+
+@pytest.mark.parametrize(
+    ("shell", "script"),
+    [
+        ("fish", "source script; complete -C 'gauntlet-etcdctl member pr'"),
+        (
+            "zsh",  # it completes only on a terminal
+            """zmodload zsh/zpty; zpty shell zsh -f
+            zpty -w shell 'autoload compinit; compinit -uD; bindkey -e; source ./script'
+            zpty -w shell $'gauntlet-etcdctl member pr\\t\\C-aecho >line \\C-e; exit'
+            zpty -r shell >/dev/null; cut -d ' ' -f 3 line""",
+        ),
+    ],
+    ids=["fish", "zsh"],
+)
+def test_tab_in_other_shells(shell: str, script: str, tmp_path: Path) -> None:
+    if not shutil.which(shell):
+        pytest.skip(f"no {shell} on PATH")
+    Path("script").write_text(ran(f"completion {shell}").out, "utf-8")
+    path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+    environment = {"PATH": path, "HOME": str(tmp_path), "TERM": "xterm"}
+    offered = subprocess.check_output([shell, "-c", script], env=environment, timeout=support.DEADLINE)
+    assert offered.split()[:1] == [b"promote"]
 
 
 def test_a_request_loads_little() -> None:

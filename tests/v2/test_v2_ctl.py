@@ -90,6 +90,9 @@ def test_the_transcript_and_the_commands_that_go_on(server: Callable[..., Server
     asyncio.run(follow())
     assert ctl(f"{V2} get /app/mode", f"127.0.0.1:1,{member.url}") == (0, "red\n", "")
     assert ctl(f"{V2} get /app/mode", "127.0.0.1:1").code == 2
+    told = ctl(f"{V2} --debug -u a:secret set /told x", member.url).err
+    assert f"cURL Command: curl -X PUT {member.url}/v2/keys/told -d value=x" in told
+    assert "secret" not in told + ctl(f"{V2} --debug user add a:secret", member.url).err
     for command in ("user add root:p", "user passwd root", "auth enable", "-u root user list", "help ls"):
         assert ctl(f"{V2} {command}", member.url).code == 0
     assert ctl(f"{V2} -u root:p user list", member.url) == (1, "", "Insufficient credentials\n")

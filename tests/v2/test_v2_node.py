@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
+import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
@@ -86,6 +87,41 @@ def test_v2_is_no_way_around_the_authentication_of_v3(server: Callable[..., Serv
     assert member.ask("DELETE", "/v2/members/abc", user="root:p").status == 404
     assert member.put("/a", "writer:p", ttl=0).status == 200
     wait_until(lambda: member.get("/a", "reader:p").status == 404, "the key to expire")
+
+    # With v2's authentication on as well, one name and password must satisfy both.
+    for name, password in {"root": "p", "other": "p", "writer": "v2"}.items():
+        user = {"user": name, "password": password, "roles": ["root"]}
+        assert member.ask("PUT", f"/v2/auth/users/{name}", user, user="root:p").status == 200
+    assert member.ask("PUT", "/v2/auth/enable", user="root:p").status == 200
+    for user in ("root:p", "", "reader:p", "other:p", "writer:p", "writer:v2"):
+        assert member.get("/", user).status == (200 if user == "root:p" else 401), user
+
+
+@pytest.mark.slow
+def test_without_space_keys_are_neither_deleted_nor_expired(server: Callable[..., Server]) -> None:
+    member = server().alone()
+    alarm = {"memberID": member.v3("maintenance/status")["header"]["member_id"], "alarm": "NOSPACE"}
+    member.put("/brief", ttl=5)
+    overdue = time.time() + 7
+    assert "leases" not in member.v3("lease/leases")
+    member.v3("maintenance/alarm", action="ACTIVATE", **alarm)
+    for method in ("PUT", "DELETE"):
+        assert "database space exceeded" in member.ask(method, "/v2/keys/brief").text
+    wait_until(lambda: time.time() > overdue)
+    assert member.get("/brief").status == 200
+    member.v3("maintenance/alarm", action="DEACTIVATE", **alarm)
+    wait_until(lambda: member.get("/brief").status == 404, "the key to expire")
+
+
+@pytest.mark.slow
+def test_a_member_without_the_flag_replicates_the_data(server: Callable[..., Server]) -> None:
+    serving, plain = server(), server()
+    cluster = f"--initial-cluster={serving.listed},{plain.listed}"
+    for member in (serving.start(cluster), plain.start(cluster, "--enable-v2=false")):
+        member.ready()
+    wait_until(lambda: serving.put("/a").status < 300)
+    assert plain.get("/a").status == 404
+    assert plain.v3("kv/range", **PREFIX)["kvs"] == serving.v3("kv/range", **PREFIX)["kvs"]
 
 
 def test_large_and_hostile_requests_fail_alone(server: Callable[..., Server]) -> None:

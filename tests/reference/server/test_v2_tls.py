@@ -1,4 +1,4 @@
-"""The v2 API over TLS: a certificate names the user, for v2's authentication and for v3's."""
+"""The v2 API over TLS: certificates that name users, the proxy, and the client's SRV discovery."""
 
 from __future__ import annotations
 
@@ -6,9 +6,11 @@ import asyncio
 from pathlib import Path
 from typing import Any
 
+import dns.resolver
 import pytest
 import support
-from ctl_runs import Run, member
+from ctl_runs import Result, Run, member
+from dns_server import resolver_of
 
 
 @pytest.mark.chaos
@@ -42,3 +44,39 @@ def test_a_certificate_names_the_user(
 
     with member(flags):
         asyncio.run(session())
+
+
+@pytest.mark.chaos
+def test_a_proxy_with_tls_on_all_sides_is_found_in_dns(
+    authority: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    pair, port = authority.sign("member"), support.free_port()
+    files = f"cert-file={pair.cert}", f"key-file={pair.key}", f"trusted-ca-file={authority.file}"
+    tls = [f"--{side}{flag}" for side in ("", "peer-") for flag in (*files, "client-cert-auth")]
+    endpoint, flags = support.lone_member(tmp_path / "data")
+    flags = [flag.replace("http:", "https:") for flag in flags]
+    proxy = "--proxy=on", f"--listen-client-urls=https://127.0.0.1:{port}", f"--initial-cluster=m={flags[-1]}"
+    v2 = f"ETCDCTL_API=2 --timeout=1m --total-timeout=1m --no-sync --ca-file={authority.file}"
+    own = f"--{files[0]} --{files[1]}"
+    records = {
+        f"_etcd-client-ssl._tcp.{name}": [f"0 0 {port} 127.0.0.1."] for name in ("localhost", "a.test")
+    }
+    records["_etcd-client._tcp.localhost"] = ["0 0 1 127.0.0.1."]
+
+    def ctl(command: str, url: str = "127.0.0.1:1") -> Result:
+        async def run() -> Result:
+            return await Run(f"{v2} {command}", url).ended()
+
+        return asyncio.run(run())
+
+    with member([*flags, *tls, "--enable-v2"]), member([*proxy, *tls]), resolver_of(records) as resolver:
+        monkeypatch.setattr(dns.resolver, "default_resolver", resolver)
+        support.wait_until(lambda: ctl(f"{own} set /a x", f"https://127.0.0.1:{port}").code == 0)
+        assert ctl(f"{own} get /a", f"https://{endpoint}").out == "x\n"
+        ignored = 'ignoring discovered insecure endpoint "http://127.0.0.1:1"\n'
+        assert ctl(f"{own} --discovery-srv localhost get /a") == (0, "x\n", ignored)
+        assert ctl("-D localhost get /a").code == 4, "it shows no certificate"
+        assert "Hostname mismatch" in ctl(f"{own} -D a.test get /a").err
+        assert ctl(f"{own} -D a.test --insecure-discovery get /a").out == "x\n"
+        assert "dns lookup errors" in ctl("-D unknown.test get /a").err

@@ -122,6 +122,33 @@ def test_tree_search_and_live_changes_by_keyboard(page, etcd, serve):
 
 
 @on_the_node
+def test_the_other_shortcuts_a_bookmark_and_the_newest_changes(page, etcd, serve):
+    page.emulate_media(color_scheme="light")
+    etcd.put_all([b"first", b"middle", b"last?&#"])
+    visit(page, serve(etcd))
+    has(page, "#tree span", ["first", "last?&#", "middle"])
+    for keys, shown in {"/ ArrowDown End": "middle", "Home": "first", "End ArrowUp": "last?&#"}.items():
+        press(page, f"{keys} Enter")
+        has(page, ".code", [shown])
+    page.reload()
+    has(page, ".code", ["last?&#"])
+    has(page, "#connection", "live")
+    for key in "hv":
+        press(page, key)
+        expect(page.locator(f"[data-shortcut={key}]")).to_have_attribute(
+            "aria-current", re.compile("^(?!false)")
+        )
+    for scheme in ("dark", "light"):
+        press(page, "t")
+        expect(page.locator("html")).to_have_css("color-scheme", scheme)
+    for key, section in {"3": "leases", "1": "keys", "2": "changes"}.items():
+        press(page, key)
+        expect(page.locator(f"#{section}-view")).to_be_visible()
+    etcd.put_all([b"n/%d" % number for number in range(201)])
+    has(page, "#feed a", [f"n/{number}" for number in range(200, 0, -1)])
+
+
+@on_the_node
 def test_formats_and_binary_keys(page, etcd, serve):
     etcd.put(b"json", b'{"id":9223372036854775807,"1":[]}')
     etcd.put(b"object", CONFIG_MAP)

@@ -130,6 +130,11 @@ def test_the_command_with_tls_both_ways_and_read_only(start_member, gauntlet, tm
     monkeypatch.setenv("ETCDCTL_ENDPOINTS", f"https://{endpoint}")
     _, url = gauntlet("ui", "--listen=0")
     support.wait_until(lambda: "certificate verify failed" in call(url, "get", {"key": "k"}).text)
+    for name, file in {"CACERT": files.authority, "CERT": files.certificate, "KEY": files.key}.items():
+        monkeypatch.setenv(f"ETCDCTL_{name}", str(file))
+    _, url = gauntlet("ui", "--listen=0", "--allow-host=etcd.example")
+    named = {**OURS, "Host": "etcd.example"}
+    support.wait_until(lambda: call(url, "get", {"key": "k"}, named).json() == {"kv": None})
 
 
 @pytest.mark.parametrize(
