@@ -177,7 +177,8 @@ def compare(case: Case, one: Result, other: Result, names: Sequence[str]) -> Res
         for number, (left, right) in enumerate(zip_longest(one.record, other.record), 1):
             text = difference(left, right, names)
             if text:
-                return apart(f"exchange {number}: {text}")
+                why = (one if left is None else other).detail if None in (left, right) else ""
+                return apart(f"exchange {number}: {text}" + (f"; it ended with: {why}" if why else ""))
     if one.status is not other.status:
         found = zip(names, (one, other), strict=True)
         return apart("; ".join(f"{name}: {result.status.value} {result.detail}" for name, result in found))
