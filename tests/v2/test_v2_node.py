@@ -152,3 +152,19 @@ def test_large_and_hostile_requests_fail_alone(server: Callable[..., Server]) ->
     member.stop(kill=False)
     assert member.process.returncode == 0
     assert "Traceback" not in member.log.read_text()
+
+
+def test_forged_records_are_not_worked_on(server: Callable[..., Server]) -> None:
+    member = server().alone()
+
+    def forge(key: str, value: object) -> None:
+        member.v3("kv/put", key=encoded(f"/_etcd/v2/{key}"), value=encoded(json.dumps(value)))
+
+    node = {"key": "/a" * 1000, "modifiedIndex": 2}  # the memory for its ancestors grows with the square
+    forge("events/002", {"action": "set", "node": node, "prevNode": None, "refresh": False, "time": 0})
+    forge("index", 2)
+    assert member.get("/", wait=True, recursive=True, waitIndex=2).text == ""
+
+    forge("auth", True)
+    forge("users/u", {"user": "u", "roles": [], "password": "$2b$31$" + "." * 53})  # days to check
+    assert member.get("/", "u:p").status == 401

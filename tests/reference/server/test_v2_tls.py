@@ -11,6 +11,7 @@ import pytest
 import support
 from ctl_runs import Result, Run, member
 from dns_server import resolver_of
+from v2_servers import Server
 
 
 @pytest.mark.chaos
@@ -44,6 +45,15 @@ def test_a_certificate_names_the_user(
 
     with member(flags):
         asyncio.run(session())
+        peers = "--initial-cluster=" + flags[flags.index("--initial-cluster") + 1]
+        own = f"--cert-file={pairs['root'].cert}", f"--key-file={pairs['root'].key}"
+        proxy = Server(tmp_path / "proxy")
+        try:
+            proxy.start("--proxy=on", peers, f"--trusted-ca-file={authority.file}", *own).ready()
+            assert proxy.get("/a", "root:p").status == 200
+            assert proxy.get("/a").status == 401, "a proxy does not lend its certificate to its callers"
+        finally:
+            proxy.stop()
 
 
 @pytest.mark.chaos

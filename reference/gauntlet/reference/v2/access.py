@@ -8,12 +8,15 @@ Rules:
   also write it. (etcd 3.4 let anybody in over v2, even to remove members.)
 - v2 (etcd 3.4, v2auth): a role lists keys, and prefixes that end in `*`; only prefixes allow a recursive
   request. A caller without a name has the role `guest`. The role `root` may do everything.
+- v3 clients can write v2's password hashes, and a hash says what it costs to check: up to days of a thread
+  that v3's logins need too. One that costs more than both --bcrypt-cost and _AFFORDABLE_COST matches nothing.
 """
 
 from __future__ import annotations
 
 import base64
 import hashlib
+import re
 from functools import partial
 
 from gauntlet.api.errors import RpcError
@@ -30,6 +33,7 @@ from gauntlet.reference.v2.layout import AUTH, PREFIX, ROLES, USERS, Draft
 from gauntlet.reference.v2.pacing import in_turns
 
 ROOT, GUEST = "root", "guest"
+_AFFORDABLE_COST = 12
 _REMEMBERED = 1000  # passwords that were right: every request carries one, and bcrypt takes 50 ms
 
 
@@ -51,7 +55,9 @@ def basic_credentials(request: HttpRequest) -> tuple[str, str] | None:
 class Access:
     """Every refusal is an UnauthorizedError."""
 
-    def __init__(self, machine: StateMachine, passwords: Passwords, certificates: bool) -> None:
+    def __init__(self, machine: StateMachine, passwords: Passwords, certificates: bool, cost: int) -> None:
+        """`cost`: that of the hashes which this member makes."""
+        self._max_cost = max(cost, _AFFORDABLE_COST)
         self._machine = machine
         self._passwords = passwords
         self._certificates = certificates
@@ -68,6 +74,8 @@ class Access:
                 await self._check_password(password, auth.password_hash(name))
             except RpcError:
                 raise UnauthorizedError from None
+        elif "x-forwarded-for" in exchange.request.headers:  # the certificate is a proxy's, not the caller's
+            raise UnauthorizedError
         else:
             name = self._common_name(exchange.request)
         if not self.v3_allows(name, exchange.writes):
@@ -116,7 +124,8 @@ class Access:
         name = credentials[0] if credentials else self._common_name(request)
         user = Draft(self._machine.store).get(USERS + name.encode())
         if credentials:
-            if user is None:
+            cost = user and re.match(r"\$2[aby]\$([0-9]{2})\$", user["password"])
+            if not cost or int(cost[1]) > self._max_cost:
                 raise UnauthorizedError
             await self._check_password(credentials[1], user["password"].encode())
         return (user["roles"] or []) if user else [GUEST]

@@ -18,6 +18,7 @@ from gauntlet.reference.server.config import Config
 from gauntlet.reference.server.http import clean_path
 from gauntlet.reference.server.log import Logger
 from gauntlet.reference.server.methods import Api
+from gauntlet.reference.server.passwords import effective_cost
 from gauntlet.reference.services.auth import Passwords
 from gauntlet.reference.services.base import Quota
 from gauntlet.reference.v2.access import Access
@@ -50,7 +51,7 @@ class V2Api:
         wall: Callable[[], float],
     ) -> None:
         node, turns = api.node, api.guard.turns
-        access = Access(node.machine, passwords, config.client_cert_auth)
+        access = Access(node.machine, passwords, config.client_cert_auth, effective_cost(config.bcrypt_cost))
         writer = Writer(node, Quota(node, config.quota_bytes), turns)
         watches = Watches(node.machine, turns)
         keys = Keys(node, writer, watches, access, wall)

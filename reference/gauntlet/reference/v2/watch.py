@@ -23,6 +23,7 @@ from gauntlet.reference.apply import StateMachine
 from gauntlet.reference.steps import Steps
 from gauntlet.reference.v2.encode import shown_event
 from gauntlet.reference.v2.exchange import MAX_BACKLOG, Exchange
+from gauntlet.reference.v2.form import MAX_DEPTH, MAX_KEY_BYTES
 from gauntlet.reference.v2.layout import EMPTY_INDEX, EVENT_WINDOW, INDEX, Draft, event_key
 from gauntlet.reference.v2.pacing import in_turns, next_change
 from gauntlet.reference.v2.tree import Event, lineage
@@ -164,8 +165,11 @@ def _stored(draft: Draft, index: int) -> Event | None:
     """None if it has left the window, or a v3 client has written over it."""
     try:
         event: Event = draft.get(event_key(index))
-        return event if event["node"]["modifiedIndex"] == index else None
-    except (ValueError, TypeError, KeyError):
+        node = event["node"]
+        # Telling of a key costs its length times its depth. An in-order key has one more level.
+        possible = node["key"].count("/") <= MAX_DEPTH + 1 and len(node["key"]) <= 2 * MAX_KEY_BYTES
+        return event if possible and node["modifiedIndex"] == index else None
+    except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
         return None
 
 
