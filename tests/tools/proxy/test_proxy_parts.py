@@ -26,7 +26,8 @@ from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
 from gauntlet.api.srv import Endpoint
-from gauntlet.api.wire.server import Server
+from gauntlet.api.wire.http2_client import Http2Channel
+from gauntlet.api.wire.server import Limits, Server
 from gauntlet.api.wire.types import Method
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.known import known_to
@@ -236,6 +237,34 @@ def test_a_change_drops_the_reads_that_it_overtakes(change: Any, kept: str) -> N
     for entry in under_way:
         store.fill(entry, pb.RangeResponse())
     assert "".join(read.key.decode() for read in reads if store.entry(read, ()).response is not None) == kept
+
+
+def test_a_huge_token_does_not_end_the_connection_that_all_share() -> None:
+    async def run() -> None:
+        port = support.free_port()
+        async with proxied("--listen-addr", f"127.0.0.1:{port}") as (member, _):
+            # With a short :authority, headers that just fit at the proxy are too large for the member.
+            victim, hostile = (Http2Channel(f"http://127.1:{port}") for _ in range(2))
+            put = asyncio.create_task(victim.unary(PUT, b"", None))
+            _, reply = await member.next()
+            head = 8 * 32 + len(f":methodPOST:schemehttp:path{PUT}:authority127.1:{port}")
+            head += len("content-typeapplication/grpctetrailersuser-agentetcd-gauntlettoken")
+            with pytest.raises(RpcError):
+                await hostile.unary(PUT, b"", None, [("token", "x" * (Limits().header_list_bytes - head))])
+            reply(pb.PutResponse())
+            assert await put == b""
+            await asyncio.gather(victim.close(), hostile.close())
+
+    asyncio.run(run())
+
+
+def test_a_long_txn_empties_the_cache_instead_of_searching_it() -> None:
+    store = cache.Cache(lambda: 0.0)
+    store.entry(pb.RangeRequest(key=b"a"), ())
+    for count, left in ((cache.MAX_RANGES, 1), (cache.MAX_RANGES + 1, 0)):
+        inner = pb.TxnRequest(compare=[pb.Compare(key=b"y", range_end=b"z")] * count)
+        store.invalidate(pb.TxnRequest(success=[pb.RequestOp(request_txn=inner)]))
+        assert len(store) == left
 
 
 def test_the_cache_is_bounded() -> None:

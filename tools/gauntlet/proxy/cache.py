@@ -7,13 +7,15 @@ Rules:
 3. The proxy does not see what others do to keys or permissions, so an entry lasts LIFETIME from the moment
    the member was asked.
 4. Beyond MAX_ENTRIES or MAX_BYTES the oldest entries go.
+5. A txn that touches more than MAX_RANGES ranges empties the cache: each may cost a pass over all entries.
 """
 
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Iterator
 from dataclasses import dataclass
+from itertools import chain, islice
 
 from gauntlet.api.messages import etcdserverpb as pb
 from google.protobuf.message import Message
@@ -21,6 +23,8 @@ from google.protobuf.message import Message
 LIFETIME = 1.0  # seconds
 MAX_ENTRIES = 2048
 MAX_BYTES = 64 << 20
+MAX_RANGES = 16
+_ALL_KEYS = b"", b"\0"
 
 # Frequent requests that change no key and no permission. Any other that is no plain write empties the cache.
 _HARMLESS = (
@@ -80,21 +84,10 @@ class Cache:
 
     def invalidate(self, request: Message) -> None:
         """Drops what the request may have changed."""
-        if not self._entries or isinstance(request, _HARMLESS):
-            return
-        if isinstance(request, pb.TxnRequest):
-            # A client whose comparison failed will read again, and should get the new value.
-            for compare in request.compare:
-                self._drop_range(compare.key, compare.range_end)
-            for operation in (*request.success, *request.failure):
-                for _, inner in operation.ListFields():
-                    self.invalidate(inner)
-        elif isinstance(request, pb.PutRequest):
-            self._drop_range(request.key, b"")
-        elif isinstance(request, pb.DeleteRangeRequest):
-            self._drop_range(request.key, request.range_end)
-        else:
-            self._drop_range(b"", b"\0")
+        if self._entries:
+            ranges = list(islice(_touched(request), MAX_RANGES + 1))
+            for key, end in ranges if len(ranges) <= MAX_RANGES else [_ALL_KEYS]:
+                self._drop_range(key, end)
 
     def _drop_range(self, key: bytes, end: bytes) -> None:
         near = [*self._entries.values()] if end else [*self._by_key.get(key, ()), *self._by_key.get(None, ())]
@@ -117,6 +110,23 @@ class Cache:
         self._by_key[key].remove(entry)
         if not self._by_key[key]:
             del self._by_key[key]
+
+
+def _touched(request: Message) -> Iterator[tuple[bytes, bytes]]:
+    """The key and range end of everything that the request may change."""
+    if isinstance(request, pb.TxnRequest):
+        # A client whose comparison failed will read again, and should get the new value.
+        for compare in request.compare:
+            yield compare.key, compare.range_end
+        for operation in chain(request.success, request.failure):
+            for _, inner in operation.ListFields():
+                yield from _touched(inner)
+    elif isinstance(request, pb.PutRequest):
+        yield request.key, b""
+    elif isinstance(request, pb.DeleteRangeRequest):
+        yield request.key, request.range_end
+    elif not isinstance(request, _HARMLESS):
+        yield _ALL_KEYS
 
 
 def _before_end(key: bytes, start: bytes, end: bytes) -> bool:

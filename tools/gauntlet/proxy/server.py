@@ -31,6 +31,7 @@ from gauntlet.reference.server.settings import FlagValues
 
 GRACE_SECONDS = 1.0  # for calls under way when the proxy stops
 MESSAGE_BYTES = 4 << 20  # what a gRPC server takes by default
+HEADER_BYTES = 16 << 10  # far below what makes a member close the connection, which all clients share
 
 
 @asynccontextmanager
@@ -104,6 +105,7 @@ def _methods(
 
 def _limits(flags: FlagValues) -> Limits:
     return Limits(
+        header_list_bytes=HEADER_BYTES,
         max_message_bytes=max(MESSAGE_BYTES, int(flags.text("max-send-bytes"))),
         max_concurrent_streams=int(flags.text("max-concurrent-streams")) or Limits().max_concurrent_streams,
         keepalive_min_time=flags.seconds("grpc-keepalive-min-time"),
