@@ -63,6 +63,13 @@ def test_what_only_looks_like_an_object():
         assert as_yaml(value) is None
 
 
+@pytest.mark.parametrize("inner", [[0] * 30_000, "a\n" * 30_000], ids=["list", "text"])
+def test_a_small_value_does_not_become_huge_yaml(inner):
+    for _ in range(100):
+        inner = {"a": inner}
+    assert as_yaml(json.dumps({"apiVersion": "v1", "kind": "Cart", "metadata": inner}).encode()) is None
+
+
 @given(
     st.recursive(
         st.binary(max_size=4) | st.integers(0, 2**64 - 1),

@@ -23,17 +23,27 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 MAGIC = b"k8s\0"
 _ANY_KIND = {"1": "metadata meta/v1.ObjectMeta"}
 _DEEPEST = 100  # levels of nesting
+_MOST_INDENTS = 2_000_000  # in all lines of the YAML together
 # What a value raises that only looks like an object.
 _MALFORMED = (DecodeError, ValueError, TypeError, LookupError, AttributeError, OverflowError, RecursionError)
 
 
 def as_yaml(value: bytes) -> str | None:
-    """None for a value that is not a Kubernetes object."""
+    """None for a value that is not a Kubernetes object, or whose YAML would be huge."""
     with suppress(*_MALFORMED):
-        if found := decode(value):
+        if (found := decode(value)) and _indents(found) <= _MOST_INDENTS:
             dumper = getattr(yaml, "CSafeDumper", yaml.SafeDumper)
             return yaml.dump(found, Dumper=dumper, sort_keys=False, allow_unicode=True, width=1 << 30)
     return None
+
+
+def _indents(item: object, depth: int = 0) -> int:
+    """About how many levels all its lines are indented by. A text may break at any line separator."""
+    if isinstance(item, dict):
+        return depth + sum(_indents(key, depth) + _indents(each, depth + 1) for key, each in item.items())
+    if isinstance(item, list):
+        return depth + sum(_indents(each, depth + 1) for each in item)
+    return depth * (max(len(item.splitlines()), 1) if isinstance(item, str) else 1)
 
 
 def decode(value: bytes) -> dict[str, Any] | None:

@@ -36,7 +36,8 @@ async def get(client: Client, key: str, revision: str = "0") -> Json:
     if kv is None:
         return {"kv": None}
     value = base64.b64encode(kv.value).decode()
-    return {"kv": {**summary(kv), "value": value, "kubernetes": kubernetes.as_yaml(kv.value)}}
+    decoded = await asyncio.to_thread(kubernetes.as_yaml, kv.value)  # a large object takes seconds
+    return {"kv": {**summary(kv), "value": value, "kubernetes": decoded}}
 
 
 async def _read(client: Client, key: bytes, revision: int) -> mvccpb.KeyValue | None:
