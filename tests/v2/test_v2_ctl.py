@@ -152,9 +152,31 @@ def test_a_backup_starts_as_another_cluster(server: Callable[..., Server], kind:
     old, new = (server(REFERENCE if kind == "node" else witness()) for _ in range(2))
     old.alone("--snapshot-count=5")
     last = [old.put("/a", value=number) for number in range(9)][-1]
+    old.v3("kv/put", key=encoded("of-v3"))
+    member_id = old.v3("maintenance/status")["header"]["member_id"]
     old.stop(kill=False)
     command = f"{V2} backup --data-dir {old.folder} --backup-dir {new.folder}"
     assert [ctl(command, "").code for _ in range(2)] == [0, 1]
     read = new.alone("--force-new-cluster").get("/a", quorum=True)
     assert read.json()["node"] == last.json()["node"]
     assert read.headers["x-etcd-cluster-id"] != last.headers["x-etcd-cluster-id"]
+    assert new.v3("maintenance/status")["header"]["member_id"] == member_id
+    assert b"of-v3" in v3_pairs(new)
+
+
+def test_commands_of_exec_watch_never_overlap_and_migrated_leases_last(server: Callable[..., Server]) -> None:
+    member = server().alone()
+    for number in range(4):
+        member.put("/a", value=number)
+
+    async def follow() -> None:
+        alone = "sh -c 'mkdir lock && sync lock && rmdir lock && echo $ETCD_WATCH_VALUE'"
+        runs = Run(f"{V2} exec-watch --after-index 1 /a -- {alone}", member.url)
+        await runs.prints("1\n2\n3\n")
+        await runs.interrupted()
+
+    asyncio.run(follow())
+    member.put("/brief", ttl=8)
+    assert ctl("migrate", member.url).code == 0
+    (pair,) = member.v3("kv/range", key=encoded("/brief"))["kvs"]
+    assert member.v3("lease/timetolive", ID=pair["lease"])["grantedTTL"] == "10"

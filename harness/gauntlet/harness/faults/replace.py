@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.faults.fault import FaultContext
 from gauntlet.harness.targets.base import Member, TargetError
+from gauntlet.harness.targets.programs import release
 
 if TYPE_CHECKING:
     from gauntlet.workloads.client import Client
@@ -57,6 +58,11 @@ class Replacement:
             await self._ask("Cluster/MemberAdd", pb.MemberAddRequest(peerURLs=[member.peer_url]))
         for other in self._others():
             members = await self._members(other)
+        # Without its last older member a cluster goes on to the next release, which that cannot join.
+        others = (each for each in self._context.target.members.values() if each is not member)
+        oldest = min(others, key=lambda each: release(each.version) or ())
+        if () < (release(member.version) or ()) < (release(oldest.version) or ()):
+            member.install(oldest.program)
         await member.join(cluster(members, member))
 
     async def _numbers(self) -> list[int]:
