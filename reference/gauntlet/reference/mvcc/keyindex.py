@@ -195,6 +195,8 @@ def _with(history: History, entry: Entry) -> History:
 
 def _oldest_kept(history: History, main: int) -> int:
     """The place of the first entry that a compaction at `main` keeps; the length if it keeps none."""
+    if len(history) == 1 and history[0][VERSION]:  # most keys, at most compactions
+        return 0
     after = bisect_left(history, (revision.bound_after(main),))
     for place in range(bisect_left(history, (revision.bound_after(main - 1),)), after):
         if not history[place][VERSION]:
