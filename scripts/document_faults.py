@@ -81,8 +81,11 @@ def tables() -> str:
 
 def _targets() -> list[str]:
     """Faults that fare alike on all targets share a row."""
-    options = TargetOptions(Path(), nodes=len(MEMBERS))
-    capabilities = {name: create_target(spec, options).capabilities for name, spec in TARGETS.items()}
+    capabilities = {}
+    for name, spec in TARGETS.items():
+        toxiproxy = "IMAGE" if spec.startswith("docker:") else "embedded"  # so that none need be installed
+        options = TargetOptions(Path(), nodes=len(MEMBERS), toxiproxy=toxiproxy)
+        capabilities[name] = create_target(spec, options).capabilities
     rows: dict[tuple[str, ...], list[str]] = defaultdict(list)
     for fault in known_faults().values():
         refusals = (fault.refusal(capabilities[name], MEMBERS) for name in TARGETS)

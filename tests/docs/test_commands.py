@@ -67,6 +67,7 @@ INSTEAD: dict[str, tuple[str, str]] = {
     "pip install /path/to/gauntlet pytest": ("", "the first command has installed this clone"),
     "tox -e upstream": ("", NEEDS_ETCD),
     "tox -e mutants": ("", "many minutes"),
+    "tox -e traces": ("", "needs TLC"),
     "tox -e kills": ("", "many minutes"),
     "pytest tests/reference": ("pytest -q tests/reference/formats", "tox runs the rest"),
     "gauntlet run --mutant stale-reads --workload register --faults isolate,pause --clients 12": (

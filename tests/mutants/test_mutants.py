@@ -51,7 +51,11 @@ RULES = {
         "reads_unchecked": "auth",
         "deletes_unchecked": "auth",
     },
-    "cluster": {"hash_of_something_else": "api", "newcomers_left_out": "membership", "term_goes_back": "api"},
+    "cluster": {
+        "hash_of_something_else": "register",
+        "newcomers_left_out": "membership",
+        "term_goes_back": "api",
+    },
     "txn": {"write_lost": "append", "compares_ignored": "append", "values_mixed_up": "append"},
     "set": {"write_lost": "set", "last_key_missing": "set", "reads_of_the_past": "set"},
     "counter": {"write_lost": "counter", "compares_ignored": "counter", "reads_of_the_past": "counter"},

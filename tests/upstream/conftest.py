@@ -18,7 +18,7 @@ import pytest
 from gauntlet.harness.tools.build import find_go
 from gauntlet.harness.tools.cache import ToolError, building, cached
 
-RELEASE = "3.7.1"
+RELEASES = {"common": "3.7.1", "e2e": "3.7.4"}  # of each package
 MODULE = "go.etcd.io/etcd/tests/v3"
 TOOLS = {name: f"go.etcd.io/etcd/{name}/v3" for name in ("etcdctl", "etcdutl")}
 BUILD_SECONDS = 1200.0
@@ -130,26 +130,37 @@ def go(folder: Path, *arguments: str, fetches: bool = False) -> str:
     return done.stdout
 
 
-def build(work: Path) -> Path:
-    """The package `common` as it drives whole processes (build tag e2e), and the tools it calls."""
+def build(work: Path, package: str) -> Path:
+    """A package as it drives whole processes (build tag e2e), and the tools it calls."""
+    release, program = RELEASES[package], f"{package}.test"
     go(work, "mod", "init", "gauntlet.invalid/build")
-    wanted = (f"{MODULE}/common@v{RELEASE}", *(f"{module}@v{RELEASE}" for module in TOOLS.values()))
+    wanted = (f"{MODULE}/{package}@v{release}", *(f"{module}@v{release}" for module in TOOLS.values()))
     go(work, "get", "-t", *wanted, fetches=True)
-    with building("upstream-tests", RELEASE) as folder:
-        go(work, "test", "-c", "-tags=e2e", "-o", str(folder / "common.test"), f"{MODULE}/common")
+    with building(f"upstream-{package}", release) as folder:
+        go(work, "test", "-c", "-vet=off", "-tags=e2e", "-o", str(folder / program), f"{MODULE}/{package}")
         for name, module in TOOLS.items():
-            go(work, "build", "-trimpath", "-o", str(folder / name), module)
-    built = cached("upstream-tests", RELEASE, "common.test")
+            go(work, "build", "-o", str(folder / name), module)
+    built = cached(f"upstream-{package}", release, program)
     assert built is not None
     return built
 
 
 @pytest.fixture(scope="session")
 def common_suite(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Suite:
-    """Upstream's package `common`, set on our node, or on the etcd that GAUNTLET_TEST_COMMON_ETCD names."""
-    work = tmp_path_factory.mktemp("upstream")
-    module = json.loads(go(work, "mod", "download", "-json", f"{MODULE}@v{RELEASE}", fetches=True))
-    program = cached("upstream-tests", RELEASE, "common.test") or build(work)
+    suite = request.config.stash[SUITE] = set_up(tmp_path_factory.mktemp("common"), "common")
+    return suite
+
+
+@pytest.fixture(scope="session")
+def e2e_suite(tmp_path_factory: pytest.TempPathFactory) -> Suite:
+    return set_up(tmp_path_factory.mktemp("e2e"), "e2e")
+
+
+def set_up(work: Path, package: str) -> Suite:
+    """A package of upstream's, set on our node, or on the etcd that GAUNTLET_TEST_COMMON_ETCD names."""
+    release = RELEASES[package]
+    module = json.loads(go(work, "mod", "download", "-json", f"{MODULE}@v{release}", fetches=True))
+    program = cached(f"upstream-{package}", release, f"{package}.test") or build(work, package)
     folder, tools, logs = work / "run", work / "bin", work / "logs"
     for made in (folder, tools, logs):
         made.mkdir()
@@ -164,9 +175,7 @@ def common_suite(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPa
         launcher = tools / "etcd"
         launcher.write_text(f'#!/bin/sh\nexec "{sys.executable}" -m gauntlet.reference.server.main "$@"\n')
         launcher.chmod(0o755)
-    suite = Suite(program, folder, tools, logs)
-    request.config.stash[SUITE] = suite
-    return suite
+    return Suite(program, folder, tools, logs)
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
@@ -178,7 +187,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: p
         for outcome in ("passed", "skipped", "failed", "error")
     }
     said = ", ".join(f"{count} {outcome}" for outcome, count in counts.items() if count)
-    terminalreporter.write_line(f"upstream's package common at v{RELEASE}: {said}")
+    terminalreporter.write_line(f"upstream's package common at v{RELEASES['common']}: {said}")
     if suite.second_tries:
         names = ", ".join(suite.second_tries)
         terminalreporter.write_line(f"run a second time: {names}; logs of what failed are in {suite.logs}")

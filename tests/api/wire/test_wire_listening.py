@@ -13,8 +13,8 @@ SPARE = 12
 
 
 def test_connections_leave_descriptors_to_spare(monkeypatch: pytest.MonkeyPatch) -> None:
-    with socket.socket() as probe:
-        used = probe.fileno()
+    with ExitStack() as probes:  # what earlier tests left open may lie between the free ones
+        used = max(probes.enter_context(socket.socket()).fileno() for _ in range(SPARE)) - SPARE
     most = 2 * (used + SPARE)
     monkeypatch.setattr(resource, "getrlimit", lambda _: (most, most))
     with ExitStack() as stack:
@@ -35,7 +35,8 @@ def test_connections_leave_descriptors_to_spare(monkeypatch: pytest.MonkeyPatch)
         served = len(accepted)
         assert 0 < served < SPARE
         # Whoever goes makes room for others: both ends are open here, and other threads may have files.
+        stack.enter_context(socket.create_connection(address, 5))
         for gone in accepted:
             gone.close()
-        accept()
+        accepted.append(stack.enter_context(listener.accept()[0]))
         assert len(accepted) == served + 1

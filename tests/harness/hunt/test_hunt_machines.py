@@ -23,7 +23,16 @@ def test_what_another_machine_finds_comes_back_with_its_files(tmp_path: Path) ->
     program = tmp_path / "etcd"
     program.write_text(f'#!/bin/sh\nexec "{sys.executable}" "{MUTANTS}/one_rule.py" write_lost "$@"\n')
     program.chmod(program.stat().st_mode | stat.S_IXUSR)
-    plan = Plan(f"etcd:{program}", 1, "kv", "none", duration=3.0, rate=200.0, clients=3, toxiproxy="embedded")
+    plan = Plan(
+        f"etcd:{program}",
+        nodes=1,
+        workload="kv",
+        faults="none",
+        duration=3.0,
+        rate=200.0,
+        clients=3,
+        toxiproxy="embedded",
+    )
 
     async def run(address: str) -> Outcome:
         async with Machines(address) as machines:

@@ -65,7 +65,7 @@ class Kubernetes(Workload):
         while True:
             page = await etcd.range(start, f"{self.prefix}0", limit=PAGE, revision=revision)
             revision = revision or page.header.revision
-            if not page.more:
+            if not (page.more and page.kvs):
                 return revision
             start = page.kvs[-1].key + b"\0"
 
