@@ -28,7 +28,7 @@ from gauntlet.reference.raft.types import Message, Snapshot
 # How long a member that was removed stays, in seconds: the others should learn that it was committed, and so
 # should those who wait here.
 REMOVED_LINGER = 1.0
-LONGEST_CYCLE = 0.01
+LONGEST_CYCLE = 0.02
 
 
 class Driver:

@@ -3,7 +3,7 @@
 Rules:
 
 - Everything that clients make the server do draws on one budget: SHARE seconds a turn. So peers, the disk and
-  the clock are heard every few milliseconds, whatever clients ask for.
+  the clock are heard every few hundredths of a second, whatever clients ask for.
 - It is given out in pieces of SLICE seconds. Who has much to do asks `begin`, then now and then whether the
   piece is `spent`, and leaves what remains for `later`, in the order of asking.
 - Who asks for little does not stand behind those who ask for much: what waits for its first piece has a queue
@@ -23,9 +23,9 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from math import inf
 
-SHARE = 0.005
-LEFT_OVER = 0.001
-SLICE = 0.0005
+SHARE = 0.02
+LEFT_OVER = 0.004
+SLICE = 0.002
 
 Work = Callable[[], None]
 

@@ -25,6 +25,7 @@ from gauntlet.reference.server.system import real_host
 from gauntlet.reference.server.tls import Contexts
 
 EXIT_FAILED = 1
+FULL_COLLECTION_EVERY = 500  # collections of the young objects
 
 
 def live(config: Config, log: Logger) -> int:
@@ -32,9 +33,8 @@ def live(config: Config, log: Logger) -> int:
     # The disk thread hands its results over more often than Python's default of 5 ms would let it.
     sys.setswitchinterval(0.0005)
     # Requests live until they are applied: the default of looking for garbage after every 700 objects mostly
-    # finds live ones, and hands them on to be looked at again. A look stops everything, for up to a
-    # microsecond an object: so the middle generation stays small, too.
-    gc.set_threshold(10_000, 0, 50)
+    # finds live ones, and hands them on to be looked at again.
+    gc.set_threshold(50_000, 5, FULL_COLLECTION_EVERY)
     try:
         return asyncio.run(run(config, log, real_host()))
     except (
@@ -47,14 +47,24 @@ def live(config: Config, log: Logger) -> int:
     return EXIT_FAILED
 
 
+def _collect_early(member: Member) -> None:
+    """A collection stops everything, for up to a microsecond an object. So a member that has time does not
+    wait until there are very many."""
+    young, _, collections = gc.get_count()
+    if young > 1000 and len(member.node.proposals) < 50:
+        gc.collect(2 if collections > FULL_COLLECTION_EVERY else 1)
+    asyncio.get_running_loop().call_later(0.1, _collect_early, member)
+
+
 async def run(config: Config, log: Logger, host: Host) -> int:
     """A member's life as this process; returns the exit status."""
     stop = asyncio.Event()
 
-    def loaded(_: Member) -> None:
+    def loaded(member: Member) -> None:
         # Neither the code nor the store is garbage: looking for some there would take time again and again.
         gc.freeze()
         gc.enable()
+        _collect_early(member)
         # Before there is a member nothing needs to be ended in order: signals do what they always do.
         for number in (signal.SIGTERM, signal.SIGINT):
             asyncio.get_running_loop().add_signal_handler(number, stop.set)
