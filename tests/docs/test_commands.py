@@ -64,16 +64,12 @@ INSTEAD: dict[str, tuple[str, str]] = {
     "pip install tox && tox": ("pip install --quiet tox && tox list", "tox runs this test"),
     "tox": ("", "tox runs this test"),
     "tox -e docs": ("", "tox runs it"),
-    "pip install /path/to/gauntlet pytest": ("", "the first command has installed this clone"),
+    "pip install /path/to/gauntlet pytest": ("pip install --quiet $PWD pytest", "the path is any clone"),
     "tox -e upstream": ("", NEEDS_ETCD),
     "tox -e mutants": ("", "many minutes"),
     "tox -e traces": ("", "needs TLC"),
     "tox -e kills": ("", "many minutes"),
     "pytest tests/reference": ("pytest -q tests/reference/formats", "tox runs the rest"),
-    "gauntlet run --mutant stale-reads --workload register --faults isolate,pause --clients 12": (
-        "",
-        "tests/mutants runs it",
-    ),
     "gauntlet tools install etcd@3.7.4": ("", NEEDS_GO),
     "gauntlet tools install toxiproxy": ("", NEEDS_GO),
     "gauntlet recheck DIR": (f"gauntlet recheck {NEWEST}", "DIR is any run"),
@@ -82,10 +78,6 @@ INSTEAD: dict[str, tuple[str, str]] = {
         "FILE and NAME are any",
     ),
     "pip install ./checkers/native": ("", "needs cargo; tox -e native"),
-    "gauntlet bench --target reference --target etcd:3.7.4": (
-        "gauntlet bench --rounds 1 --seconds 0.2 --load put --in-flight 10 --rates none",
-        NEEDS_ETCD,
-    ),
 }
 
 
