@@ -177,14 +177,13 @@ class StateMachine:
     def apply(self, index: int, term: int, request: Request, now: float) -> Applied:
         """Applies one request; `now` is this member's monotonic clock in seconds."""
         self.applied_index, self.applied_term = index, term
-        name, body, _ = request
-        handler = self._handlers.get(name)
+        handler = self._handlers.get(request.name)
         if handler is None:
             return Applied(error=UNKNOWN_REQUEST)
         try:
             if self.alarms.up or self.auth.enabled:
                 self._check(request)
-            applied = handler(body, now)
+            applied = handler(request.body, now)
         except RpcError as error:
             return Applied(error=error)
         applied.revision = self.store.current_revision
@@ -192,7 +191,7 @@ class StateMachine:
 
     def is_long(self, request: Request) -> bool:
         """Whether it has so many keys that it is to be applied with `apply_in_steps`."""
-        name, body, _ = request
+        name, body = request.name, request.body
         if name == "txn":
             return txn.is_long(self.store, body, APPLIED_AT_ONCE)
         if name == "delete_range":
@@ -242,13 +241,13 @@ class StateMachine:
 
     def _check(self, request: Request) -> None:
         """Raises what alarms or the proposer's rights refuse; that space has run out is said first."""
-        name, body, caller = request
+        name, body = request.name, request.body
         if self.alarms.active(pb.CORRUPT) and name in _REFUSED_WHEN_CORRUPT:
             raise errors.CORRUPT.fresh()
         if self.alarms.active(pb.NOSPACE) and _cost(name, body):
             raise errors.NO_SPACE.fresh()
         if self.auth.enabled:
-            self.permissions.check(name, caller, body)
+            self.permissions.check(name, request.caller, body)
 
     def _lease_exists(self, lease_id: int) -> bool:
         return self.lessor.lookup(lease_id) is not None

@@ -43,7 +43,6 @@ BUCKETS = tuple(
 Pair = tuple[bytes, bytes]
 
 
-Contents = dict[str, dict[bytes, bytes]]
 Changes = dict[str, dict[bytes, bytes | None]]
 """What the keys of each bucket have become; None for those that are gone."""
 
@@ -104,31 +103,32 @@ class MemoryBackend:
         contents = contents or {}
         self._buckets = {name: contents[name].copy() if name in contents else Bucket() for name in BUCKETS}
         self._changes: Changes = {name: {} for name in BUCKETS}
-        self._grown = 0  # since changes were last taken
-        self._taken = 0  # of which the database has not been heard yet
-        self._stored = Sizes(0, 0)
+        self._file = 0
+        self._in_use = 0  # with what the database has not got yet
+        self._in_use_when_taken = 0
         self.changed = 0
         index, term = self.get(META, CONSISTENT_INDEX) or b"", self.get(META, TERM) or b""
         self._position = (int.from_bytes(index), int.from_bytes(term))
 
     def put(self, bucket: str, key: bytes, value: bytes) -> None:
-        self._grown += self._buckets[bucket].put(key, value)
+        self._in_use += self._buckets[bucket].put(key, value)
         self._changes[bucket][key] = value
         self.changed += 1
 
     def delete(self, bucket: str, key: bytes) -> None:
-        self._grown += self._buckets[bucket].delete(key)
+        self._in_use += self._buckets[bucket].delete(key)
         self._changes[bucket][key] = None
         self.changed += 1
 
     def take_changes(self) -> Changes:
         changes, self._changes = self._changes, {name: {} for name in BUCKETS}
-        self._taken += self._grown
-        self._grown = self.changed = 0
+        self._in_use_when_taken = self._in_use
+        self.changed = 0
         return {name: changed for name, changed in changes.items() if changed}
 
     def follow(self, sizes: Sizes) -> None:
-        self._stored, self._taken = sizes, 0
+        self._in_use += sizes.in_use - self._in_use_when_taken
+        self._file, self._in_use_when_taken = sizes
 
     def get(self, bucket: str, key: bytes) -> bytes | None:
         return self._buckets[bucket].get(key)
@@ -140,11 +140,10 @@ class MemoryBackend:
         return len(self._buckets[bucket])
 
     def sizes(self) -> Sizes:
-        return Sizes(self.file_size(), self._stored.in_use + self._taken + self._grown)
+        return Sizes(self.file_size(), self._in_use)
 
     def file_size(self) -> int:
-        file, in_use = self._stored
-        return max(file, in_use + self._taken + self._grown)
+        return self._file if self._file > self._in_use else self._in_use
 
     def commit(self, index: int, term: int) -> None:
         last_index, last_term = self._position

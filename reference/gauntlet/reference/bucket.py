@@ -73,13 +73,18 @@ class Bucket(Mapping[bytes, bytes]):
     def put(self, key: bytes, value: bytes) -> int:
         """Returns by how many bytes a database grows; so does `delete`, with a number that is not
         positive."""
-        chunk, keys, values = self._open_at(key)
-        at = len(keys) if keys and key > keys[-1] else bisect_left(keys, key)
-        if at < len(keys) and keys[at] == key:
-            old, values[at] = values[at], value
-            return len(value) - len(old)
-        keys.insert(at, key)
-        values.insert(at, value)
+        chunk, keys, values = self._open
+        if keys is self._keys[-1] and keys and key > keys[-1]:  # as every new revision is
+            keys.append(key)
+            values.append(value)
+        else:
+            chunk, keys, values = self._open_at(key)
+            at = bisect_left(keys, key)
+            if at < len(keys) and keys[at] == key:
+                old, values[at] = values[at], value
+                return len(value) - len(old)
+            keys.insert(at, key)
+            values.insert(at, value)
         self._count += 1
         if len(keys) == 2 * CHUNK:
             self._starts.insert(chunk + 1, keys[CHUNK])
@@ -111,8 +116,7 @@ class Bucket(Mapping[bytes, bytes]):
 
     def _open_at(self, key: bytes) -> tuple[int, list[bytes], list[bytes]]:
         """The chunk where the key belongs, to be written: its number, keys and values."""
-        starts = self._starts
-        chunk = (len(starts) if key >= starts[-1] else bisect_right(starts, key)) - 1
+        chunk = bisect_right(self._starts, key) - 1
         if chunk != self._open[0]:
             self._close()
             self._open = (chunk, list(self._keys[chunk]), list(self._values[chunk]))

@@ -77,6 +77,7 @@ MAX_PRIORITY_GAP = 2 * MAX_APPLY_GAP
 # etcd has no code of its own for this text: clients get it as Unknown.
 TOO_MANY_REQUESTS = RpcError(errors.Code.UNKNOWN, errors.REQUEST_TOO_MANY_REQUESTS.message, definite=True)
 LONG_LOG = 128 << 20
+SHORTEST_PIECE = 0.001  # seconds, of an entry that is applied in steps
 
 Observe = Callable[[str, Any, Applied, float], None]
 
@@ -173,6 +174,7 @@ class Node:
         self._unapplied = iter(self._committed)
         self._long: Steps[None] | None = None
         """The entry that is applied in steps."""
+        self._paused_at = 0.0  # behind its last step
         self._ready_at = 0.0
         self._last_tick = clock()
         self._in_doubt_until = -inf
@@ -295,9 +297,7 @@ class Node:
         """Gives `then` the whole state as a database file."""
 
         def copy() -> None:
-            changes = self.take_changes()
-            assert changes is not None, "whole, and yet not"
-            self._disk.copy(changes, copied)
+            self._disk.copy(self.machine.take_changes(), copied)
 
         def copied(database: DatabaseCopy) -> None:
             self.machine.backend.follow(self._disk.sizes)
@@ -314,7 +314,7 @@ class Node:
             then(problem)
 
         def commit() -> None:
-            self._disk.commit(self.take_changes() or {}, lambda: self._disk.defragment(done))
+            self._disk.commit(self.machine.take_changes(), lambda: self._disk.defragment(done))
 
         self.when_whole(commit)
 
@@ -458,8 +458,12 @@ class Node:
         """Applies what is committed, and answers those who wait for it. What is left at `until`, on the
         node's clock, is for another call."""
         if self._long is not None:
+            # Writes wait for its end, all else for its pieces: short ones, but two thirds of the time.
+            now = self._clock()
+            pause = min(until, now + max(SHORTEST_PIECE, 2 * (now - self._paused_at)))
             for _ in self._long:
-                if self._clock() >= until:
+                self._paused_at = self._clock()
+                if self._paused_at >= pause:
                     return
             self._long = None
             self._release_applied()  # while the state is whole: the next entry may be long, too
@@ -479,9 +483,7 @@ class Node:
             self._uncut_bytes += taken
             self._unsaved_bytes += taken
         self.raft.advance(ready)
-        applied = self.machine.applied_index - self._log_cut_at
-        long = applied and self._uncut_bytes > LONG_LOG and self._uncut_bytes > self._most_logged()
-        if applied >= self.config.snapshot_count or long:
+        if self._log_is_long(self._log_cut_at, self._uncut_bytes):
             self._cut_log()
 
     def take_changes(self) -> Changes | None:
@@ -494,9 +496,8 @@ class Node:
         """If it is time for the log to get shorter: where it may begin, and what the database lacks of
         that."""
         machine = self.machine
-        applied = machine.applied_index - self._saved_index
-        long = applied and self._unsaved_bytes > LONG_LOG and self._unsaved_bytes > self._most_logged()
-        if applied < self.config.snapshot_count and not long and self._saved_index >= machine.downgraded_at:
+        long = self._log_is_long(self._saved_index, self._unsaved_bytes)
+        if not long and self._saved_index >= machine.downgraded_at:
             return None
         changes = self.take_changes()
         if changes is None:
@@ -519,11 +520,12 @@ class Node:
         unanswered = self.proposals.unanswered
         answers: list[tuple[OnApplied, Applied]] = []
         began = now = clock()
+        normal = EntryType.NORMAL
         for entry in self._unapplied:
             if entry.index <= machine.applied_index:
                 continue
             data = entry.data
-            if entry.type is not EntryType.NORMAL:
+            if entry.type is not normal:
                 change_id, result = self._changes.apply(entry)
                 self.learner = machine.cluster.is_learner(self.config.member_id)
                 proposal = unanswered.pop(change_id, None)
@@ -532,7 +534,7 @@ class Node:
                 # Whoever proposed it has it parsed already.
                 request = decode_request(data) if proposal is None else proposal.request
                 if request.name != "put" and machine.is_long(request):
-                    self._long = self._apply_in_steps(entry, request)
+                    self._long, self._paused_at = self._apply_in_steps(entry, request), began
                     break
                 result = machine.apply(entry.index, entry.term, request, now)
                 ended = clock()
@@ -642,6 +644,13 @@ class Node:
             if left < 0:
                 return entry.index
         return keep_from
+
+    def _log_is_long(self, since: int, size: int) -> bool:
+        """Whether the entries behind the index `since`, of `size` bytes, are worth getting rid of."""
+        applied = self.machine.applied_index - since
+        return applied >= self.config.snapshot_count or (
+            applied > 0 and size > LONG_LOG and size > self._most_logged()
+        )
 
     def _most_logged(self) -> int:
         return LONG_LOG + self.machine.backend.sizes().in_use

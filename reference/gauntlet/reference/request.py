@@ -9,7 +9,8 @@ and inside the entry they are one deeper: no member could read it.
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from dataclasses import dataclass
+from typing import Any
 
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.reference.auth.tokens import NOBODY, AuthInfo
@@ -26,7 +27,8 @@ _TAGS = {name: encode(tag) for tag, name in _FIELDS.items()}
 _HEADER = encode(pb.InternalRaftRequest.DESCRIPTOR.fields_by_name["header"].number << 3 | 2)
 
 
-class Request(NamedTuple):
+@dataclass(slots=True)
+class Request:
     """`name` is the field of InternalRaftRequest that `body` goes into."""
 
     name: str
@@ -50,4 +52,7 @@ def decode_request(data: bytes) -> Request:
         (field.name for field, _ in parsed.ListFields() if field.name in _TAGS), ""
     )
     header = parsed.header
-    return Request(name, getattr(parsed, name, None), AuthInfo(header.username, header.auth_revision))
+    user, revision = header.username, header.auth_revision
+    return Request(
+        name, getattr(parsed, name, None), AuthInfo(user, revision) if user or revision else NOBODY
+    )

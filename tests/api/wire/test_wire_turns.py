@@ -17,7 +17,7 @@ from gauntlet.api.wire.grpc import Dispatcher
 from gauntlet.api.wire.limits import Limits
 from gauntlet.api.wire.sender import ANSWERS
 from gauntlet.api.wire.stream import Stream
-from gauntlet.api.wire.turns import LEFT_OVER, SHARE, SLICE, Turns
+from gauntlet.api.wire.turns import BRIEF, FAVOR, LEFT_OVER, SHARE, SLICE, Turns
 from gauntlet.api.wire.types import Method
 from gauntlet.api.wire.websocket import WebSocket
 
@@ -88,6 +88,7 @@ def test_tiny_messages_of_one_stream_take_turns(frame_clients: Callable[[], Any]
     dispatcher = Dispatcher({KEEP_ALIVE: method}, None, Limits(), deadlines)
     connection = Connection(dispatcher.accept, lambda: None, Limits(), turns=loop.turns)
     connection.receive(client.opening() + client.request(1, KEEP_ALIVE), 0.0)
+    loop.now += FAVOR
     connection.receive(frames.frame(frames.DATA, frames.END_STREAM, 1, bytes(5 * 1000)), 0.0)
     turns = 0
     while "end" not in seen:
@@ -131,6 +132,30 @@ def test_long_work_takes_turns_with_other_work_and_what_has_just_come_is_not_beh
         assert not loop.next or loop.turns.begin()  # for what arrives now
     assert sorted(done) == ["a"] * 100 + ["b"] * 100 + ["c"] * 100
     assert max(len(list(group)) for _, group in groupby(done)) <= 5
+
+
+def test_turns_are_brief_only_while_somebody_asks_for_little(frame_clients: Callable[[], Any]) -> None:
+    loop = Loop()
+
+    def endless() -> Iterator[None]:
+        while True:
+            loop.now += SLICE / 100
+            yield
+
+    def turn_after(calls: int) -> float:
+        client, connection = frame_clients(), Connection(Stream, lambda: None, Limits(), turns=loop.turns)
+        connection.receive(
+            client.opening() + b"".join(client.request(2 * n + 1, PUT) for n in range(calls)), 0.0
+        )
+        began = loop.now
+        loop.turn()
+        return loop.now - began
+
+    loop.turns.run(endless())
+    assert turn_after(calls=5) > 0.9 * SLICE
+    assert turn_after(calls=1) < 1.1 * SLICE * BRIEF
+    loop.now += FAVOR
+    assert turn_after(calls=0) > 0.9 * SLICE
 
 
 def test_a_defect_ends_only_the_work_it_is_in() -> None:

@@ -107,7 +107,7 @@ class Call(Stream):
             return
         if self.buffer is None and len(data) >= 5:
             flag, size = _prefix_of(data)
-            if flag == 0 and len(data) == size + 5 and size <= self.terms.limits.max_message_bytes:
+            if flag == 0 and len(data) == size + 5 and size <= self.connection.limits.max_message_bytes:
                 self.message(data[5:])
                 if self.ended and not self.deaf:
                     self.input_ended()
@@ -326,12 +326,15 @@ class UnaryCall(Call):
             if self.context.cancelled or self.over:
                 return
             raise RuntimeError("a unary call was answered twice")
-        if isinstance(answer, RpcError):
+        if isinstance(answer, bytes):
+            body = answer
+        elif isinstance(answer, RpcError):
             self.close(answer)
             return
+        else:
+            body = answer.SerializeToString()
         self.answered = True
         self._done()
-        body = answer if isinstance(answer, bytes) else answer.SerializeToString()
         route = self.route
         if route.gzip:
             self.connection.send_unary(self, route.opening, 1, status.compress(body), _OK)

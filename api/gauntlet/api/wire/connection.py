@@ -55,6 +55,8 @@ FRAMES_A_LOOK = 4
 """Frames between two looks at the time."""
 LITTLE, FEW_FRAMES = 1000, 12
 """So many bytes, or frames of them, are read whatever the time: it takes as long to let them wait."""
+FEW_STREAMS = 8
+"""A client with no more, that makes one new call, asks for little."""
 
 Accept = Callable[["Connection", int, Head, bool], object]
 
@@ -183,6 +185,7 @@ class Connection:
             self._buffer = b""
         if not data:
             return
+        known = self.last_stream_id
         try:
             position = self._parse(data, stop_saturated)
         except ConnectionFault as fault:
@@ -190,6 +193,8 @@ class Connection:
             return
         if position < len(data) and not self.closing:
             self._buffer = data[position:] if position else data
+        elif 0 < self.last_stream_id - known <= 2 and len(self.streams) <= FEW_STREAMS:
+            self.turns.favor()
 
     def fail(self, code: ErrorCode, debug: bytes = b"") -> None:
         """Send GOAWAY and give up everything. The owner closes once the output is written (`closing`)."""

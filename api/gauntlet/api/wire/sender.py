@@ -21,7 +21,7 @@ Rules:
 
 from __future__ import annotations
 
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Callable
 from struct import Struct
 
@@ -33,6 +33,9 @@ from gauntlet.api.wire.types import LOW_WATER
 
 BUDGET = 256 << 10
 """DATA bytes put out between two refills, so that one connection cannot fill the memory with its backlog."""
+
+FRAME_COST = 2048
+"""What a frame that has waited takes of the budget at least: thousands of windows may open by a byte each."""
 
 ANSWERS = 4 << 20
 """Bytes of answers that wait; above it `put_off` is called for."""
@@ -91,7 +94,7 @@ class Sender:
         self.out: list[bytes] = []
         self.scheduled = False
         self.streams = streams
-        self.waiting: dict[Stream, None] = {}
+        self.waiting: OrderedDict[Stream, None] = OrderedDict()
         self.budget = BUDGET
         self.backlog = 0
         self.send_window = frames.DEFAULT_WINDOW
@@ -285,8 +288,7 @@ class Sender:
         """Let the waiting streams take turns while the bounds allow."""
         waiting = self.waiting
         while waiting and self.budget > 0 and self.send_window > 0:
-            stream = next(iter(waiting))
-            del waiting[stream]
+            stream, _ = waiting.popitem(last=False)
             if stream.send_window <= 0 or stream.over:
                 continue
             before = stream.pending_bytes
@@ -323,7 +325,7 @@ class Sender:
         self.backlog -= size
         if stream.pending_end is not None:
             self.answers -= size
-        self.budget -= size
+        self.budget -= max(size, FRAME_COST)
         self.sent_since_ping = True
         self.write(b"".join(pieces))
 

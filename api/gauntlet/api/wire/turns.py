@@ -11,6 +11,9 @@ Rules:
 - What waited comes first in the next turn, but each queue gets no more than LEFT_OVER seconds: the rest is
   for what has just arrived. A put takes several turns from the socket to the disk, the other members and
   back, and all are as short as that.
+- Long pieces make large batches, which cost least. But a client that asks for one thing at a time waits for
+  every one of those turns. For FAVOR seconds after it has asked (`favor`), all but SHARE is BRIEF times as
+  long.
 - A piece that raises ends only itself, and is reported.
 
 In simulated time work takes no time: a piece does all there is to do.
@@ -26,6 +29,8 @@ from math import inf
 SHARE = 0.02
 LEFT_OVER = 0.004
 SLICE = 0.002
+FAVOR = 0.05
+BRIEF = 0.15
 
 Work = Callable[[], None]
 
@@ -41,7 +46,7 @@ def _raise(error: Exception) -> None:
 class Turns:
     """`clock` in seconds; `call_soon` calls something in the loop's next turn; `report` hears of defects."""
 
-    __slots__ = ("_begun", "_call_soon", "_clock", "_end", "_until", "_waiting", "report")
+    __slots__ = ("_begun", "_call_soon", "_clock", "_end", "_favor_until", "_until", "_waiting", "report")
 
     def __init__(
         self,
@@ -54,6 +59,7 @@ class Turns:
         self._call_soon = call_soon
         self._end: float | None = None  # of this turn's budget; None before anybody has asked
         self._until = inf  # the end of the piece under way
+        self._favor_until = -inf
         self._waiting: deque[Work] = deque()  # for a first piece
         self._begun: deque[Work] = deque()
         self.report = report
@@ -67,8 +73,12 @@ class Turns:
             self._call_soon(self._next)
         elif now >= end:
             return False
-        self._until = now + SLICE
+        self._until = now + (SLICE * BRIEF if now < self._favor_until else SLICE)
         return True
+
+    def favor(self) -> None:
+        """Somebody has asked for little, and waits for it."""
+        self._favor_until = self._clock() + FAVOR
 
     def spent(self) -> bool:
         """Whether the piece under way has had its time."""
@@ -105,7 +115,8 @@ class Turns:
                 self._catch_up(waiting)
 
     def _catch_up(self, waiting: deque[Work]) -> None:
-        end = self._clock() + LEFT_OVER
+        now = self._clock()
+        end = now + (LEFT_OVER * BRIEF if now < self._favor_until else LEFT_OVER)
         for _ in range(len(waiting)):
             self.begin()
             work = waiting.popleft()

@@ -39,15 +39,11 @@ _NORMAL = EntryType.NORMAL
 
 
 def encode_entry(entry: Entry) -> bytes:
-    out = b"\x08" + encode(entry.type) if entry.type else b""
-    if entry.term:
-        out += b"\x10" + encode(entry.term)
-    if entry.index:
-        out += b"\x18" + encode(entry.index)
-    data = entry.data
-    if data:
-        return out + b"\x22" + encode(len(data)) + data
-    return out
+    term, index, data = entry.term, entry.index, entry.data
+    if entry.type is _NORMAL and term and index and data:  # nearly every one
+        return b"".join((b"\x10", encode(term), b"\x18", encode(index), b"\x22", encode(len(data)), data))
+    numbers = field_uint(b"\x08", entry.type) + field_uint(b"\x10", term) + field_uint(b"\x18", index)
+    return numbers + field_bytes(b"\x22", data)
 
 
 def decode_entry(buf: bytes) -> Entry:

@@ -2,11 +2,13 @@
 
 A varint carries seven bits in each byte, lowest first; the top bit says that more follow. Numbers below
 2^14 come from a table; longer ones are put together from 14-bit halves, so a 28-bit number costs one
-concatenation and a 64-bit one four.
+concatenation.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import lru_cache
 from struct import unpack
 
 MASK64 = (1 << 64) - 1
@@ -36,12 +38,12 @@ def encode(n: int) -> bytes:
         return _SHORT[n]
     if n < 0x10000000:
         return _MORE[n & 0x3FFF] + _SHORT[n >> 14]
-    low = _MORE[n & 0x3FFF] + _MORE[n >> 14 & 0x3FFF]
-    if n < 1 << 42:
-        return low + _SHORT[n >> 28]
-    if n < 1 << 56:
-        return low + _MORE[n >> 28 & 0x3FFF] + _SHORT[n >> 42]
-    return low + _MORE[n >> 28 & 0x3FFF] + _MORE[n >> 42 & 0x3FFF] + _SHORT[n >> 56]
+    low, high = n & 0xFFFFFFF, n >> 28
+    return _MORE[low & 0x3FFF] + _MORE[low >> 14] + _encode_high(high)
+
+
+# What lies above 28 bits repeats: checksums have four more, and ids count up in their low ones.
+_encode_high: Callable[[int], bytes] = lru_cache(maxsize=256)(encode)
 
 
 def decode(buf: bytes, pos: int) -> tuple[int, int]:

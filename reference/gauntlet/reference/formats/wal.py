@@ -199,7 +199,7 @@ class Encoder:
 
     def _add(self, head: bytes, data: bytes) -> None:
         self.crc = crc = crc32c(self.crc, data)
-        self._frame(head + encode(crc) + b"\x1a" + encode(len(data)) + data)
+        self._frame(b"".join((head, encode(crc), b"\x1a", encode(len(data)), data)))
 
     def _frame(self, record: bytes) -> None:
         size = len(record)

@@ -11,23 +11,37 @@ value of a key that does not exist cannot be told from an empty one on the wire,
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
+from functools import cache
 from itertools import pairwise
-from operator import attrgetter
 from typing import Any, NamedTuple
 
 from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.api.messages import mvccpb
 from gauntlet.reference.mvcc import long_reads, operations
 from gauntlet.reference.steps import Steps
+from google.protobuf import descriptor_pb2, message_factory
 
 _TO_THE_END = b"\x00"
-_FIELDS: dict[int, Callable[[Any], Any]] = {
-    pb.Compare.VERSION: attrgetter("version"),
-    pb.Compare.CREATE: attrgetter("create_revision"),
-    pb.Compare.MOD: attrgetter("mod_revision"),
-    pb.Compare.VALUE: attrgetter("value"),
-    pb.Compare.LEASE: attrgetter("lease"),
+# The field of a pair that each target is about, and what a pair without it has there.
+_FIELDS: dict[int, tuple[str, int | bytes]] = {
+    pb.Compare.VERSION: ("version", 0),
+    pb.Compare.CREATE: ("create_revision", 0),
+    pb.Compare.MOD: ("mod_revision", 0),
+    pb.Compare.VALUE: ("value", b""),
+    pb.Compare.LEASE: ("lease", 0),
 }
+
+
+@cache
+def _columns() -> Any:
+    """KeyValue with every field repeated: it parses any number of pairs at once, one behind the other."""
+    file = descriptor_pb2.FileDescriptorProto(name="columns.proto")
+    message = file.message_type.add()
+    mvccpb.KeyValue.DESCRIPTOR.CopyToProto(message)
+    for field in message.field:
+        field.label = field.LABEL_REPEATED
+    return message_factory.GetMessages([file])[message.name]
 
 
 class Question(NamedTuple):
@@ -53,8 +67,8 @@ def judge(view: long_reads.View, compares: Iterable[pb.Compare]) -> Steps[dict[Q
     parts = _Parts(questions)
     for key, end in _cut(questions):
         for first, last in view.store.index.parts(key, end, long_reads.STEP):
-            if kvs := view.range(first, last).kvs:
-                parts.add(first, kvs)
+            if pairs := view.range(first, last).encoded:
+                parts.add(first, pairs)
             yield
     for number, question in enumerate(questions):
         questions[question] = parts.hold(question)
@@ -90,10 +104,13 @@ class _Parts:
                 if question.result == pb.Compare.NOT_EQUAL:
                     spans.where.setdefault(question.wanted, [])
 
-    def add(self, start: bytes, kvs: list[Any]) -> None:
+    def add(self, start: bytes, pairs: list[bytes]) -> None:
         """The next part in order; it has keys."""
+        columns = _columns().FromString(b"".join(pairs))
         for target, spans in self._spans.items():
-            spans.add(len(self._starts), list(map(_FIELDS[target], kvs)))
+            name, absent = _FIELDS[target]
+            values = getattr(columns, name)[:]
+            spans.add(len(self._starts), values if len(values) == len(pairs) else [*values, absent])
         self._starts.append(start)
 
     def hold(self, question: Question) -> bool:

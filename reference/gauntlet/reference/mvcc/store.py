@@ -38,8 +38,9 @@ Change = tuple[bytes, int, bytes, bytes]
 
 _READ_AT_ONCE = 1000
 
-# Tags of mvccpb.KeyValue: key, create_revision, mod_revision, version, value, lease.
-_KEY, _CREATED, _MODIFIED, _VERSION, _VALUE, _LEASE = b"\x0a", b"\x10", b"\x18", b"\x20", b"\x2a", b"\x30"
+# Tags of mvccpb.KeyValue. Every pair begins with key, create_revision, mod_revision and version.
+_KEY, _VALUE, _LEASE = b"\x0a", b"\x2a", b"\x30"
+_PAIR = _KEY + b"%b%b\x10%b\x18%b\x20%b"
 
 
 class View(Protocol):
@@ -185,13 +186,11 @@ class Store:
         rev = revision.key_of(main, sub)
         last = self.index.current(key)
         created, version = (main, 1) if last is None else (last[CREATED], last[VERSION] + 1)
-        raw = b"".join(
-            (
-                *(_KEY, encode(len(key)), key, _CREATED, encode(created), _MODIFIED, encode(main)),
-                *(_VERSION, encode(version), field_bytes(_VALUE, value)),
-                field_uint(_LEASE, lease & MASK64) if lease else b"",
-            )
-        )
+        raw = _PAIR % (encode(len(key)), key, encode(created), encode(main), encode(version))
+        if value:
+            raw = b"".join((raw, _VALUE, encode(len(value)), value))
+        if lease:
+            raw += field_uint(_LEASE, lease & MASK64)
         self.index.add(key, (rev, created, version, raw))
         self.backend.put(KEY, rev, raw)
         return key, lease, rev, raw
@@ -261,12 +260,13 @@ class Store:
 class WriteTxn:
     """Changes that become one revision. Exactly one may be open; `end` makes its changes the present."""
 
-    __slots__ = ("_main", "changes", "store")
+    __slots__ = ("_main", "_now", "changes", "store")
 
     def __init__(self, store: Store) -> None:
         self.store = store
         self._main = store.current_revision + 1
         self.changes: list[Change] = []
+        self._now: tuple[int, Past] | None = None  # after so many changes
 
     @property
     def current_revision(self) -> int:
@@ -287,7 +287,10 @@ class WriteTxn:
 
     def now(self) -> Past:
         """What it sees now, for later."""
-        return Past(self.store, self.current_revision, revision.key_of(self._main, len(self.changes)))
+        done = len(self.changes)
+        if self._now is None or self._now[0] != done:
+            self._now = (done, Past(self.store, self.current_revision, revision.key_of(self._main, done)))
+        return self._now[1]
 
     def put(self, key: bytes, value: bytes, lease: int = 0) -> int:
         """Writes a key; returns the revision it gets."""

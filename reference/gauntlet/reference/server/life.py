@@ -16,6 +16,7 @@ from gauntlet.reference.server.config import Config
 from gauntlet.reference.server.discovery import ClusterFullError, DiscoveryError, discover
 from gauntlet.reference.server.disk import DataDirError
 from gauntlet.reference.server.flags import UsageError
+from gauntlet.reference.server.garbage import collect_garbage
 from gauntlet.reference.server.host import Host
 from gauntlet.reference.server.join import has_log, look_around
 from gauntlet.reference.server.listeners import Listeners
@@ -25,16 +26,12 @@ from gauntlet.reference.server.system import real_host
 from gauntlet.reference.server.tls import Contexts
 
 EXIT_FAILED = 1
-FULL_COLLECTION_EVERY = 500  # collections of the young objects
 
 
 def live(config: Config, log: Logger) -> int:
     """Runs a member until it is told to stop; returns the exit status."""
     # The disk thread hands its results over more often than Python's default of 5 ms would let it.
     sys.setswitchinterval(0.0005)
-    # Requests live until they are applied: the default of looking for garbage after every 700 objects mostly
-    # finds live ones, and hands them on to be looked at again.
-    gc.set_threshold(50_000, 5, FULL_COLLECTION_EVERY)
     try:
         return asyncio.run(run(config, log, real_host()))
     except (
@@ -47,24 +44,12 @@ def live(config: Config, log: Logger) -> int:
     return EXIT_FAILED
 
 
-def _collect_early(member: Member) -> None:
-    """A collection stops everything, for up to a microsecond an object. So a member that has time does not
-    wait until there are very many."""
-    young, _, collections = gc.get_count()
-    if young > 1000 and len(member.node.proposals) < 50:
-        gc.collect(2 if collections > FULL_COLLECTION_EVERY else 1)
-    asyncio.get_running_loop().call_later(0.1, _collect_early, member)
-
-
 async def run(config: Config, log: Logger, host: Host) -> int:
     """A member's life as this process; returns the exit status."""
     stop = asyncio.Event()
 
     def loaded(member: Member) -> None:
-        # Neither the code nor the store is garbage: looking for some there would take time again and again.
-        gc.freeze()
-        gc.enable()
-        _collect_early(member)
+        collect_garbage(busy=lambda: len(member.node.proposals) >= 50)
         # Before there is a member nothing needs to be ended in order: signals do what they always do.
         for number in (signal.SIGTERM, signal.SIGINT):
             asyncio.get_running_loop().add_signal_handler(number, stop.set)

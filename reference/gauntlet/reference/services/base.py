@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterator
-from functools import partial
 from typing import Any
 
 from gauntlet.api import errors
@@ -39,6 +38,8 @@ class Service:
         self.turns = guard.turns
         config = node.config
         self._identity = b"\x08" + encode(config.cluster_id) + b"\x10" + encode(config.member_id)
+        self._encoded = b""  # the last of `only_a_header`: between two writes all are the same
+        self._encoded_revision = self._encoded_term = -1
 
     def fill(self, header: pb.ResponseHeader) -> None:
         """Stamps member, cluster and term; the revision only where the operation has not set one."""
@@ -63,8 +64,12 @@ class Service:
 
     def only_a_header(self, revision: int) -> bytes:
         """A whole response that has nothing else: all kinds have the header in field 1."""
-        header = self._identity + b"\x18" + encode(revision) + b"\x20" + encode(self.node.term)
-        return b"\x0a" + encode(len(header)) + header
+        term = self.node.raft.raft.term
+        if revision != self._encoded_revision or term != self._encoded_term:
+            header = b"".join((self._identity, b"\x18", encode(revision), b"\x20", encode(term)))
+            self._encoded = b"\x0a" + encode(len(header)) + header
+            self._encoded_revision, self._encoded_term = revision, term
+        return self._encoded
 
     def propose(self, context: Context, name: str, request: Any, reply: Reply) -> None:
         """Takes `request` through the log, as the field `name` of an entry, and answers the call with what
@@ -102,7 +107,9 @@ class Service:
             if context.cancelled:
                 return
             if context.output is not None and context.output.behind:
-                context.output.put_off(partial(self.guard.attempt, serve, reply))
+                context.output.put_off(
+                    lambda: None if context.cancelled else self.guard.attempt(serve, reply)
+                )
             else:
                 self.guard.attempt(serve, reply)
 
@@ -150,11 +157,12 @@ def leader_checked(node: Node, handler: UnaryHandler) -> UnaryHandler:
     (metadata `hasleader: true`) while there is none."""
 
     def checked(context: Context, request: Any, reply: Reply) -> None:
+        metadata = context.metadata
         if node.learner and not _learner_answers(request):
             reply(errors.NOT_SUPPORTED_FOR_LEARNER)
-        elif _garbled_version(context):
+        elif CLIENT_VERSION in metadata and not is_text(metadata[CLIENT_VERSION]):
             reply(errors.INVALID_CLIENT_API_VERSION)
-        elif context.metadata.get(REQUIRE_LEADER) == "true" and not node.leader:
+        elif not node.leadership.leader and metadata.get(REQUIRE_LEADER) == "true":
             reply(errors.NO_LEADER)
         else:
             handler(context, request, reply)
@@ -166,11 +174,6 @@ def _learner_answers(request: Any) -> bool:
     return isinstance(request, pb.StatusRequest) or (
         isinstance(request, pb.RangeRequest) and request.serializable
     )
-
-
-def _garbled_version(context: Context) -> bool:
-    version = context.metadata.get(CLIENT_VERSION)
-    return version is not None and not is_text(version)
 
 
 def is_text(value: str) -> bool:
@@ -185,7 +188,7 @@ def checked_stream(node: Node, handler: StreamHandler, *, learners: bool = False
     def checked(stream: ServerStream) -> StreamReceiver:
         if node.learner and not learners:
             raise errors.NOT_SUPPORTED_FOR_LEARNER.fresh()
-        if _garbled_version(stream.context):
+        if not is_text(stream.context.metadata.get(CLIENT_VERSION, "")):
             raise errors.INVALID_CLIENT_API_VERSION.fresh()
         if stream.context.metadata.get(REQUIRE_LEADER) != "true":
             return handler(stream)

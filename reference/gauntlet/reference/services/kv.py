@@ -31,8 +31,6 @@ class KvService(Service):
         self._auth = guard.store
         self._quota = quota
         self._max_txn_ops = max_txn_ops
-        self._header_at = (0, 0)  # revision and term
-        self._header = b""
 
     def range(self, context: Context, request: pb.RangeRequest, reply: Reply) -> None:
         checks.check_range(request)
@@ -59,19 +57,11 @@ class KvService(Service):
             self.run(context, self._long_range(request), reply)
             return
         body, revision = operations.range_body(store, request)
-        reply(self._range_header(revision) + body)
+        reply(self.only_a_header(revision) + body)
 
     def _long_range(self, request: pb.RangeRequest) -> Steps[bytes]:
         body, revision = yield from long_reads.range_body(self.node.machine.store, request)
-        return self._range_header(revision) + body
-
-    def _range_header(self, revision: int) -> bytes:
-        """A response with nothing but its header. Between two writes all are the same."""
-        at = (revision, self.node.term)
-        if at != self._header_at:
-            self._header_at = at
-            self._header = pb.RangeResponse(header=self.header(revision)).SerializeToString()
-        return self._header
+        return self.only_a_header(revision) + body
 
     def range_stream(self, stream: ServerStream) -> RangeStream:
         return RangeStream(self, stream, self.node.config.max_request_bytes)

@@ -20,7 +20,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb
 from gauntlet.api.wire.types import ServerStream
 from gauntlet.reference.auth.tokens import NOBODY
-from gauntlet.reference.formats.varint import encode
+from gauntlet.reference.formats.varint import MASK64, encode, field_uint
 from gauntlet.reference.mvcc.watch import EmptyWatchRangeError, Events, Watcher, check_range
 from gauntlet.reference.node import Node
 from gauntlet.reference.services.base import Service
@@ -45,6 +45,7 @@ class Watch:
     """A watcher as its stream knows it."""
 
     watcher: Watcher
+    encoded_id: bytes  # as a field of a response
     fragment: bool
     progress: bool
     quiet: bool = True
@@ -171,7 +172,8 @@ class WatchStream:
         # Only now: a refused watch uses up no id.
         if request.watch_id == 0:
             self._next_id += 1
-        self._watches[watch_id] = Watch(watcher, request.fragment, request.progress_notify)
+        encoded_id = field_uint(b"\x10", watch_id & MASK64)
+        self._watches[watch_id] = Watch(watcher, encoded_id, request.fragment, request.progress_notify)
         self._stream.send(pb.WatchResponse(header=self._service.header(), watch_id=watch_id, created=True))
         self._node.wake()
 
@@ -201,19 +203,21 @@ class WatchStream:
         if self._stream.backlog > MAX_BACKLOG:
             return False
         watch = self._watches[watch_id]
-        response = pb.WatchResponse(header=self._service.header(revision), watch_id=watch_id)
-        if watcher.compact_revision:
-            response.header.revision = 0  # etcd leaves it out here
-            response.canceled = True
-            response.compact_revision = watcher.compact_revision
         watch.quiet = False
-        most = self._service.max_response
-        if watch.fragment and len(events) > 1 and response.ByteSize() + len(events.encoded) >= most:
-            response.events.extend(events)
-            for fragment in fragments(response, most):
+        service = self._service
+        if watcher.compact_revision:
+            ended = pb.WatchResponse(header=service.bare_header(), watch_id=watch_id, canceled=True)
+            ended.compact_revision = watcher.compact_revision
+            self._stream.send(ended)
+            return True
+        head = service.only_a_header(revision) + watch.encoded_id
+        if watch.fragment and len(events) > 1 and len(head) + len(events.encoded) >= service.max_response:
+            for fragment in fragments(
+                pb.WatchResponse.FromString(head + events.encoded), service.max_response
+            ):
                 self._stream.send(fragment)
         else:
-            self._stream.send(response, events)
+            self._stream.send(head, events)
         return True
 
     def progress_due(self, now: float) -> None:

@@ -17,7 +17,6 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from gauntlet.reference import backend as buckets
-from gauntlet.reference.backend import Contents
 from gauntlet.reference.formats.bolt.pages import (
     BUCKET,
     HEADER,
@@ -41,7 +40,7 @@ _STATES = 5
 @dataclass(slots=True)
 class State:
     index: int
-    buckets: Contents
+    buckets: dict[str, dict[bytes, bytes]]
     damage: list[Damage]
 
 

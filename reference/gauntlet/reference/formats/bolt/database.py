@@ -94,6 +94,7 @@ class Database:
         reader.check()
         self._read = read
         self._meta = replace(reader.meta, freelist=NO_FREELIST)
+        self._end = reader.meta.end  # with the pages of the commit that is made
         self._root = reader.root
         self._trees = reader.buckets
         self._wide = reader.wide
@@ -132,7 +133,7 @@ class Database:
             if changes:
                 self._change(tree, changes)
         self._write_root()
-        meta = self._meta = replace(self._meta, root=self._root.root)
+        meta = self._meta = replace(self._meta, root=self._root.root, end=self._end)
         pages, self._new = self._new, {}
         slot = meta.txid % 2
         return Commit(
@@ -157,8 +158,8 @@ class Database:
     def _take(self, count: int) -> int:
         page = self._free.take(count)
         if not page:
-            page = self._meta.end
-            self._meta = replace(self._meta, end=page + count)
+            page = self._end
+            self._end += count
         if self._pins:
             self._written[page] = self._meta.txid
         return page

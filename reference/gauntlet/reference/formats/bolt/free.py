@@ -27,6 +27,8 @@ class FreePages:
 
     def take(self, count: int) -> int:
         """The first of so many neighbours, from the shortest run that has them; 0 if none has."""
+        if count > self.count:
+            return 0
         fitting = self._of_length.get(count)
         length = count if fitting else min((more for more in self._of_length if more > count), default=0)
         if not length:

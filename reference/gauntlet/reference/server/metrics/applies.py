@@ -33,16 +33,18 @@ class Applies:
             "lease_grant": self._grant,
             "lease_revoke": self._revoke,
         }
-        self._times: dict[tuple[str, bool], Histogram] = {}
+        self._succeeded: dict[str, Histogram] = {}
+        self._failed: dict[str, Histogram] = {}
         node.observe = self.applied
         node.observe_pause = self.paused
 
     def applied(self, name: str, request: Any, result: Applied, took: float) -> None:
         """`name` is the field of InternalRaftRequest that held the request; `took` in seconds."""
         error = result.error
-        times = self._times.get((name, error is None))
+        known = self._succeeded if error is None else self._failed
+        times = known.get(name)
         if times is None:
-            times = self._times[name, error is None] = Histogram(APPLY_BOUNDS)
+            times = known[name] = Histogram(APPLY_BOUNDS)
             self._tally.apply_times[_operation(name), error is None] = times
         times.observe(took)
         if took > self._slow_after > 0:

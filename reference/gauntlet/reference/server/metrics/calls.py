@@ -4,11 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
+from math import inf
 from typing import Any
 
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.api.wire.types import Answer, Context, Method, Reply, Rest, ServerStream, StreamReceiver
+from gauntlet.api.wire.types import (
+    Answer,
+    Context,
+    Method,
+    Reply,
+    Rest,
+    ServerStream,
+    StreamReceiver,
+    UnaryHandler,
+)
 from gauntlet.reference.server.metrics.tally import APPLY_BOUNDS, Histogram, RpcTally, Tally
 from gauntlet.reference.services.base import CLIENT_VERSION, is_text
 from google.protobuf.message import Message
@@ -40,6 +50,7 @@ _OWN_TIMES = {
     "/etcdserverpb.Maintenance/Defragment": "defrag_times",
 }
 SETTLED_AT_ONCE = 1000
+_ENCODED_OR_ERROR = (bytes, RpcError)
 
 
 class Calls:
@@ -58,100 +69,36 @@ class Calls:
         on_slow: Callable[[str, float, Any, Answer], None] | None = None,
     ) -> None:
         self.tally = tally
-        self._clock = clock
+        self.clock = clock
         self.methods: dict[str, RpcTally] = {}
-        self._settle: list[Callable[[], None]] = []
+        self._unary: list[_Unary] = []
         self._timed = timed
-        self._slow_after = slow_after if on_slow is not None else 0.0
-        self._on_slow = on_slow
+        self.slow_after = slow_after if slow_after > 0 else inf
+        self.on_slow = on_slow
 
     def wrap(self, methods: Mapping[str, Method]) -> dict[str, Method]:
         table: dict[str, Method] = {}
         for path, method in methods.items():
             rpc = self.methods[path] = RpcTally(self._timed)
             if method.unary is not None:
-                table[path] = replace(method, unary=self._unary(method, rpc))
+                counter = _Unary(self, path, method.unary, rpc)
+                self._unary.append(counter)
+                table[path] = replace(method, unary=counter.call)
             else:
                 table[path] = replace(method, stream=self._stream(method, rpc))
         return table
 
-    def _unary(self, method: Method, rpc: RpcTally) -> Callable[[Context, Any, Reply], None]:
-        assert method.unary is not None
-        handler, tally, path = method.unary, self.tally, method.path
-        clock, slow_after, on_slow = self._clock, self._slow_after, self._on_slow
-        versions = tally.unary_versions
-        # Most calls succeed. How long they took is written down, and made histograms of a thousand at a time.
-        recent: list[float] = []
-
-        def settle() -> None:
-            if recent:
-                rpc.handled[0] = rpc.handled.get(0, 0) + len(recent)
-                rpc.sent += len(recent)
-                for histogram in self._histograms(path, rpc, ok=True):
-                    histogram.observe_all(recent)
-                recent.clear()
-
-        self._settle.append(settle)
-
-        def counted(context: Context, request: Any, reply: Reply) -> None:
-            began = clock()
-            rpc.started += 1
-            rpc.received += 1
-            tally.received_bytes += context.request_bytes
-            version = context.metadata.get(CLIENT_VERSION, "unknown")
-            if version in versions:
-                versions[version] += 1
-            elif is_text(version):  # else the call is refused
-                versions[version] = 1
-
-            def answer(result: Answer) -> None:
-                took = clock() - began
-                if isinstance(result, RpcError):
-                    rpc.over(result.code)
-                    for histogram in self._histograms(path, rpc, ok=False):
-                        histogram.observe(took)
-                else:
-                    if not isinstance(result, bytes):
-                        result = result.SerializeToString()
-                    tally.sent_bytes += len(result)
-                    recent.append(took)
-                    if len(recent) >= SETTLED_AT_ONCE:
-                        settle()
-                if took > slow_after > 0 and on_slow is not None:
-                    on_slow(path, took, request, result)
-                reply(result)
-
-            try:
-                handler(context, request, answer)
-            except RpcError as error:
-                answer(error)
-
-        return counted
-
-    def _histograms(self, path: str, rpc: RpcTally, ok: bool) -> Iterator[Histogram]:
-        """Where the time of a call counts."""
-        tally = self.tally
-        name = REQUEST_NAMES.get(path.removeprefix("/etcdserverpb."))
-        if rpc.times is not None:
-            yield rpc.times
-        if path in _OWN_TIMES:
-            yield getattr(tally, _OWN_TIMES[path])
-        if name is not None:
-            yield tally.request_times.setdefault((name, ok), Histogram())
-        if name == "Range":
-            yield tally.range_times.setdefault(ok, Histogram(APPLY_BOUNDS))
-
     def settle(self) -> None:
         """Counts what was only written down. To be called before anybody reads the numbers."""
-        for settle in self._settle:
-            settle()
+        for counter in self._unary:
+            counter.settle()
 
     def _stream(self, method: Method, rpc: RpcTally) -> Callable[[ServerStream], StreamReceiver]:
         assert method.stream is not None
         handler = method.stream
 
         def counted(stream: ServerStream) -> StreamReceiver:
-            counting = _Stream(stream, self.tally, self._clock, rpc, method.path)
+            counting = _Stream(stream, self.tally, self.clock, rpc, method.path)
             try:
                 counting.receiver = handler(counting)
             except RpcError as error:
@@ -160,6 +107,75 @@ class Calls:
             return counting
 
         return counted
+
+
+class _Unary:
+    """In front of one handler. Most calls succeed: how long they took is written down, and made histograms of
+    a thousand at a time."""
+
+    def __init__(self, calls: Calls, path: str, handler: UnaryHandler, rpc: RpcTally) -> None:
+        self._tally, self._clock = calls.tally, calls.clock
+        self._slow_after, self._on_slow = calls.slow_after, calls.on_slow
+        self._path = path
+        self._handler = handler
+        self._rpc = rpc
+        self._recent: list[float] = []
+
+    def call(self, context: Context, request: Any, reply: Reply) -> None:
+        began = self._clock()
+        self._rpc.started += 1
+        self._tally.received_bytes += context.request_bytes
+        versions = self._tally.unary_versions
+        version = context.metadata.get(CLIENT_VERSION, "unknown")
+        if version in versions:
+            versions[version] += 1
+        elif is_text(version):  # else the call is refused
+            versions[version] = 1
+
+        def answer(result: Answer) -> None:
+            took = self._clock() - began
+            if not isinstance(result, _ENCODED_OR_ERROR):
+                result = result.SerializeToString()
+            if isinstance(result, bytes):
+                self._tally.sent_bytes += len(result)
+                self._recent.append(took)
+                if len(self._recent) >= SETTLED_AT_ONCE:
+                    self.settle()
+            else:
+                self._rpc.over(result.code)
+                for histogram in self._histograms(ok=False):
+                    histogram.observe(took)
+            if took > self._slow_after and self._on_slow is not None:
+                self._on_slow(self._path, took, request, result)
+            reply(result)
+
+        try:
+            self._handler(context, request, answer)
+        except RpcError as error:
+            answer(error)
+
+    def settle(self) -> None:
+        rpc, recent = self._rpc, self._recent
+        rpc.received = rpc.started
+        if recent:
+            rpc.handled[0] = rpc.handled.get(0, 0) + len(recent)
+            rpc.sent += len(recent)
+            for histogram in self._histograms(ok=True):
+                histogram.observe_all(recent)
+            recent.clear()
+
+    def _histograms(self, ok: bool) -> Iterator[Histogram]:
+        """Where the time of a call counts."""
+        tally, path = self._tally, self._path
+        name = REQUEST_NAMES.get(path.removeprefix("/etcdserverpb."))
+        if self._rpc.times is not None:
+            yield self._rpc.times
+        if path in _OWN_TIMES:
+            yield getattr(tally, _OWN_TIMES[path])
+        if name is not None:
+            yield tally.request_times.setdefault((name, ok), Histogram())
+        if name == "Range":
+            yield tally.range_times.setdefault(ok, Histogram(APPLY_BOUNDS))
 
 
 class _Stream:
@@ -178,7 +194,6 @@ class _Stream:
         self._rpc = rpc
         self._path = path
         self._is_watch = path == "/etcdserverpb.Watch/Watch"
-        self._is_keep_alive = path == "/etcdserverpb.Lease/LeaseKeepAlive"
         self._over = False
         self._began = clock()
         self.context = stream.context
@@ -196,29 +211,20 @@ class _Stream:
         return self._stream.backlog
 
     def send(self, message: Message | bytes, rest: Rest | None = None) -> None:
-        tally = self._tally
-        if not isinstance(message, bytes):
-            if self._is_watch:
-                assert isinstance(message, pb.WatchResponse)
-                self._send_watch(message, rest)
-                return
-            if self._is_keep_alive:
-                assert isinstance(message, pb.LeaseKeepAliveResponse)
-                tally.leases_renewed += message.TTL > 0
-            message = message.SerializeToString()
+        tally, began = self._tally, self._clock()
+        encoded = message if isinstance(message, bytes) else message.SerializeToString()
         self._rpc.sent += 1
-        tally.sent_bytes += len(message) + (0 if rest is None else len(rest.encoded))
-        self._stream.send(message, rest)
+        tally.sent_bytes += len(encoded) + (0 if rest is None else len(rest.encoded))
+        self._stream.send(encoded, rest)
+        if self._is_watch:
+            self._watch_sent(message, rest, self._clock() - began)
+        elif isinstance(message, pb.LeaseKeepAliveResponse):
+            tally.leases_renewed += message.TTL > 0
 
-    def _send_watch(self, response: pb.WatchResponse, rest: Rest | None) -> None:
-        began = self._clock()
+    def _watch_sent(self, response: Any, rest: Rest | None, took: float) -> None:
+        """`response` is encoded only where `rest` has events."""
         tally = self._tally
-        message = response.SerializeToString()
-        self._rpc.sent += 1
-        tally.sent_bytes += len(message) + (0 if rest is None else len(rest.encoded))
-        self._stream.send(message, rest)
-        took = self._clock() - began
-        if events := len(response.events if rest is None else rest):
+        if events := len(rest or response.events):
             tally.events += events
             tally.watch_sends.observe(took)
             tally.watch_sends_per_event.observe(took / events)

@@ -7,8 +7,9 @@ histogram whose sum is one observation ahead of its count, never a torn number.
 
 from __future__ import annotations
 
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Mapping, Sequence
+from itertools import pairwise
 
 
 def powers(start: float, factor: float, count: int) -> tuple[float, ...]:
@@ -32,13 +33,14 @@ class Histogram:
         self.sum = 0.0
 
     def observe(self, value: float) -> None:
-        self.counts[bisect_left(self.bounds, value)] += 1
+        self.counts[0 if value <= self.bounds[0] else bisect_left(self.bounds, value)] += 1
         self.sum += value
 
     def observe_all(self, values: Sequence[float]) -> None:
-        counts, bounds = self.counts, self.bounds
-        for value in values:
-            counts[bisect_left(bounds, value)] += 1
+        ordered = sorted(values)
+        ends = [0, *(bisect_right(ordered, bound) for bound in self.bounds), len(ordered)]
+        for bucket, (low, high) in enumerate(pairwise(ends)):
+            self.counts[bucket] += high - low
         self.sum += sum(values)
 
 
