@@ -21,8 +21,8 @@ Rules, and where they come from:
 - An entry about very many keys is applied in steps; raft, the wire and reads go on between them, and the
   entries behind it wait. The state as a whole is only looked at between entries (`when_whole`).
 - Far behind its own commit index a member takes no more work.
-- The log in memory is cut every `snapshot_count` entries; `catch_up_entries` stay for slow followers. A
-  follower behind it gets the store as it is at that moment.
+- The log in memory is cut every CUT_EVERY or `snapshot_count` entries; `catch_up_entries` stay for slow
+  followers. A follower behind it gets the store as it is at that moment.
 - Entries may be large. So the log is also cut when it has taken more bytes than the store and LONG_LOG, and
   no more than that stays: what a restart reads has to go into memory.
 - What changes goes into the database every now and then (driver.py). After `snapshot_count` entries, or so
@@ -77,6 +77,7 @@ MAX_PRIORITY_GAP = 2 * MAX_APPLY_GAP
 # etcd has no code of its own for this text: clients get it as Unknown.
 TOO_MANY_REQUESTS = RpcError(errors.Code.UNKNOWN, errors.REQUEST_TOO_MANY_REQUESTS.message, definite=True)
 LONG_LOG = 128 << 20
+CUT_EVERY = 1000  # entries: freeing many more at once would be felt
 SHORTEST_PIECE = 0.001  # seconds, of an entry that is applied in steps
 
 Observe = Callable[[str, Any, Applied, float], None]
@@ -181,8 +182,9 @@ class Node:
         self._log_cut_at = self._saved_index = storage.first_index() - 1
         self.durable_snapshot = self._saved_index
         """The index behind which a restart reads the log."""
-        self._uncut_bytes = 0  # in the log in memory, since it was cut
+        self._uncut_bytes = 0  # added to the log in memory since it was cut for its size
         self._unsaved_bytes = 0  # in the log, since it began anew
+        self._recovering: dict[int, tuple[int, float]] = {}  # followers: which snapshot they were sent, when
         self._stopped = False
         machine.replay_until = storage.last_index()
         self._tell_peers()
@@ -483,7 +485,7 @@ class Node:
             self._uncut_bytes += taken
             self._unsaved_bytes += taken
         self.raft.advance(ready)
-        if self._log_is_long(self._log_cut_at, self._uncut_bytes):
+        if self._log_is_long(self._log_cut_at, self._uncut_bytes, min(CUT_EVERY, self.config.snapshot_count)):
             self._cut_log()
 
     def take_changes(self) -> Changes | None:
@@ -496,7 +498,7 @@ class Node:
         """If it is time for the log to get shorter: where it may begin, and what the database lacks of
         that."""
         machine = self.machine
-        long = self._log_is_long(self._saved_index, self._unsaved_bytes)
+        long = self._log_is_long(self._saved_index, self._unsaved_bytes, self.config.snapshot_count)
         if not long and self._saved_index >= machine.downgraded_at:
             return None
         changes = self.take_changes()
@@ -595,6 +597,8 @@ class Node:
                     self.raft.report_snapshot(message.to, ok=False)
                     continue
                 message.snapshot = self.machine.snapshot()
+                # Until it hears otherwise, raft believes that it has sent the state at the last cut.
+                self._recovering[message.to] = (self._log_cut_at, self._clock())
                 snapshots.append((message, changes))
                 continue
             if message.type is MessageType.APP_RESP and not message.reject:
@@ -627,16 +631,30 @@ class Node:
         """Forgets entries that followers will hardly ask for. Those that do get the present state."""
         index = self._log_cut_at = self.machine.applied_index
         self._storage.create_snapshot(index, self.machine.conf_state, b"")
-        self._uncut_bytes = 0
-        keep_from = self._kept_from(index)
+        keep_from = self._needed_after_snapshots(index - self.config.catch_up_entries)
+        if self._uncut_bytes > self._most_logged():
+            keep_from, self._uncut_bytes = self._kept_from(keep_from, index), 0
         if self._committed:  # raft may look at these again
             keep_from = min(keep_from, self._committed[0].index - 1)
         if keep_from > self._storage.first_index():
             self._storage.compact(keep_from)
 
-    def _kept_from(self, index: int) -> int:
-        """The last entry that followers will not be sent any more."""
-        keep_from = index - self.config.catch_up_entries
+    def _needed_after_snapshots(self, keep_from: int) -> int:
+        """`keep_from`, or an earlier entry behind which a follower goes on that was sent a snapshot. Under
+        load it would need the next one as soon as it has this, for ever."""
+        progress = self.raft.raft.leading.progress if self.raft.role is Role.LEADER else {}
+        self._recovering = {
+            member: (index, sent)
+            for member, (index, sent) in self._recovering.items()
+            if member in progress
+            and progress[member].match < max(index, keep_from)
+            and self.peers.connected_since(member) <= sent
+        }
+        reached = (max(index, progress[member].match) for member, (index, _) in self._recovering.items())
+        return min([keep_from, *reached])
+
+    def _kept_from(self, keep_from: int, index: int) -> int:
+        """`keep_from`, or a later entry if those from there to `index` are too large."""
         first = max(keep_from + 1, self._storage.first_index())
         left = self._most_logged()
         for entry in reversed(self._storage.entries(first, index + 1) if first <= index else ()):
@@ -645,12 +663,10 @@ class Node:
                 return entry.index
         return keep_from
 
-    def _log_is_long(self, since: int, size: int) -> bool:
-        """Whether the entries behind the index `since`, of `size` bytes, are worth getting rid of."""
+    def _log_is_long(self, since: int, size: int, most: int) -> bool:
+        """Whether the entries behind the index `since`, of `size` bytes, are too large or too many."""
         applied = self.machine.applied_index - since
-        return applied >= self.config.snapshot_count or (
-            applied > 0 and size > LONG_LOG and size > self._most_logged()
-        )
+        return applied >= most or (applied > 0 and size > LONG_LOG and size > self._most_logged())
 
     def _most_logged(self) -> int:
         return LONG_LOG + self.machine.backend.sizes().in_use

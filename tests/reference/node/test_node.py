@@ -80,6 +80,31 @@ def test_snapshots_compact_the_log_and_bring_back_a_member_that_lagged(world: Ma
     assert set(laggard.peers.known) == {m.id for m in cluster.members.values()} - {laggard.id}
 
 
+def test_one_snapshot_is_enough_however_much_is_written_while_it_travels(world: MakeWorld) -> None:
+    cluster = world(3, snapshot_count=20, catch_up_entries=5)
+    leader = cluster.leader()
+    laggard = next(m for m in cluster.members.values() if m is not leader)
+
+    def write(value: bytes) -> None:
+        for _ in range(60):
+            cluster.put(leader, b"k", value)
+
+    cluster.crash(laggard)
+    write(b"missed")
+    cluster.holds = lambda message: message.snapshot is not None
+    cluster.restart(laggard)
+    cluster.tick(3)
+    write(b"meanwhile")
+    first = cluster.held.pop()
+    cluster.holds = lambda message: message.snapshot is not None and message is not first
+    cluster.post([first])
+    cluster.tick(3)
+    assert not cluster.held
+    assert cluster.read(laggard, b"k") == b"meanwhile"
+    write(b"afterwards")
+    assert leader.node.raft.raft.log.first_index() > 150
+
+
 def test_a_member_restarts_from_its_snapshot(world: MakeWorld) -> None:
     cluster = world(1, snapshot_count=10, catch_up_entries=2)
     member = cluster.leader()

@@ -281,6 +281,8 @@ class WatchHub:
         self._notified = revision
         if not changes or not self._synced.watchers:
             return
+        if len(changes) == 1 and not self._synced.watching(changes[0][0]):
+            return
         events = events_of(changes)
         most = min(WATCHERS_PER_TURN, EVENTS_PER_TURN // len(events))
         batches = _Batches(self._store, events)

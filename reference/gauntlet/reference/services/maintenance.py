@@ -8,10 +8,10 @@ from collections.abc import Iterator
 from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.api.wire.types import Context, Reply, ServerStream
+from gauntlet.api.wire.types import DEFECT, Context, Reply, ServerStream
 from gauntlet.reference.alarm import alarm_name
 from gauntlet.reference.node import Node
-from gauntlet.reference.ports import DatabaseCopy
+from gauntlet.reference.ports import DatabaseCopy, DiskFailedError
 from gauntlet.reference.services.base import Service
 from gauntlet.reference.services.guard import Guard
 from gauntlet.reference.steps import Steps
@@ -139,6 +139,7 @@ class SnapshotStream:
         self._service = service
         self._stream = stream
         self._ended = False
+        self._sending = False
         self._blobs: Iterator[bytes] = iter(())
         self._database: DatabaseCopy | None = None
 
@@ -183,8 +184,18 @@ class SnapshotStream:
                 yield piece[start : start + SNAPSHOT_CHUNK]
 
     def _pump(self) -> None:
+        if not self._sending:
+            self._sending = True
+            self._service.turns.run(self._send())
+
+    def _send(self) -> Iterator[None]:
         while not self._ended and self._stream.backlog < SNAPSHOT_BACKLOG:
-            blob = next(self._blobs, None)
+            try:
+                blob = next(self._blobs, None)
+            except (OSError, DiskFailedError):
+                self._end()
+                self._stream.finish(DEFECT)
+                raise
             if blob is None:
                 self._end()
                 self._stream.send(pb.SnapshotResponse(blob=self._digest.digest(), version=self._version))
@@ -194,3 +205,5 @@ class SnapshotStream:
             self._stream.send(
                 pb.SnapshotResponse(remaining_bytes=self._remaining, blob=blob, version=self._version)
             )
+            yield
+        self._sending = False

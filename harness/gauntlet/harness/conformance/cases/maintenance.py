@@ -334,7 +334,8 @@ async def a_full_store_refuses_puts_until_disarmed(t: Talk) -> None:
     alarms = await raised(t)
     expect("alarms", [kind for _, kind in alarms], [NOSPACE])
     deleted = await t.client().delete(t.prefix, t.after)
-    expect("values deleted", deleted.deleted, taken)
+    # A put that meets the quota only when it is applied is carried out, and refused all the same.
+    expect_in("values deleted", deleted.deleted, (taken, taken + 1))
     await t.call(pb.CompactionRequest(revision=await t.revision(), physical=True))
     await t.call(pb.DefragmentRequest(), timeout=15)
     for member, kind in alarms:
