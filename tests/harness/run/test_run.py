@@ -23,7 +23,7 @@ from gauntlet.harness.run import (
     target_options,
 )
 from gauntlet.harness.rundir import INTERRUPTED, RunDirectory, RunDirectoryError, read_lines
-from gauntlet.harness.targets import TargetError, TargetSpecError
+from gauntlet.harness.targets import Target, TargetError, TargetSpecError
 from gauntlet.harness.tools.cache import ToolError
 from porcupine.search import Verdict
 from support import pass_time, run_with_clock
@@ -78,6 +78,24 @@ def test_a_run_from_plan_to_verdict(fakes: list[Any], tmp_path: Path) -> None:
     begin, end = (datetime.fromisoformat(machine[moment]["at"]) for moment in ("begin", "end"))
     assert (end - begin).total_seconds() >= QUICK.duration
     assert fakes[-1].stopped
+
+
+def test_the_page_is_given_the_way_past_the_links(
+    fakes: list[Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    hosts: list[str] = []
+
+    class Page(Observer):
+        def begin(self, view: View) -> None:
+            hosts.extend(each.partition(":")[0] for each in view.endpoints)
+
+    def by_name(target: Target) -> dict[str, str]:
+        """The fake has no links, so only the spelling tells the two ways apart."""
+        return {name: each.direct.replace("127.0.0.1", "localhost") for name, each in target.members.items()}
+
+    monkeypatch.setattr(Target, "direct_endpoints", property(by_name))
+    asyncio.run(record(dataclasses.replace(QUICK, duration=0.05), tmp_path / "run", Page(), Stop()))
+    assert hosts == 3 * ["localhost"]
 
 
 def timeless(results: Any) -> Any:

@@ -119,6 +119,10 @@ def test_tree_search_and_live_changes_by_keyboard(page, etcd, serve):
     has(page, "#feed a", ["/db/y", "/db/x"])
     press(page, "?")
     expect(page.locator("#help")).to_be_visible()
+    shortcuts = page.locator("[data-shortcut]").evaluate_all(
+        "(all) => all.map((each) => each.dataset.shortcut)"
+    )
+    assert set(shortcuts) <= {*page.locator("#help kbd").all_inner_texts(), *"234?"}  # it says "1 to 5"
 
 
 @on_the_node
@@ -157,6 +161,8 @@ def test_formats_and_binary_keys(page, etcd, serve):
     has(page, ".code > div", ["{", '"id": 9223372036854775807,', '"1": []', "}"])
     click(page, "Text")
     has(page, ".code", '807,"1"')
+    click(page, "Hex")
+    has(page, ".code", "7b 22 69 64")
     click(page, "object", "treeitem")
     has(
         page,
@@ -294,6 +300,8 @@ def test_members_alarms_and_a_member_going_away(page, start_member, serve):
     leader.close()
     press(page, "4")
     has(page, ".tiles", "1 of 3")
+    has(page, "#cluster-view", "NOSPACE on")
+    has(page, "#cluster-view", "KiB in use")
     second.close()
     has(page, "#offline", "Not up to date")
 
@@ -342,6 +350,8 @@ def test_login_of_a_user_who_may_read_some_keys(page, start_member, serve):
     log_in(page, "ann", "new")
     has(page, ".code", "outlives")
     click(page, "Log out ann")
+    expect(page.locator("#login")).to_be_visible()
+    assert page.evaluate("sessionStorage.token") is None
     log_in(page, "root", "sesame")
     has(page, "#key-count", ["4 keys"])
 
@@ -439,6 +449,7 @@ def test_following_a_run(page, gauntlet):
     has(page, ".timeline", "paused")
     has(page, ".verdict h2", re.compile("^(VALID|UNKNOWN)"))  # a busy machine may get too few answers
     valid = page.inner_text(".verdict h2").startswith("VALID")
+    has(page, "#run-view .tiles", re.compile(r"Succeeded\s*[1-9]"))
     has(page, "#run-view table", "every member served at the end")
     click(page, "Open the report", "link")
     has(page, "body", "gauntlet run")
@@ -448,7 +459,6 @@ def test_following_a_run(page, gauntlet):
     assert process.wait(support.DEADLINE) == (0 if valid else 2)
 
 
-@pytest.mark.slow
 def test_the_cluster_of_a_run_can_be_read_but_not_changed(page, gauntlet):
     _, url = gauntlet(
         *(
@@ -471,3 +481,19 @@ def test_the_cluster_of_a_run_can_be_read_but_not_changed(page, gauntlet):
         page.evaluate(
             "import('./api.js').then((api) => api.call('put', { key: 'k', value: '', revision: '0' }))"
         )
+    press(page, "5")
+    expect(page.locator("#run-view")).to_be_visible()
+
+
+def test_a_simulated_cluster_cannot_be_browsed(page, gauntlet):
+    process, url = gauntlet(
+        *("run", "--ui", "--target=simulated", "--nodes=1", "--workload=register", "--faults=none"),
+        *("--duration=36000", "--rate=10", "--clients=1"),
+    )
+    page.goto(f"{url}/#keys")
+    has(page, ".phase", "left")
+    has(page, "nav a:visible", ["Run"])
+    expect(page.locator("#run-view")).to_be_visible()
+    with pytest.raises(playwright.Error, match="not running"):
+        page.evaluate("import('./api.js').then((api) => api.call('get', { key: 'k' }))")
+    process.kill()  # it has no children, and its history need not be judged

@@ -58,6 +58,10 @@ def test_a_custom_resource():
     assert yaml.safe_load(as_yaml(json.dumps(resource).encode())) == resource
 
 
+def test_a_value_encrypted_at_rest():
+    assert as_yaml(b"k8s:enc:aescbc:v1:key1:" + bytes(range(64))) is None
+
+
 def test_what_only_looks_like_an_object():
     for value in (b'{"kind": 1}', b'{"a":' * 100_000, MAGIC, MAGIC + b"\xff", stored(b"v1", b"Pod", {1: 5})):
         assert as_yaml(value) is None

@@ -10,9 +10,10 @@ from collections import Counter
 import pytest
 import requests
 import support
-from gauntlet.harness import cli
+from gauntlet.harness import cli, cli_ui
 from gauntlet.harness.targets.certificates import make_certificates
 from gauntlet.ui import kv, leases, tree
+from gauntlet.ui.client import Client
 from gauntlet.ui.keys import KeyRange, escape, unescape, union
 from hypothesis import given
 from hypothesis import strategies as st
@@ -62,6 +63,19 @@ def test_pages_of_a_folder_agree_with_grouping_all_keys(etcd, serve, monkeypatch
         assert found == list(expected.items())
 
 
+def test_how_bytes_are_written():
+    assert escape("é\\\n".encode() + b"\xff") == r"é\\\x0a\xff"
+
+
+def test_a_large_folder_costs_one_read(etcd, serve, monkeypatch):
+    etcd.put_all([b"%d/%d" % (folder, key) for folder in range(3) for key in range(250)])
+    methods, real = [], Client.call
+    monkeypatch.setattr(Client, "call", lambda *given: methods.append(given[1]) or real(*given))
+    entries = call(serve(etcd), "children", {"prefix": ""}).json()["entries"]
+    assert [each["count"] for each in entries] == 3 * [250]
+    assert methods == 4 * ["KV/Range"]  # the last one finds the end
+
+
 def test_the_history_of_a_key_that_is_gone(etcd, serve, monkeypatch):
     monkeypatch.setattr(kv, "QUIET_SECONDS", 0.5)
     etcd.call("KV/Compact", revision=etcd.put(b"gone"))
@@ -103,6 +117,36 @@ def test_only_the_page_itself_may_write(etcd, serve):
         assert call(url, "put", body).status_code == 400, body
     assert etcd.get(b"k") is None
     assert call(url, "put", PUT, {**OURS, "Host": "etcd.example:80"}).json()["succeeded"]
+
+
+@pytest.mark.parametrize("opening", ["[", '{"key":'])
+def test_deeply_nested_json_is_a_bad_request(serve, opening):
+    answer = call(serve(), "put", None, data=opening * 200_000)
+    assert (answer.status_code, answer.json()["definite"]) == (400, True)
+
+
+def test_the_names_of_the_page(stack, monkeypatch):
+    resolve = socket.getaddrinfo
+    monkeypatch.setattr(socket, "getaddrinfo", lambda _, *rest, **more: resolve("127.0.0.1", *rest, **more))
+    url = stack.enter_context(cli_ui.serving("page.example:0")).url
+    for host, status in {"page.example": 200, "localhost:1": 200, "other.example": 403}.items():
+        assert call(url, "about", {}, {**OURS, "Host": host}).status_code == status
+
+
+def test_the_page_may_load_nothing_from_other_hosts(serve):
+    with requests.Session() as session:
+        session.trust_env = False
+        policy = session.get(serve(), timeout=support.DEADLINE).headers["Content-Security-Policy"]
+    rules = dict(rule.split(" ", 1) for rule in policy.split("; "))
+    assert rules["default-src"] == "'none'"
+    assert {sources for name, sources in rules.items() if name.endswith("-src")} == {"'none'", "'self'"}
+
+
+def test_the_default_address_is_on_loopback(monkeypatch):
+    given = {}
+    monkeypatch.setattr(cli_ui, "ui", lambda **options: given.update(options) or 0)
+    assert cli.call(["ui"]) == 0
+    assert given["listen"] == "127.0.0.1:8379"
 
 
 def test_the_cluster_of_a_run_is_read_only(etcd, serve):

@@ -81,7 +81,7 @@ class PageServer:
         try:
             listening = self._server.listen(self.url, self._tls)
             self.url = asyncio.run_coroutine_threadsafe(listening, self._loop).result()
-        except BaseException:
+        except BaseException:  # Ctrl-C too: the thread has to end
             self.__exit__()
             raise
         return self
@@ -152,9 +152,9 @@ class PageServer:
             denied = login or error.code is Code.PERMISSION_DENIED
             status = 403 if denied else 503 if unavailable(error) else 400
             _finish(responder, status, {"error": error.message, "login": login, "definite": error.definite})
-        except (ValueError, TypeError, AttributeError) as error:
+        except (ValueError, TypeError, AttributeError, RecursionError) as error:  # the last: deep JSON
             _finish(responder, 400, {"error": f"bad request: {error}", "definite": True})
-        except Exception:
+        except Exception:  # a bug of ours: asyncio logs it, and the browser must not wait forever
             responder.abort()
             raise
 
