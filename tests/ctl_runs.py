@@ -13,8 +13,10 @@ from pathlib import Path
 from tempfile import mkdtemp
 from typing import NamedTuple
 
+from gauntlet.ctl.blocking import execute_blocking
+from gauntlet.ctl.commands import can_block
 from gauntlet.ctl.console import Console, text
-from gauntlet.ctl.execute import execute
+from gauntlet.ctl.event_loop import execute_in_loop
 from support import DEADLINE, REFERENCE, until
 
 
@@ -48,8 +50,11 @@ class Run:
     ) -> int:
         with os.fdopen(reading, "rb", buffering=0) as stdin, os.fdopen(out, "wb"), os.fdopen(err, "wb"):
             if not program:
-                return await execute(words, Console(stdin, out, err, self._environment))
-            self._process = subprocess.Popen(  # noqa: ASYNC220
+                console = Console(stdin, out, err, self._environment)
+                if can_block(words, self._environment):
+                    return await asyncio.to_thread(execute_blocking, words, console)
+                return await execute_in_loop(words, console)
+            self._process = subprocess.Popen(  # noqa: ASYNC220 - it only starts; the wait is below
                 [*program, *words], stdin=stdin, stdout=out, stderr=err, env=self._environment
             )
             try:

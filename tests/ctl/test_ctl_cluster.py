@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import re
+import socket
 import sys
 import urllib.request
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
@@ -69,6 +70,15 @@ def guarded(server: list[str], tmp_path_factory: pytest.TempPathFactory) -> Iter
         yield endpoint, f"--cert={made.certificate} --key={made.key} --cacert={made.authority}"
 
 
+@pytest.fixture(params=["blocking", "event loop"])
+def _either_runtime(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    if request.param == "event loop":
+        monkeypatch.setattr("ctl_runs.can_block", lambda *_: False)
+
+
+on_both_runtimes = pytest.mark.usefixtures("_either_runtime")
+
+
 class Link:
     """A way to a member that a test can cut. While `deaf`, the word "answer" breaks a connection."""
 
@@ -101,8 +111,10 @@ class Link:
         await asyncio.gather(copy(reader, onward), copy(answers, writer), return_exceptions=True)
 
 
+@on_both_runtimes
 @in_a_loop
 async def test_a_lost_answer_repeats_a_read_but_not_a_write(plain: str) -> None:
+    await printed("del lost", plain)
     await printed("put lost answer", plain)
     link = Link(plain)
     through = await link.open()
@@ -114,6 +126,38 @@ async def test_a_lost_answer_repeats_a_read_but_not_a_write(plain: str) -> None:
     assert '"Version" : 2\n' in await printed("get lost -w fields", through)
     assert not link.deaf
     link.cut()
+
+
+@pytest.mark.parametrize("command", ["get a", "put a 1", "lease list"])
+@in_a_loop
+async def test_a_request_loads_little(plain: str, command: str) -> None:
+    """Imports are nearly all of its time, and these are the slow ones."""
+    program = [sys.executable, "-v", "-m", "gauntlet.harness", "ctl"]
+    code, _, err = await Run(command, plain, program).ended()
+    assert code == 0
+    loaded = set(re.findall(r"(?m)^import '(.*?)'", err.partition("import 'site'")[2]))
+    assert len([name for name in loaded if name.startswith("gauntlet.ctl.commands.")]) == 1
+    assert not loaded & {"asyncio", "ssl", "subprocess", "dataclasses", "inspect", "gauntlet.reference"}
+    packages = {name.partition(".")[0] for name in loaded} - sys.stdlib_module_names
+    assert packages <= {"gauntlet", "google", "hpack"}
+
+
+@on_both_runtimes
+@in_a_loop
+async def test_silent_and_missing_endpoints_are_passed_over(plain: str) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        silent = f"127.0.0.1:{listener.getsockname()[1]}"
+        assert await printed("put passed 1 --dial-timeout 1h", f"{silent},unix://none:1,{plain}") == "OK\n"
+        await refused("get a --dial-timeout 10ms", silent, "no connection within 0.01 s")
+
+
+@on_both_runtimes
+@in_a_loop
+async def test_a_call_without_an_answer_times_out() -> None:
+    async with silent_peer() as (address, _):
+        for command in ("put a 1", "get a --stream"):
+            run = Run(f"{command} --command-timeout 100ms --keepalive-time 0", address)
+            assert await run.ended() == (1, "", "Error: context deadline exceeded\n")
 
 
 @in_a_loop
@@ -226,15 +270,21 @@ async def test_an_observer_sees_each_leader(plain: str) -> None:
     await second.prints("bob\n")
     assert await observer.interrupted() == (0, first.out + second.out, "")
     await second.interrupted()
+    assert "expired" in await printed(
+        f"lease timetolive {first.out.split()[0].removeprefix('chair/')}", plain
+    )
 
 
 async def refused(command: str, endpoint: str, reason: str) -> None:
-    run = Run(f"{command} --dial-timeout 300ms", endpoint)
-    await support.until(lambda: re.search(reason, run.err) or run.task.done())
-    assert (await run.interrupted()).code == 1
-    assert re.search(reason, run.err)
+    for seconds in (0.1, 1, 5, support.DEADLINE):  # a busy machine needs longer to find the reason
+        code, _, err = await Run(f"{command} --command-timeout {seconds}s", endpoint).ended()
+        assert code == 1
+        if reason in err:
+            return
+    pytest.fail(err)
 
 
+@on_both_runtimes
 @in_a_loop
 async def test_tls(guarded: tuple[str, str]) -> None:
     endpoint, flags = guarded
@@ -246,6 +296,7 @@ async def test_tls(guarded: tuple[str, str]) -> None:
     await refused(f"get a {authority}", endpoint, "failed to connect")
 
 
+@on_both_runtimes
 @in_a_loop
 async def test_srv(plain: str, guarded: tuple[str, str], monkeypatch: pytest.MonkeyPatch) -> None:
     endpoint, flags = guarded
@@ -259,6 +310,7 @@ async def test_srv(plain: str, guarded: tuple[str, str], monkeypatch: pytest.Mon
     with resolver_of(records) as resolver:
         monkeypatch.setattr(dns.resolver, "default_resolver", resolver)
         assert plain in await printed("endpoint status -d a.test --discovery-srv-name x", "")
+        assert plain in await printed("defrag -d a.test --discovery-srv-name x", "")
         assert "dns lookup errors" in (await Run("member list -d a.test", "").ended()).err
         _, out, err = await Run(f"member list -d localhost --insecure-discovery=false {flags}", "").ended()
         assert endpoint in out
@@ -325,6 +377,7 @@ def test_a_damaged_snapshot_leaves_the_old_one(tmp_path: Path) -> None:
     assert [path.read_bytes() for path in tmp_path.iterdir()] == [b"old"]
 
 
+@on_both_runtimes
 @in_a_loop
 async def test_answers_of_many_frames(plain: str) -> None:
     value = "".join(map(str, range(20_000)))
@@ -352,6 +405,7 @@ def test_a_token_stands_for_a_login(plain: str) -> None:
 @pytest.mark.parametrize(
     ("least", "given", "timeout"), [(0.3, 0.001, 0.2), pytest.param(0.001, 3, 7, marks=pytest.mark.slow)]
 )
+@on_both_runtimes
 @in_a_loop
 async def test_a_silent_member_is_pinged_and_dropped(
     least: float, given: float, timeout: float, monkeypatch: pytest.MonkeyPatch

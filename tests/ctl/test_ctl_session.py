@@ -64,7 +64,9 @@ async def _call(name: str, fields: str) -> None:
 async def _play(program: Sequence[Path], witness: Sequence[Path]) -> str:
     played, new_member = [], 0
     async with asyncio.timeout(support.DEADLINE):
-        while '"storageVersion"' not in (await Run("endpoint status -wjson", ENDPOINT).ended()).out:  # noqa: ASYNC110
+        status = ""
+        while '"storageVersion"' not in status:
+            status = (await Run("endpoint status -wjson", ENDPOINT).ended()).out
             await asyncio.sleep(0.05)
     for step in re.finditer(
         r"^([$@#]) (.*)(?:\n< (.*))?(?:\n~ (.*))?", SESSION.read_text("utf-8"), re.MULTILINE

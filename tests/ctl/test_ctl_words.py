@@ -16,12 +16,13 @@ import support
 from ctl_runs import Result, Run
 from gauntlet.api.go_text import duration_text, quoted
 from gauntlet.ctl import typed
-from gauntlet.ctl.commands import ROOT
+from gauntlet.ctl.commands import all_commands
 from gauntlet.ctl.grammar import Command
 from gauntlet.harness import cli
 from hypothesis import given
 from hypothesis import strategies as st
 
+ROOT = all_commands()
 LISTED = Path(__file__).parents[3] / "shared" / "facts" / "etcdctl.txt"
 
 
@@ -35,7 +36,9 @@ def every(command: Command = ROOT) -> Iterator[Command]:
 
 def ran(command: str) -> Result:
     async def run() -> Result:
-        return await Run(command, "unix://nobody:1").ended()
+        started = Run(command, "unix://nobody:1")
+        started.type("\n\n\n")  # an empty transaction
+        return await started.ended()
 
     return asyncio.run(run())
 
@@ -103,6 +106,9 @@ def test_every_command_has_help() -> None:
         ("ETCDCTL_ENDPOINT=a:1 version", 0, "unrecognized environment variable ETCDCTL_ENDPOINT"),
         ("lease list --command-timeout 10ms", 2, "context deadline exceeded"),
         ("lease keep-alive 1 --command-timeout 10ms", 2, "context deadline exceeded"),
+        ("user list --command-timeout 10ms", 1, "context deadline exceeded"),
+        ("role list --command-timeout 10ms", 1, "context deadline exceeded"),
+        ("txn --command-timeout 10ms", 1, "context deadline exceeded"),
         ("defrag --command-timeout 10ms", 1, "Failed to defragment etcd member[unix://nobody:1]"),
         ("version --debug --user a:secret", 0, "ETCDCTL_USER=(hidden)\nETCDCTL_WRITE_OUT=simple"),
     ],
@@ -111,6 +117,19 @@ def test_complaints(command: str, code: int, complaint: str) -> None:
     result = ran(command)
     assert result.code == code
     assert complaint in result.err
+
+
+def test_every_global_option_is_a_variable() -> None:
+    for flag in ROOT.flags:
+        value = {bool: str(not flag.default), int: "7", float: "7s"}.get(type(flag.default), "json")
+        command = "version" if flag.name == "debug" else "version --debug"
+        assert ran(f"{flag.variable}={value} {command}").err != ran(command).err, flag.name
+        assert "warning" not in ran(f"{flag.variable}={value} {command}").err
+
+
+def test_debug_shows_no_secret() -> None:
+    code, _, err = ran("version --debug --user a:secret --password secret --auth-jwt-token secret")
+    assert (code, err.count("(hidden)"), err.count("secret")) == (0, 3, 0)
 
 
 @given(st.binary() | st.text().map(str.encode))
@@ -159,25 +178,22 @@ def test_tab_in_bash() -> None:
             zpty -w shell $'gauntlet-etcdctl member pr\\t\\C-aecho >line \\C-e; exit'
             zpty -r shell >/dev/null; cut -d ' ' -f 3 line""",
         ),
+        (
+            "powershell",
+            "Get-Content -Raw script | Invoke-Expression; $line = 'gauntlet-etcdctl member pr'; "
+            "(TabExpansion2 $line $line.Length).CompletionMatches.CompletionText",
+        ),
     ],
-    ids=["fish", "zsh"],
+    ids=["fish", "zsh", "powershell"],
 )
 def test_tab_in_other_shells(shell: str, script: str, tmp_path: Path) -> None:
-    if not shutil.which(shell):
-        pytest.skip(f"no {shell} on PATH")
+    program = "pwsh" if shell == "powershell" else shell
+    if not shutil.which(program):
+        pytest.skip(f"no {program} on PATH")
     Path("script").write_text(ran(f"completion {shell}").out, "utf-8")
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
     environment = {"PATH": path, "HOME": str(tmp_path), "TERM": "xterm"}
-    offered = subprocess.check_output([shell, "-c", script], env=environment, timeout=support.DEADLINE)
+    environment |= {name: value for name, value in os.environ.items() if name.startswith("DOTNET_")}
+    environment["POWERSHELL_TELEMETRY_OPTOUT"] = "1"
+    offered = subprocess.check_output([program, "-c", script], env=environment, timeout=support.DEADLINE)
     assert offered.split()[:1] == [b"promote"]
-
-
-def test_a_request_loads_little() -> None:
-    command = [sys.executable, "-Ximporttime", "-m", "gauntlet.harness", "ctl", "get", "a"]
-    done = subprocess.run(
-        [*command, "--endpoints=unix://nobody:1", "--command-timeout=1ms"], capture_output=True, text=True
-    )
-    assert done.returncode == 1
-    loaded = {line.rpartition("|")[2].strip() for line in done.stderr.splitlines()}
-    assert "gauntlet.ctl.client" in loaded
-    assert not loaded & {"click", "grpc", "dns", "rich", "cryptography", "gauntlet.reference", "porcupine"}

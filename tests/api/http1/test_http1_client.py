@@ -17,14 +17,9 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
-from gauntlet.api.wire.http1_client import (
-    HttpClientConnection,
-    HttpClientError,
-    HttpClientPool,
-    NotSentError,
-    Origin,
-)
+from gauntlet.api.wire.http1_client import HttpClientConnection, HttpClientError, HttpClientPool, NotSentError
 from gauntlet.api.wire.http_types import HttpRequest, HttpResponder
+from gauntlet.api.wire.origin import Origin
 from gauntlet.api.wire.server import Server
 
 

@@ -10,7 +10,8 @@ from typing import Any
 
 import pytest
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.api.wire.http1_client import HttpClientConnection, Origin
+from gauntlet.api.wire.http1_client import HttpClientConnection
+from gauntlet.api.wire.origin import Origin
 from gauntlet.reference.apply import Applied
 from gauntlet.reference.formats.raftpb import encode_message
 from gauntlet.reference.raft.types import ConfState, Entry, EntryType, Message, MessageType, Snapshot

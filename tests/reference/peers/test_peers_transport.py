@@ -11,8 +11,9 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 import pytest
-from gauntlet.api.wire.http1_client import HttpClientConnection, HttpClientError, HttpResponse, Origin
+from gauntlet.api.wire.http1_client import HttpClientConnection, HttpClientError, HttpResponse
 from gauntlet.api.wire.http_types import HttpRequest, HttpResponder
+from gauntlet.api.wire.origin import Origin
 from gauntlet.reference.backend import MemoryBackend
 from gauntlet.reference.cluster import Cluster
 from gauntlet.reference.formats.raftpb import encode_message

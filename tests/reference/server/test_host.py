@@ -14,7 +14,8 @@ from typing import Any
 
 import pytest
 from gauntlet.api.errors import RpcError
-from gauntlet.api.wire.http1_client import HttpClientConnection, HttpResponse, Origin
+from gauntlet.api.wire.http1_client import HttpClientConnection, HttpResponse
+from gauntlet.api.wire.origin import Origin
 from gauntlet.reference.server.config import build
 from gauntlet.reference.server.flags import parse
 from gauntlet.reference.server.host import Clock

@@ -11,21 +11,22 @@ Rules:
 
 from __future__ import annotations
 
-import asyncio
-import ssl
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from gauntlet.api import errors
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import MethodInfo, services
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.api.wire.http2_client import ClientStream, Http2Channel, Metadata
+from gauntlet.api.wire.client_connection import ClientStream, Metadata
 from gauntlet.ctl.failure import TIMED_OUT, Exit, describe, failing
+from gauntlet.ctl.runtime import Channel, Dialing, Runtime
 from google.protobuf.message import Message
 
-STAGGER_SECONDS = 0.1
+if TYPE_CHECKING:
+    import ssl
+
 RETRY_SECONDS = 0.05
 
 _METHODS = {method.name: method for method in services.values() if not method.service.startswith("grpc.")}
@@ -99,6 +100,7 @@ class Client:
 
     def __init__(
         self,
+        runtime: Runtime[Any],
         endpoints: Sequence[str],
         access: Access,
         limits: Limits,
@@ -111,17 +113,10 @@ class Client:
         self._limits = limits
         self._log = log
         self._debug = debug
-        self._channels = [
-            Http2Channel(
-                access.url(endpoint),
-                tls=access.tls,
-                server_name=access.server_name,
-                connect_seconds=limits.dial_seconds,
-                keepalive_seconds=limits.keepalive_seconds,
-            )
-            for endpoint in endpoints
-        ]
-        self._current: Http2Channel | None = None
+        self._runtime = runtime
+        dialing = Dialing(access.tls, access.server_name, limits.dial_seconds, limits.keepalive_seconds)
+        self._channels: list[Channel] = [runtime.channel(access.url(each), dialing) for each in endpoints]
+        self._current: Channel | None = None
         self._logs_in = bool(access.user and access.password)
         self._token = None if self._logs_in else access.token
         self._warned: set[str] = set()
@@ -134,10 +129,10 @@ class Client:
         """The response of a unary method. `seconds` replaces the usual time limit."""
         if self._token is None:
             with failing(Exit.BAD_CONNECTION):
-                async with asyncio.timeout(self._limits.dial_seconds):
+                async with self._runtime.timeout(self._limits.dial_seconds):
                     await self._log_in()
         try:
-            async with asyncio.timeout(seconds or self._limits.call_seconds):
+            async with self._runtime.timeout(seconds or self._limits.call_seconds):
                 while True:
                     try:
                         return await self._ask(name, request, self._credentials())
@@ -160,7 +155,7 @@ class Client:
         method, channel = _METHODS[name], await self._connected()
         self._trace(method.path)
         try:
-            wire = await channel.stream(method.path, None, (*metadata, *self._credentials()))
+            wire = await channel.stream(method.path, metadata=(*metadata, *self._credentials()))
             try:
                 stream = Stream(wire, method, self._limits)
                 stream.send(request)
@@ -198,7 +193,7 @@ class Client:
             channel = await self._connected()
             self._trace(method.path)
             try:
-                answer = await channel.unary(method.path, sent, None, metadata)
+                answer = await channel.unary(method.path, sent, metadata=metadata)
                 return method.response.FromString(
                     _within(answer, self._limits.response_bytes, "grpc: received")
                 )
@@ -208,39 +203,21 @@ class Client:
                 if not (repeatable and self.is_transient(error)):
                     raise
 
-    async def _failed(self, channel: Http2Channel, error: RpcError) -> None:
+    async def _failed(self, channel: Channel, error: RpcError) -> None:
         self._trace(describe(error))
         if self.is_transient(error):
             if channel is self._current:
                 self._current = None
                 self._channels.remove(channel)
                 self._channels.append(channel)
-            await asyncio.sleep(RETRY_SECONDS)
+            await self._runtime.sleep(RETRY_SECONDS)
 
-    async def _connected(self) -> Http2Channel:
-        if self._current is not None:
-            return self._current
-
-        async def dial(rank: int, channel: Http2Channel) -> Http2Channel:
-            await asyncio.sleep(rank * STAGGER_SECONDS)
-            await channel.ready()
-            return channel
-
-        dials = [asyncio.create_task(dial(*each)) for each in enumerate(self._channels)]
-        try:
-            while not any(each.done() for each in dials):
-                try:
-                    await asyncio.wait(
-                        dials, timeout=self._limits.dial_seconds, return_when=asyncio.FIRST_COMPLETED
-                    )
-                finally:
-                    if not any(each.done() for each in dials):
-                        self._say_why_unconnected()
-            self._current = next(each for each in dials if each.done()).result()
-            return self._current
-        finally:
-            for each in dials:
-                each.cancel()
+    async def _connected(self) -> Channel:
+        if self._current is None:
+            self._current = await self._runtime.first_ready(
+                self._channels, self._limits.dial_seconds, self._say_why_unconnected
+            )
+        return self._current
 
     def _say_why_unconnected(self) -> None:
         reasons = {channel.refusal.message for channel in self._channels if channel.refusal}

@@ -1,14 +1,11 @@
-"""What a command has of its process: standard streams, environment, signals and child processes."""
+"""What a command has of its process: standard streams, environment and child processes."""
 
 from __future__ import annotations
 
-import asyncio
 import os
 import signal
-import threading
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from concurrent.futures import Future
-from contextlib import contextmanager, suppress
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from typing import BinaryIO
 
 from gauntlet.api.go_text import quoted
@@ -57,21 +54,6 @@ class Console:
         with suppress(OSError):
             os.write(self._stderr, _encoded(lines))
 
-    async def read_line(self) -> str:
-        """With its line end; empty at the end of the input. Watches go on while it waits."""
-        line: Future[bytes] = Future()
-        line.set_running_or_notify_cancel()
-
-        def read() -> None:
-            try:
-                line.set_result(self.stdin.readline())
-            except OSError as error:
-                line.set_exception(error)
-
-        # Not in the loop's executor, which the end of the process would wait for.
-        threading.Thread(target=read, daemon=True).start()
-        return os.fsdecode(await asyncio.wrap_future(line))
-
     def ask_password(self, prompt: str) -> str:
         """From the terminal without echo, or else the next line of the input."""
         if not self.stdin.isatty():
@@ -90,6 +72,8 @@ class Console:
 
     async def run(self, command: Sequence[str], variables: Mapping[str, str]) -> None:
         """Runs a program to its end, even if cancelled. Failure, with its exit code, unless that is 0."""
+        import asyncio  # see runtime.py
+
         try:
             child = await asyncio.create_subprocess_exec(
                 *command,
@@ -109,18 +93,3 @@ class Console:
             raise Failure(f"signal: {str(signal.strsignal(-child.returncode)).lower()}", 255)
         if child.returncode:
             raise Failure(f"exit status {child.returncode}", child.returncode)
-
-
-@contextmanager
-def cancelled_by_signals() -> Iterator[None]:
-    """Meanwhile SIGINT and SIGTERM cancel the current task, which can then clean up."""
-    loop, task = asyncio.get_running_loop(), asyncio.current_task()
-    assert task is not None
-    numbers = (signal.SIGINT, signal.SIGTERM)
-    for number in numbers:
-        loop.add_signal_handler(number, task.cancel)
-    try:
-        yield
-    finally:
-        for number in numbers:
-            loop.remove_signal_handler(number)

@@ -2,31 +2,27 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
-from contextlib import suppress
+from typing import Any
 
 from gauntlet.api.go_text import duration_text
-from gauntlet.ctl import PROGRAM
-from gauntlet.ctl.commands import ROOT
+from gauntlet.ctl.commands import find
 from gauntlet.ctl.console import Console
 from gauntlet.ctl.failure import Exit, Failure, failing, require
 from gauntlet.ctl.grammar import HELP, Flag, Line, UsageError
 from gauntlet.ctl.invocation import Invocation
+from gauntlet.ctl.root import ROOT
+from gauntlet.ctl.runtime import Runtime
 
 _OTHER_VARIABLES = {"ETCDCTL_API", "ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END"}
 _SECRET = {"user", "password", "auth-jwt-token"}
 
 
-async def execute(arguments: Sequence[str], console: Console, program: str = PROGRAM) -> int:
-    """`program` is what the help calls the command. Cancelling the task acts as Ctrl-C does."""
-    if console.environment.get("ETCDCTL_API") == "2":
-        from gauntlet.ctl.v2.execute import execute_v2
-
-        return await execute_v2(arguments, console, program)
+async def execute(arguments: Sequence[str], console: Console, program: str, runtime: Runtime[Any]) -> int:
+    """`program` is what the help calls the command."""
     command = ROOT
     try:
-        command, rest = ROOT.find(arguments)
+        command, rest = find(arguments)
         line = Line(rest, (*command.inherited, *command.flags, HELP))
         if line["help"] or command.action is None:
             from gauntlet.ctl.usage import help_text
@@ -36,14 +32,13 @@ async def execute(arguments: Sequence[str], console: Console, program: str = PRO
         _read_environment(line, command.inherited, console)
         if line["debug"]:
             console.complain(*sorted(_setting(flag, line) for flag in command.inherited))
-        invocation = Invocation(line, console, program)
+        invocation = Invocation(line, console, program, runtime)
         try:
-            with failing(Exit.ERROR), suppress(asyncio.CancelledError):
+            with failing(Exit.ERROR):
                 await command.action(invocation)
                 return 0
         finally:
             await invocation.close()
-        raise Failure("context canceled")
     except Failure as failure:
         if str(failure):
             console.complain(f"Error: {failure}")

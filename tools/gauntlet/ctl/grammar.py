@@ -106,17 +106,24 @@ class Command:
 
     def find(self, arguments: Sequence[str]) -> tuple[Command, list[str]]:
         """The command that the arguments name, and the arguments without its name."""
+        at = self.name_position(arguments) if self.commands else None
+        if at is None:
+            return self, list(arguments)
+        return self._named(arguments[at]).find([*arguments[:at], *arguments[at + 1 :]])
+
+    def name_position(self, arguments: Sequence[str]) -> int | None:
+        """The index of the first argument that is neither a flag nor a flag's value."""
         known = _by_spelling((*self.inherited, *self.flags, HELP))
         words = enumerate(arguments)
         for at, word in words:
-            if word == "--" or not self.commands:
+            if word == "--":
                 break
             if not word.startswith("-"):
-                return self._named(word).find([*arguments[:at], *arguments[at + 1 :]])
+                return at
             has_value = "=" in word or (len(word) > 2 and word[1] != "-")
             if not has_value and not (word in known and isinstance(known[word].default, bool)):
                 next(words, None)
-        return self, list(arguments)
+        return None
 
     def _named(self, word: str) -> Command:
         names = [word] if word in self.commands else [name for name in self.commands if name.startswith(word)]

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import math
 import os
-import ssl
 from collections.abc import Sequence
 from functools import cached_property
+from typing import TYPE_CHECKING, Any
 
 from gauntlet.api.go_text import quoted
 from gauntlet.ctl.client import Access, Client, Limits
@@ -14,6 +14,10 @@ from gauntlet.ctl.console import Console
 from gauntlet.ctl.failure import Exit, failing, require
 from gauntlet.ctl.grammar import Line
 from gauntlet.ctl.printer import Printer
+from gauntlet.ctl.runtime import Runtime
+
+if TYPE_CHECKING:
+    import ssl
 
 # gRPC's own bounds. Members hang up on a client that pings much more often.
 _LEAST_PING_SECONDS = 10.0
@@ -21,7 +25,8 @@ _DEFAULT_SECONDS = 20.0
 
 
 class Invocation:
-    def __init__(self, line: Line, console: Console, program: str) -> None:
+    def __init__(self, line: Line, console: Console, program: str, runtime: Runtime[Any]) -> None:
+        self.runtime = runtime
         self.line = line
         self.console = console
         self.program = program
@@ -42,7 +47,12 @@ class Invocation:
         """Another client. It dials with its first call and is closed with the command."""
         with failing(Exit.BAD_CONNECTION, "bad endpoint: {}"):
             client = Client(
-                endpoints, access or self.access, self._limits, self.console.complain, self.line["debug"]
+                self.runtime,
+                endpoints,
+                access or self.access,
+                self._limits,
+                self.console.complain,
+                self.line["debug"],
             )
         self._clients.append(client)
         return client
@@ -93,6 +103,8 @@ class Invocation:
         cert, key, cacert = files = [self.line[prefix + name] for name in ("cert", "key", "cacert")]
         if verify and self.line[f"{prefix}insecure-transport"] and not any(files):
             return None
+        import ssl  # slow to load
+
         require(
             bool(cert) == bool(key), f"KeyFile and CertFile must both be present[key: {key}, cert: {cert}]"
         )

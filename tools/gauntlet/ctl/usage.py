@@ -8,13 +8,15 @@ import click
 from click.shell_completion import CompletionItem, get_completion_class, shell_complete
 from gauntlet.api.go_text import duration_text
 from gauntlet.ctl import COMPLETE, PROGRAM
-from gauntlet.ctl.commands import ROOT
+from gauntlet.ctl.commands import all_commands
 from gauntlet.ctl.failure import Failure
 from gauntlet.ctl.grammar import Command, Flag
+from gauntlet.ctl.root import ROOT
 
 
-def described(command: Command = ROOT, *, completing: bool = False) -> click.Command:
+def described(command: Command | None = None, *, completing: bool = False) -> click.Command:
     """The command as click sees it. Global flags are listed once in the help, but completed everywhere."""
+    command = command or all_commands()
     inherited = [flag for flag in command.inherited if completing or flag not in ROOT.flags]
     params: list[click.Parameter] = [_option(flag) for flag in (*command.flags, *inherited)]
     name = (PROGRAM, *command.path)[-1]

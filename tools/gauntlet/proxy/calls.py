@@ -18,7 +18,7 @@ from weakref import WeakValueDictionary
 
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import MethodInfo
-from gauntlet.api.wire.http2_client import Metadata
+from gauntlet.api.wire.client_connection import Metadata
 from gauntlet.api.wire.types import DEFECT, Context, Method, Output, Reply, ServerStream
 from gauntlet.proxy.metrics import Metrics
 from gauntlet.proxy.tasks import Tasks

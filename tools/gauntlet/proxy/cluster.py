@@ -16,7 +16,8 @@ from typing import Any, TypeVar
 from gauntlet.api.errors import KNOWN, Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
-from gauntlet.api.wire.http2_client import ClientStream, Http2Channel, Metadata
+from gauntlet.api.wire.client_connection import ClientStream, Metadata
+from gauntlet.api.wire.http2_client import Http2Channel
 from gauntlet.reference.server.log import Logger
 from google.protobuf.message import Message
 

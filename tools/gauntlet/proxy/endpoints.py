@@ -12,7 +12,7 @@ from ipaddress import ip_address
 from urllib.parse import urlsplit
 
 from gauntlet.api.srv import Endpoint, client_endpoints
-from gauntlet.api.wire.http1_client import Origin
+from gauntlet.api.wire.origin import Origin
 from gauntlet.reference.server.flags import UsageError
 from gauntlet.reference.server.log import Logger
 from gauntlet.reference.server.settings import FlagValues

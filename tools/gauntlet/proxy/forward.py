@@ -9,7 +9,7 @@ from typing import Any
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
-from gauntlet.api.wire.http2_client import Metadata
+from gauntlet.api.wire.client_connection import Metadata
 from gauntlet.proxy.cache import Cache
 from gauntlet.proxy.calls import Client
 from gauntlet.proxy.cluster import Cluster

@@ -18,8 +18,8 @@ from contextlib import asynccontextmanager, closing
 from itertools import count
 
 from gauntlet.api.srv import Endpoint
-from gauntlet.api.wire.http1_client import Origin
 from gauntlet.api.wire.listening import open_socket
+from gauntlet.api.wire.origin import Origin
 from gauntlet.proxy.endpoints import DIAL_SECONDS, as_url, find
 from gauntlet.proxy.tasks import Tasks
 from gauntlet.reference.server.log import Logger

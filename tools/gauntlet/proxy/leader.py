@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 
 from gauntlet.api.errors import NO_LEADER, RpcError
-from gauntlet.api.wire.http2_client import RECONNECT_SECONDS
+from gauntlet.api.wire.client_connection import RECONNECT_SECONDS
 from gauntlet.proxy.calls import REQUIRE_LEADER, Client, Streaming
 from gauntlet.proxy.cluster import WATCH, Cluster
 

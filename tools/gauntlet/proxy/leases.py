@@ -16,7 +16,7 @@ from contextlib import suppress
 
 from gauntlet.api.errors import KNOWN, Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.api.wire.http2_client import ClientStream, Metadata
+from gauntlet.api.wire.client_connection import ClientStream, Metadata
 from gauntlet.proxy.calls import Client
 from gauntlet.proxy.cluster import Cluster
 from gauntlet.proxy.tasks import Tasks

@@ -13,7 +13,7 @@ from contextlib import closing, suppress
 
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.api.wire.http2_client import Metadata
+from gauntlet.api.wire.client_connection import Metadata
 from gauntlet.proxy.cluster import RANGE
 from gauntlet.proxy.forward import Forwarder
 from gauntlet.proxy.leases import Renewer

@@ -28,7 +28,7 @@ from typing import NamedTuple
 from gauntlet.api.errors import NO_LEADER, Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb
-from gauntlet.api.wire.http2_client import ClientStream
+from gauntlet.api.wire.client_connection import ClientStream
 from gauntlet.proxy.calls import REQUIRE_LEADER, Client
 from gauntlet.proxy.cluster import WATCH, Cluster
 from gauntlet.proxy.metrics import Metrics

@@ -18,7 +18,8 @@ from gauntlet.api import errors
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
-from gauntlet.api.wire.http2_client import ClientStream, Http2Channel, Metadata
+from gauntlet.api.wire.client_connection import ClientStream, Metadata
+from gauntlet.api.wire.http2_client import Http2Channel
 from gauntlet.ui.keys import ALL_KEYS, KeyRange
 from google.protobuf.message import Message
 
@@ -127,7 +128,7 @@ class Client:
             try:
                 watch.stream.post(pb.WatchRequest(create_request=request).SerializeToString())
                 watch.created_at = (await asyncio.wait_for(watch.receive(), CALL_SECONDS)).header.revision
-            except BaseException as error:
+            except BaseException as error:  # cancellation too: the member must not keep the stream
                 watch.stream.cancel()
                 if isinstance(error, TimeoutError):
                     raise RpcError(Code.DEADLINE_EXCEEDED, f"{endpoint} does not answer") from None

@@ -11,7 +11,7 @@ Everything here except this file and `_pool.py` is written by scripts/generate_m
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from typing import NamedTuple
 
 from google.protobuf.message import Message
 
@@ -20,8 +20,7 @@ from gauntlet.api.messages import _pool
 __all__ = ["MethodInfo", "services"]
 
 
-@dataclass(frozen=True, slots=True)
-class MethodInfo:
+class MethodInfo(NamedTuple):
     """One RPC: where it is called, what goes in and what comes out."""
 
     path: str  # "/etcdserverpb.KV/Put"

@@ -16,10 +16,9 @@ from collections import deque
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Protocol
-from urllib.parse import urlsplit
 
 import httptools
-from gauntlet.api.wire.listening import unix_path
+from gauntlet.api.wire.origin import Origin
 
 MAX_BODY = 64 << 20
 MAX_HEAD = 1 << 20
@@ -40,36 +39,6 @@ class HttpResponse:
     status: int
     headers: dict[str, str]
     body: bytes
-
-
-@dataclass(frozen=True, slots=True)
-class Origin:
-    """Scheme, host and port of a URL; `base` is its path without a slash at the end.
-
-    With the schemes unix and unixs the host is the path of a socket, often one that looks like host:port.
-    """
-
-    scheme: str
-    host: str
-    port: int
-    base: str = ""
-
-    @classmethod
-    def parse(cls, url: str) -> Origin:
-        """ValueError when the URL is not one of a server that speaks HTTP."""
-        parts = urlsplit(url)
-        if parts.scheme in ("unix", "unixs") and (path := unix_path(url)):
-            return cls(parts.scheme, path, 0)
-        if parts.scheme not in ("http", "https") or not parts.hostname:
-            raise ValueError(f"not an HTTP URL: {url!r}")
-        port = parts.port if parts.port is not None else (443 if parts.scheme == "https" else 80)
-        return cls(parts.scheme, parts.hostname, port, parts.path.rstrip("/"))
-
-    @property
-    def authority(self) -> str:
-        if self.scheme.startswith("unix"):
-            return "localhost" if "/" in self.host else self.host
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 
 class ResponseSink(Protocol):

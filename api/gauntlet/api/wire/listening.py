@@ -15,13 +15,10 @@ import sys
 from typing import Any
 from urllib.parse import urlsplit
 
+from gauntlet.api.wire.origin import unix_path
+
 BACKLOG = 4096
 SCHEMES = ("http", "https", "unix", "unixs")
-
-
-def unix_path(url: str) -> str:
-    parts = urlsplit(url)
-    return parts.netloc + parts.path
 
 
 class _Reserved(socket.socket):

@@ -29,7 +29,8 @@ from gauntlet.api.wire.http2 import Http2Protocol
 from gauntlet.api.wire.http2_exchange import Exchange
 from gauntlet.api.wire.http_types import HttpHandler
 from gauntlet.api.wire.limits import Limits
-from gauntlet.api.wire.listening import SCHEMES, open_socket, unix_path
+from gauntlet.api.wire.listening import SCHEMES, open_socket
+from gauntlet.api.wire.origin import unix_path
 from gauntlet.api.wire.status import go_quote
 from gauntlet.api.wire.turns import Turns
 from gauntlet.api.wire.types import Method

@@ -19,7 +19,8 @@ from typing import ClassVar, Final
 from gauntlet.api.errors import LEASE_EXIST, Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import v3lockpb
-from gauntlet.api.wire.http2_client import ClientStream, Http2Channel
+from gauntlet.api.wire.client_connection import ClientStream
+from gauntlet.api.wire.http2_client import Http2Channel
 from gauntlet.harness.bench.loops import Answer, Calls, Operation
 
 PUT: Final = "/etcdserverpb.KV/Put"

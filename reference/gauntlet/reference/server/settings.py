@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from gauntlet.api.go_text import parse_bool, parse_duration
+from gauntlet.api.wire.origin import Origin
 from gauntlet.reference.server.flags import FLAGS, Flag, UsageError
 from gauntlet.reference.server.peers.links import LEAST_TIMEOUT
 
@@ -363,8 +364,6 @@ def _v2(flags: FlagValues) -> V2Settings:
     for flag, text in (("discovery", url), ("discovery-proxy", proxy)):
         try:
             if text:
-                from gauntlet.api.wire.http1_client import Origin  # with asyncio, which is slow to load
-
                 Origin.parse(text)
         except ValueError as error:
             raise UsageError(f"--{flag}: {error}") from None

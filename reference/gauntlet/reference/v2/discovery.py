@@ -17,7 +17,8 @@ from dataclasses import dataclass
 from typing import Any
 from urllib.parse import urlencode
 
-from gauntlet.api.wire.http1_client import HttpClientConnection, HttpClientError, HttpResponse, Origin
+from gauntlet.api.wire.http1_client import HttpClientConnection, HttpClientError, HttpResponse
+from gauntlet.api.wire.origin import Origin
 from gauntlet.reference.membership import ClusterConfigError, member_id
 from gauntlet.reference.server.config import Config
 from gauntlet.reference.server.discovery import MAX_DOUBLINGS, ClusterFullError, DiscoveryError

@@ -19,8 +19,9 @@ from pathlib import PurePath
 from typing import NoReturn
 
 from gauntlet.api.go_text import go_json
-from gauntlet.api.wire.http1_client import HttpClientConnection, HttpClientError, NotSentError, Origin
+from gauntlet.api.wire.http1_client import HttpClientConnection, HttpClientError, NotSentError
 from gauntlet.api.wire.http_types import HttpRequest, HttpResponder, send_error
+from gauntlet.api.wire.origin import Origin
 from gauntlet.api.wire.server import Server
 from gauntlet.reference.formats.bolt.database import Write
 from gauntlet.reference.server.access import Access

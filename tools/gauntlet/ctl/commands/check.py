@@ -19,7 +19,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.wire.http1_client import HttpClientError, fetch
 from gauntlet.ctl.client import Client
 from gauntlet.ctl.commands import kv
-from gauntlet.ctl.console import cancelled_by_signals
+from gauntlet.ctl.event_loop import cancelled_by_signals
 from gauntlet.ctl.failure import Exit, Failure, describe, require
 from gauntlet.ctl.grammar import Flag
 from gauntlet.ctl.invocation import Invocation

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from os import fsencode
 
 from gauntlet.api.go_text import quoted
 from gauntlet.api.keys import prefix_end
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.ctl.console import Console
 from gauntlet.ctl.failure import Exit, failing, require
 from gauntlet.ctl.grammar import Flag, Line, integer
 from gauntlet.ctl.invocation import Invocation
@@ -118,17 +116,17 @@ def put_request(line: Line, read_value: Callable[[], bytes]) -> pb.PutRequest:
     )
 
 
-async def delete_request(line: Line, console: Console) -> pb.DeleteRangeRequest:
+async def delete_request(line: Line, ctl: Invocation) -> pb.DeleteRangeRequest:
     """Leaves time for Ctrl-C where two arguments may have been meant as two keys."""
     require(len(line.words) in (1, 2), f"del {_NEEDS_KEY}")
     key, end = _range_of(line)
     if line.words[1:] and not line["range"]:
-        console.complain(
+        ctl.console.complain(
             f"Warning: Keys between {quoted(key)} and {quoted(end)} will be deleted. "
             f"Please interrupt the command within next {_GRACE_SECONDS} seconds to cancel. "
             "You can provide `--range` flag to avoid the delay."
         )
-        await asyncio.sleep(_GRACE_SECONDS)
+        await ctl.runtime.sleep(_GRACE_SECONDS)
     return pb.DeleteRangeRequest(key=key, range_end=end, prev_kv=line["prev-kv"])
 
 
@@ -184,7 +182,10 @@ async def get(ctl: Invocation) -> None:
     client = ctl.client
     if line["stream"]:
         response = pb.RangeResponse()
-        async with asyncio.timeout(line["command-timeout"]), client.stream("RangeStream", request) as pieces:
+        async with (
+            ctl.runtime.timeout(line["command-timeout"]),
+            client.stream("RangeStream", request) as pieces,
+        ):
             async for piece in pieces:
                 response.MergeFrom(piece.range_response)
     else:
@@ -218,7 +219,7 @@ async def put(ctl: Invocation) -> None:
 )
 async def delete(ctl: Invocation) -> None:
     """Delete keys and print how many there were."""
-    request = await delete_request(ctl.line, ctl.console)
+    request = await delete_request(ctl.line, ctl)
     response = await ctl.client.call("DeleteRange", request)
     ctl.printer.show(response, simple(response, ctl.printer))
 

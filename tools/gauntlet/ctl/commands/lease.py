@@ -9,7 +9,6 @@ from gauntlet.ctl.failure import Exit, failing, require
 from gauntlet.ctl.grammar import Flag, integer
 from gauntlet.ctl.invocation import Invocation
 from gauntlet.ctl.root import ROOT
-from gauntlet.ctl.streams import keep_alive
 
 LEASE = ROOT.group("lease", "Manage leases, which delete their keys when they expire.")
 
@@ -65,6 +64,8 @@ async def list_leases(ctl: Invocation) -> None:
 @LEASE.command("keep-alive ID", Flag("once", False, "Renew it one time and exit."))
 async def renew(ctl: Invocation) -> None:
     """Renew a lease until interrupted."""
+    from gauntlet.ctl.streams import keep_alive  # with asyncio, which the other commands here do without
+
     lease = _lease_id(ctl, "lease keep-alive command needs lease ID as argument")
     renewed = False
 

@@ -11,7 +11,6 @@ from gauntlet.api.go_text import quoted
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.ctl import typed
 from gauntlet.ctl.commands import kv
-from gauntlet.ctl.console import Console
 from gauntlet.ctl.failure import Exit, failing
 from gauntlet.ctl.grammar import Flag, Line, UsageError, integer
 from gauntlet.ctl.invocation import Invocation
@@ -45,7 +44,7 @@ async def txn(ctl: Invocation) -> None:
         request.compare.extend([_comparison(line) for line in _read_list(ctl, "compares:")])
         for name, branch in (("success", request.success), ("failure", request.failure)):
             for line in _read_list(ctl, f"{name} requests (get, put, del):"):
-                branch.append(await _operation(line, ctl.console))
+                branch.append(await _operation(line, ctl))
     response = await client.call("Txn", request)
     ctl.printer.show(response, kv.simple(response, ctl.printer))
 
@@ -83,7 +82,7 @@ def _comparison(line: str) -> pb.Compare:
     return comparison
 
 
-async def _operation(source: str, console: Console) -> pb.RequestOp:
+async def _operation(source: str, ctl: Invocation) -> pb.RequestOp:
     words = typed.split(source)
     if len(words) < 2:
         raise ValueError(f"invalid txn compare request: {source}")
@@ -96,4 +95,4 @@ async def _operation(source: str, console: Console) -> pb.RequestOp:
         return pb.RequestOp(request_range=kv.range_request(line))
     if name == "put":
         return pb.RequestOp(request_put=kv.put_request(line, lambda: b""))
-    return pb.RequestOp(request_delete_range=await kv.delete_request(line, console))
+    return pb.RequestOp(request_delete_range=await kv.delete_request(line, ctl))

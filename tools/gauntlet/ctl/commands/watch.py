@@ -12,6 +12,7 @@ from gauntlet.api.messages import mvccpb
 from gauntlet.ctl import typed
 from gauntlet.ctl.commands import kv
 from gauntlet.ctl.console import Console
+from gauntlet.ctl.event_loop import read_line
 from gauntlet.ctl.failure import Exit, Failure, failing, require
 from gauntlet.ctl.grammar import Flag, Line, UsageError
 from gauntlet.ctl.invocation import Invocation
@@ -75,7 +76,7 @@ def _asked_for(ctl: Invocation, line: Line, preset: list[str]) -> tuple[Watch, l
 async def _converse(ctl: Invocation, preset: list[str], tasks: asyncio.TaskGroup) -> None:
     watches: list[Watch] = []
     _ = ctl.client  # a password is asked for first
-    while (source := await ctl.console.read_line()).endswith("\n"):
+    while (source := await read_line(ctl.console.stdin)).endswith("\n"):
         source = source[:-1]
         with failing(Exit.INVALID_INPUT):
             words = typed.split(source)

@@ -12,7 +12,8 @@ from typing import Any
 from urllib.parse import quote, urlencode
 
 from gauntlet.api.go_text import go_json
-from gauntlet.ctl.console import cancelled_by_signals, text
+from gauntlet.ctl.console import text
+from gauntlet.ctl.event_loop import cancelled_by_signals
 from gauntlet.ctl.failure import Failure, require
 from gauntlet.ctl.grammar import Flag
 from gauntlet.ctl.v2.root import BAD_ARGUMENTS, ROOT

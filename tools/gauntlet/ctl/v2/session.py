@@ -17,13 +17,8 @@ from functools import cached_property
 from typing import Any
 
 from gauntlet.api.go_text import quoted
-from gauntlet.api.wire.http1_client import (
-    HttpClientConnection,
-    HttpClientError,
-    HttpResponse,
-    NotSentError,
-    Origin,
-)
+from gauntlet.api.wire.http1_client import HttpClientConnection, HttpClientError, HttpResponse, NotSentError
+from gauntlet.api.wire.origin import Origin
 from gauntlet.ctl.console import Console
 from gauntlet.ctl.failure import Failure, failing, require
 from gauntlet.ctl.grammar import Line

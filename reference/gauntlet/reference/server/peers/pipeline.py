@@ -19,13 +19,8 @@ from dataclasses import dataclass
 from itertools import chain
 from typing import Any
 
-from gauntlet.api.wire.http1_client import (
-    HttpClientConnection,
-    HttpClientError,
-    HttpClientPool,
-    HttpResponse,
-    Origin,
-)
+from gauntlet.api.wire.http1_client import HttpClientConnection, HttpClientError, HttpClientPool, HttpResponse
+from gauntlet.api.wire.origin import Origin
 from gauntlet.reference.formats.raftpb import encode_message
 from gauntlet.reference.ports import DatabaseCopy
 from gauntlet.reference.raft.types import Message, MessageType

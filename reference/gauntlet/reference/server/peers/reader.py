@@ -13,7 +13,8 @@ import asyncio
 import logging
 from collections.abc import Callable
 
-from gauntlet.api.wire.http1_client import HttpClientConnection, HttpClientError, Origin
+from gauntlet.api.wire.http1_client import HttpClientConnection, HttpClientError
+from gauntlet.api.wire.origin import Origin
 from gauntlet.reference.formats.varint import DecodeError
 from gauntlet.reference.raft.types import Message
 from gauntlet.reference.server.peers.codec import AppendDecoder, CodecError, MessageDecoder

@@ -19,8 +19,8 @@ from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Protocol
 
-from gauntlet.api.wire.http1_client import Origin
 from gauntlet.api.wire.http_types import HttpHandler, HttpResponder
+from gauntlet.api.wire.origin import Origin
 from gauntlet.reference.cluster import Cluster
 from gauntlet.reference.ports import DatabaseCopy, SnapshotSink
 from gauntlet.reference.raft.types import Message, MessageType, Snapshot
