@@ -8,6 +8,7 @@ import re
 import shutil
 import subprocess
 import sys
+import textwrap
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -197,3 +198,14 @@ def test_tab_in_other_shells(shell: str, script: str, tmp_path: Path) -> None:
     environment["POWERSHELL_TELEMETRY_OPTOUT"] = "1"
     offered = subprocess.check_output([program, "-c", script], env=environment, timeout=support.DEADLINE)
     assert offered.split()[:1] == [b"promote"]
+
+
+def test_commands_that_block_do_not_load_asyncio() -> None:
+    names = "get put del txn compaction member move-leader auth user role lease"
+    script = f"""
+        import sys
+        from gauntlet.ctl.commands import can_block
+        assert all(can_block([name], {{}}) for name in {names.split()})
+        assert "asyncio" not in sys.modules
+    """
+    subprocess.run([sys.executable, "-c", textwrap.dedent(script)], check=True)

@@ -83,19 +83,19 @@ def test_a_run_from_plan_to_verdict(fakes: list[Any], tmp_path: Path) -> None:
 def test_the_page_is_given_the_way_past_the_links(
     fakes: list[Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    hosts: list[str] = []
+    hosts: set[str] = set()
 
     class Page(Observer):
-        def begin(self, view: View) -> None:
-            hosts.extend(each.partition(":")[0] for each in view.endpoints)
+        def phase(self, view: View) -> None:
+            hosts.update(each.partition(":")[0] for each in view.endpoints)
 
     def by_name(target: Target) -> dict[str, str]:
         """The fake has no links, so only the spelling tells the two ways apart."""
         return {name: each.direct.replace("127.0.0.1", "localhost") for name, each in target.members.items()}
 
     monkeypatch.setattr(Target, "direct_endpoints", property(by_name))
-    asyncio.run(record(dataclasses.replace(QUICK, duration=0.05), tmp_path / "run", Page(), Stop()))
-    assert hosts == 3 * ["localhost"]
+    asyncio.run(record(QUICK, tmp_path / "run", Page(), Stop()))
+    assert hosts == {"localhost"}
 
 
 def timeless(results: Any) -> Any:
