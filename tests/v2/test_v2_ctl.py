@@ -65,6 +65,20 @@ def test_a_session_reads_as_with_etcdctl_3_4_on_etcd_3_4(server: Callable[..., S
     assert [each for each in results if each[1] != each[2]] == []
 
 
+def test_every_command_and_option_of_etcdctl_3_4_is_there() -> None:
+    commands = [""]
+    for command in commands:
+        theirs, ours = (ctl(f"{V2} {command} --help", "", side).out for side in (witness("etcdctl"), ()))
+        options = re.findall(r"^ +(--[\w-]+)", theirs, re.MULTILINE)
+        assert ours, command
+        assert set(options) <= set(re.findall(r"--[\w-]+", ours)), command
+        listed = re.findall(
+            r"^ +([a-z-]+)  ", theirs.partition("COMMANDS:")[2].partition("\n\n")[0], re.MULTILINE
+        )
+        commands += [f"{command} {name}" for name in listed]
+    assert len(commands) > 35
+
+
 def test_the_transcript_and_the_commands_that_go_on(server: Callable[..., Server]) -> None:
     member = server().alone()
     page = (HERE.parents[1] / "docs" / "v2.md").read_text(encoding="utf-8")
@@ -106,6 +120,7 @@ def test_migrate_reads_the_snapshot_and_the_log_of_etcd_3_4(
 ) -> None:
     old, new = server(witness()).alone("--snapshot-count=3"), server().alone()
     learner = add_learner(old)
+    old.put("/empty", dir=True)
     old.put("/brief", dir=True, ttl=9000)
     for key in ("/brief/a", "/d/_hidden", "/d/%C3%BC", "/gone/a", "/swapped"):
         old.put(key, value="ö")
@@ -124,8 +139,11 @@ def test_migrate_reads_the_snapshot_and_the_log_of_etcd_3_4(
     queued = old.ask("POST", "/v2/keys/queue").json()["node"]["key"]
     old.stop()
 
+    files = {file: file.stat().st_mtime_ns for file in old.folder.rglob("*")}
     migrate = f"migrate --data-dir {old.folder}"
     assert ctl(f"{migrate} --no-ttl", new.url) == (0, "migrated 4 keys; 0 existed already\n", "")
+    assert files == {file: file.stat().st_mtime_ns for file in old.folder.rglob("*")}
+    migrate += f" --wal-dir {(old.folder / 'member/wal').rename(tmp_path / 'wal')}"
     assert ctl(migrate, new.url).out == "migrated 1 keys; 4 existed already\n"
     assert v3_pairs(new) == {
         b"/brief/a": ("ö".encode(), True),

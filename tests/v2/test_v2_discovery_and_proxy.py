@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 
 import pytest
+from gauntlet.api.errors import RpcError
+from gauntlet.harness.client import EtcdClient
 from support import DEADLINE, wait_until
 from v2_servers import Server, witness
 
@@ -51,3 +54,10 @@ def test_etcd_is_discovered_through_the_node_and_proxied_alike(server: Callable[
 
     proxies[0].stop()
     assert proxies[0].start("--proxy=on").ready().put("/a").status == 200, "it remembers the peers"
+
+    async def over_grpc() -> None:
+        async with EtcdClient(proxies[0].url.removeprefix("http://"), timeout=DEADLINE) as client:
+            await client.get(b"k")
+
+    with pytest.raises(RpcError):
+        asyncio.run(over_grpc())

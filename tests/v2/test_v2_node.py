@@ -122,6 +122,8 @@ def test_a_member_without_the_flag_replicates_the_data(server: Callable[..., Ser
     wait_until(lambda: serving.put("/a").status < 300)
     assert plain.get("/a").status == 404
     assert plain.v3("kv/range", **PREFIX)["kvs"] == serving.v3("kv/range", **PREFIX)["kvs"]
+    plain.stop()
+    assert (serving.get("/a").status, serving.get("/a", quorum=True).status) == (200, 500)
 
 
 def test_large_and_hostile_requests_fail_alone(server: Callable[..., Server]) -> None:
@@ -155,7 +157,7 @@ def test_large_and_hostile_requests_fail_alone(server: Callable[..., Server]) ->
 
 
 def test_forged_records_are_not_worked_on(server: Callable[..., Server]) -> None:
-    member = server().alone()
+    member = server().alone("--max-request-bytes=10000")
 
     def forge(key: str, value: object) -> None:
         member.v3("kv/put", key=encoded(f"/_etcd/v2/{key}"), value=encoded(json.dumps(value)))
@@ -164,6 +166,19 @@ def test_forged_records_are_not_worked_on(server: Callable[..., Server]) -> None
     forge("events/002", {"action": "set", "node": node, "prevNode": None, "refresh": False, "time": 0})
     forge("index", 2)
     assert member.get("/", wait=True, recursive=True, waitIndex=2).text == ""
+
+    # Whole batches of entries for damaged nodes, and a ticket that no txn can delete, stop no expiry.
+    for number in range(40):
+        forge(f"keys//{number}", [1] if number % 2 else {"expires": "never"})
+        forge(f"expiry/{1:020}/{number}", True)
+    for number in range(32):  # too large for their events
+        forge(f"keys//large{number}", {"key": f"/large{number}", "expires": 2, "value": "x" * 9700})
+        forge(f"expiry/{2:020}/large{number}", True)
+    assert member.put("/brief", ttl=0).status == 201
+    wait_until(lambda: member.get("/brief").status == 404, "the key to expire")
+    forge("waiting/" + "x" * 9900, True)
+    assert member.put("/brief", ttl=0).status == 201
+    wait_until(lambda: member.get("/brief").status == 404, "the key to expire again")
 
     forge("auth", True)
     forge("users/u", {"user": "u", "roles": [], "password": "$2b$31$" + "." * 53})  # days to check

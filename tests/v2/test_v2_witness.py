@@ -10,7 +10,7 @@ from collections.abc import Callable
 from urllib.parse import urlencode
 
 import pytest
-from gauntlet.harness.conformance import cases  # noqa: F401
+from gauntlet.harness.conformance import cases  # noqa: F401 - importing them fills REGISTRY
 from gauntlet.harness.conformance.case import REGISTRY
 from gauntlet.harness.conformance.runner import Status, run_suite
 from v2_servers import Server, level, witness

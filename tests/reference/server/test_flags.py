@@ -151,6 +151,7 @@ NO_SETTING = {
             ["--feature-gates=LeaseCheckpointPersist=true"],
             "enabling feature gate LeaseCheckpointPersist requires enabling feature gate LeaseCheckpoint",
         ),
+        (["--discovery=https://a/b", "--discovery-proxy=c:1"], "only with an http URL"),
         (["--enable-log-rotation"], "log rotation requires exactly one file"),
         (["--compact-hash-check-time=0s"], "--compact-hash-check-time must be >0"),
         (["--enable-pprof"], "pprof profiles Go programs"),

@@ -11,7 +11,7 @@ import pytest
 import support
 from ctl_runs import Result, Run, member
 from dns_server import resolver_of
-from v2_servers import Server
+from v2_servers import Server, witness
 
 
 @pytest.mark.chaos
@@ -90,3 +90,27 @@ def test_a_proxy_with_tls_on_all_sides_is_found_in_dns(
         assert "Hostname mismatch" in ctl(f"{own} -D a.test get /a").err
         assert ctl(f"{own} -D a.test --insecure-discovery get /a").out == "x\n"
         assert "dns lookup errors" in ctl("-D unknown.test get /a").err
+
+
+@pytest.mark.chaos
+@pytest.mark.parametrize(("kind", "status"), [("node", 401), ("etcd", 200)])
+def test_whom_v2_takes_the_caller_of_a_proxy_for(
+    authority: Any, tmp_path: Path, kind: str, status: int
+) -> None:
+    pair = authority.sign("root")
+    files = f"cert-file={pair.cert}", f"key-file={pair.key}", f"trusted-ca-file={authority.file}"
+    tls, secure = [f"--{flag}" for flag in files], f"https://127.0.0.1:{support.free_port()}"
+    proxy = Server(tmp_path / "proxy", witness())
+    server = Server(tmp_path / "member", support.REFERENCE if kind == "node" else witness())
+    urls = f"--listen-client-urls={server.url},{secure}", f"--advertise-client-urls={secure}"
+    try:
+        server.alone(*urls, *tls, "--client-cert-auth")
+        server.ask("PUT", "/v2/auth/users/root", {"user": "root", "password": "p"})
+        assert server.ask("PUT", "/v2/auth/enable").status == 200
+        proxy.start("--proxy=on", f"--initial-cluster={server.listed}", *tls).ready()
+        assert proxy.ask("GET", "/v2/auth/users").status == status
+        assert proxy.ask("GET", "/v2/auth/users", user="root:p").status == 200
+        assert proxy.get("/").status == 200, "as a guest at least"
+    finally:
+        proxy.stop()
+        server.stop()

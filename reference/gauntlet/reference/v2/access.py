@@ -3,7 +3,7 @@
 Rules:
 
 - A caller is named by HTTP basic authentication or, without that header and with --client-cert-auth, by the
-  common name of its certificate.
+  common name of its certificate. With X-Forwarded-For the certificate is a proxy's, and names nobody.
 - v3: v2's data is v3 data. The caller must be a v3 user who may read all of layout.PREFIX, and for a change
   also write it. (etcd 3.4 let anybody in over v2, even to remove members.)
 - v2 (etcd 3.4, v2auth): a role lists keys, and prefixes that end in `*`; only prefixes allow a recursive
@@ -15,26 +15,22 @@ Rules:
 from __future__ import annotations
 
 import base64
-import hashlib
 import re
-from functools import partial
 
 from gauntlet.api.errors import RpcError
 from gauntlet.api.keys import prefix_end
 from gauntlet.api.wire.http_types import HttpRequest
 from gauntlet.reference.apply import StateMachine
 from gauntlet.reference.auth.tokens import AuthInfo
-from gauntlet.reference.server.upkeep import answer_of
-from gauntlet.reference.services.auth import Passwords
 from gauntlet.reference.steps import Steps
 from gauntlet.reference.v2.errors import UnauthorizedError
 from gauntlet.reference.v2.exchange import Exchange
 from gauntlet.reference.v2.layout import AUTH, PREFIX, ROLES, USERS, Draft
 from gauntlet.reference.v2.pacing import in_turns
+from gauntlet.reference.v2.passwords import PasswordQueue
 
 ROOT, GUEST = "root", "guest"
 _AFFORDABLE_COST = 12
-_REMEMBERED = 1000  # passwords that were right: every request carries one, and bcrypt takes 50 ms
 
 
 def basic_credentials(request: HttpRequest) -> tuple[str, str] | None:
@@ -53,15 +49,16 @@ def basic_credentials(request: HttpRequest) -> tuple[str, str] | None:
 
 
 class Access:
-    """Every refusal is an UnauthorizedError."""
+    """Every refusal is an UnauthorizedError, but for that of a full PasswordQueue."""
 
-    def __init__(self, machine: StateMachine, passwords: Passwords, certificates: bool, cost: int) -> None:
+    def __init__(
+        self, machine: StateMachine, passwords: PasswordQueue, certificates: bool, cost: int
+    ) -> None:
         """`cost`: that of the hashes which this member makes."""
         self._max_cost = max(cost, _AFFORDABLE_COST)
         self._machine = machine
         self._passwords = passwords
         self._certificates = certificates
-        self._right: set[tuple[bytes, bytes]] = set()
 
     async def v3_user(self, exchange: Exchange) -> str:
         """The caller's name in v3, empty while v3's authentication is off."""
@@ -74,8 +71,6 @@ class Access:
                 await self._check_password(password, auth.password_hash(name))
             except RpcError:
                 raise UnauthorizedError from None
-        elif "x-forwarded-for" in exchange.request.headers:  # the certificate is a proxy's, not the caller's
-            raise UnauthorizedError
         else:
             name = self._common_name(exchange.request)
         if not self.v3_allows(name, exchange.writes):
@@ -131,15 +126,12 @@ class Access:
         return (user["roles"] or []) if user else [GUEST]
 
     async def _check_password(self, password: str, hashed: bytes) -> None:
-        pair = hashed, hashlib.sha256(hashed + password.encode()).digest()
-        if pair not in self._right:
-            if not await answer_of(partial(self._passwords.compare, password, hashed)):
-                raise UnauthorizedError
-            if len(self._right) >= _REMEMBERED:
-                self._right.clear()
-            self._right.add(pair)
+        if not await self._passwords.matches(password, hashed):
+            raise UnauthorizedError
 
     def _common_name(self, request: HttpRequest) -> str:
+        if "x-forwarded-for" in request.headers:
+            return ""
         certificate = self._certificates and request.transport_info("peercert")
         subject = (
             dict(pair for part in certificate.get("subject", ()) for pair in part) if certificate else {}

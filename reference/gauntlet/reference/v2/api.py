@@ -28,6 +28,7 @@ from gauntlet.reference.v2.exchange import Exchange
 from gauntlet.reference.v2.form import MAX_KEY_BYTES
 from gauntlet.reference.v2.keys import Keys
 from gauntlet.reference.v2.members import Members
+from gauntlet.reference.v2.passwords import PasswordQueue
 from gauntlet.reference.v2.stats import Peers, Stats
 from gauntlet.reference.v2.watch import Watches
 from gauntlet.reference.v2.writer import Writer
@@ -51,12 +52,13 @@ class V2Api:
         wall: Callable[[], float],
     ) -> None:
         node, turns = api.node, api.guard.turns
-        access = Access(node.machine, passwords, config.client_cert_auth, effective_cost(config.bcrypt_cost))
+        queue = PasswordQueue(passwords)
+        access = Access(node.machine, queue, config.client_cert_auth, effective_cost(config.bcrypt_cost))
         writer = Writer(node, Quota(node, config.quota_bytes), turns)
         watches = Watches(node.machine, turns)
         keys = Keys(node, writer, watches, access, wall)
         members = Members(api, access)
-        auth = Auth(node.machine, writer, access, passwords)
+        auth = Auth(node.machine, writer, access, queue)
         stats = Stats(config.name, node, peers, keys, watches, access, wall)
         self._routes: dict[str, Page] = {
             "/v2/keys(|/.*)": keys.serve,
@@ -97,7 +99,7 @@ class V2Api:
     async def _serve(self, exchange: Exchange) -> None:
         try:
             await self._route(exchange)
-        except Exception as error:
+        except Exception as error:  # a record that a v3 client wrote can raise anything
             if not exchange.responder.started:
                 self._refuse(exchange, error)
             traceback.clear_frames(error.__traceback__)  # they may hold a revision of the store
@@ -141,7 +143,7 @@ class V2Api:
         while True:
             try:
                 await job()
-            except Exception as error:
+            except Exception as error:  # the job must go on once a damaged record is repaired
                 self._log.warn("cannot use v2's data in the store", error=repr(error))
                 traceback.clear_frames(error.__traceback__)
                 await asyncio.sleep(_RETRY_SECONDS)

@@ -14,14 +14,13 @@ from typing import Any
 from gauntlet.api.errors import RpcError
 from gauntlet.api.go_text import go_json
 from gauntlet.reference.apply import StateMachine
-from gauntlet.reference.server.upkeep import answer_of
-from gauntlet.reference.services.auth import Passwords
 from gauntlet.reference.steps import Steps
 from gauntlet.reference.v2.access import GUEST, ROOT, Access
 from gauntlet.reference.v2.errors import HttpError
 from gauntlet.reference.v2.exchange import Exchange, field_of
 from gauntlet.reference.v2.layout import AUTH, ROLES, USERS, Draft
 from gauntlet.reference.v2.pacing import in_turns
+from gauntlet.reference.v2.passwords import PasswordQueue
 from gauntlet.reference.v2.writer import Writer
 
 Record = dict[str, Any]
@@ -34,7 +33,9 @@ _EVERYTHING = {"kv": {"read": ["/*"], "write": ["/*"]}}
 class Auth:
     """Every refusal is an HttpError."""
 
-    def __init__(self, machine: StateMachine, writer: Writer, access: Access, passwords: Passwords) -> None:
+    def __init__(
+        self, machine: StateMachine, writer: Writer, access: Access, passwords: PasswordQueue
+    ) -> None:
         self._machine = machine
         self._writer = writer
         self._access = access
@@ -91,7 +92,7 @@ class Auth:
     async def _hash(self, password: str | None) -> str:
         if not password:
             return ""
-        hashed: bytes | RpcError = await answer_of(partial(self._passwords.hash, password))
+        hashed = await self._passwords.hash(password)
         if isinstance(hashed, RpcError):
             raise HttpError(400, hashed.message)
         return hashed.decode()

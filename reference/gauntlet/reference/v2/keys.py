@@ -42,6 +42,7 @@ class Keys:
         self._watches = watches
         self._access = access
         self._wall = wall
+        self._expire_from = EXPIRY
 
     async def serve(self, exchange: Exchange, key: str) -> None:
         """KeysError."""
@@ -107,17 +108,18 @@ class Keys:
         exchange.responder.end()
 
     async def expire_due(self) -> None:
-        """Expires a batch of keys, or waits a while if none is due."""
+        """Expires a batch of keys, or waits a while if none is due. Each batch begins after the last, so
+        entries that cannot be removed do not hold up those behind them."""
         node = self._node
-        until = self._now() - (0 if node.is_leader else FOLLOWER_DELAY * SECOND)
-        due = node.machine.store.index.live_keys(EXPIRY, expiry_key(until), BATCH) if node.leader else []
-        user = ROOT if node.machine.auth.enabled else ""  # as for leases that expire
-        commits = (self._writer.commit(user, partial(self._expire, key)) for key in due)
-        if None not in await asyncio.gather(*commits, return_exceptions=True):
+        until = expiry_key(self._now() - (0 if node.is_leader else FOLLOWER_DELAY * SECOND))
+        due = node.machine.store.index.live_keys(self._expire_from, until, BATCH) if node.leader else []
+        self._expire_from = due[-1] + b"\0" if len(due) == BATCH else EXPIRY
+        if None not in await asyncio.gather(*map(self._expire, due), return_exceptions=True):
             await asyncio.sleep(EXPIRY_INTERVAL)
 
-    def _expire(self, key: bytes, draft: Draft) -> None:
-        Tree(draft, self._now()).expire(key)
+    async def _expire(self, key: bytes) -> None:
+        user = ROOT if self._node.machine.auth.enabled else ""  # as for leases that expire
+        await self._writer.commit(user, lambda draft: Tree(draft, self._now()).expire(key))
 
     def _now(self) -> int:
         return int(self._wall() * SECOND)

@@ -24,7 +24,7 @@ async def in_turns(turns: Turns, steps: Steps[T]) -> T:
         except StopIteration as end:
             if not result.done():
                 result.set_result(end.value)
-        except Exception as error:
+        except Exception as error:  # raised again in the task that waits
             if not result.done():
                 result.set_exception(error)
 

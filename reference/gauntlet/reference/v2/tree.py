@@ -17,6 +17,7 @@ Times are nanoseconds since 1970. Nodes and events have the field names of the A
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -95,11 +96,13 @@ class Tree:
         return self._delete(change, old) if change.method == "DELETE" else self._update(change, old)
 
     def expire(self, key: bytes) -> None:
-        """Ends the node that a key of the expiry queue stands for, unless it has gone or changed since."""
+        """Ends the node that a key of the expiry queue stands for, unless it has gone or changed since,
+        or a v3 client has written something else in its place."""
         path = key[len(layout.expiry_key(0)) :].decode(errors="replace")
-        node = self._draft.get(layout.node_key(path))
-        if node and layout.expiry_key(node.get("expires", 0), path) == key:
-            self._remove("expire", node)
+        with suppress(ValueError, TypeError, LookupError, ArithmeticError, RecursionError):  # no such node
+            node = self._draft.get(layout.node_key(path))
+            if node["key"] == path and layout.expiry_key(node["expires"], path) == key:
+                self._remove("expire", node)
         self._draft.delete(key)
 
     def store(self, node: TreeNode, old: TreeNode | None = None) -> None:

@@ -40,6 +40,7 @@ BATCH = 32
 """Requests in one txn, at most."""
 _ENVELOPE_BYTES = 512  # of an entry, beside its changes
 _MAX_TICKETS = 16
+_TICKET_BYTES = len(WAITING) + 16
 
 T = TypeVar("T")
 
@@ -99,6 +100,7 @@ class Writer:
         """Who waits, and since which revision."""
         store = self._node.machine.store
         keys = store.index.live_keys(WAITING, prefix_end(WAITING), _MAX_TICKETS)
+        keys = [key for key in keys if len(key) <= _TICKET_BYTES]  # a longer one might not fit into a txn
         return {pair.key: pair.create_revision for key in keys for pair in store.range(key, b"").kvs}
 
     async def _wait_for_turn(self) -> list[bytes]:
@@ -141,7 +143,7 @@ class Writer:
             draft.put(INDEX, draft.index)
             if draft.size + _ENVELOPE_BYTES > self._node.config.max_request_bytes:
                 request.outcome, fits = errors.REQUEST_TOO_LARGE.fresh(), False
-        except Exception as error:
+        except Exception as error:  # raised again by `commit`, for this request and not for its batch
             # Its traceback would hold the draft, and so a revision, until garbage is collected.
             error.__context__ = None
             request.outcome = error.with_traceback(None)
