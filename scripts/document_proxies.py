@@ -71,8 +71,7 @@ def tables() -> str:
     for command, flags in COMMANDS.items():
         lines += [f"### {command} start", "", "| flag | default | what it does |", "|---|---|---|"]
         for flag in flags.values():
-            words = f"**Refused:** {flag.refused}." if flag.refused else flag.words
-            lines.append(f"| `--{flag.name}` | {flag.default and f'`{flag.default}`'} | {words} |")
+            lines.append(f"| `--{flag.name}` | {flag.default and f'`{flag.default}`'} | {flag.words} |")
         lines.append("")
     return "\n".join(lines).rstrip()
 

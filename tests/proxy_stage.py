@@ -16,8 +16,17 @@ from typing import Any
 
 import support
 from gauntlet.harness.client import EtcdClient
+from gauntlet.proxy.flags import COMMANDS
+from gauntlet.reference.server.flags import parse
+from gauntlet.reference.server.log import Logger
+from gauntlet.reference.server.settings import FlagValues
 
 Case = Callable[["Stage"], Coroutine[Any, Any, None]]
+QUIET = Logger("fatal")
+
+
+def flags(*arguments: str) -> FlagValues:
+    return FlagValues(parse(arguments, {}, COMMANDS["grpc-proxy"]), COMMANDS["grpc-proxy"])
 
 
 def case(etcd_fails: str = "") -> Callable[[Case], Callable[[Stage], None]]:

@@ -25,6 +25,7 @@ from gauntlet.harness.known import known_to
 from gauntlet.harness.member_logs import check_logs
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.rundir import INTERRUPTED, RunDirectory, RunDirectoryError
+from gauntlet.harness.target_spec import without_proxy
 from gauntlet.harness.undecided import why_undecided
 from gauntlet.harness.versions import gauntlet_version
 from gauntlet.workloads.known_bugs import recognise
@@ -86,7 +87,7 @@ def judge(directory: RunDirectory, tell: Tell = quietly, strict: bool | None = N
     left_out = (stored.get("schedule") or {}).get("refused") or {}
     faults = {**summarize_faults(directory.faults()), "left_out": left_out}
     logs = check_logs(directory.members, run.known)
-    if not plan.target.startswith("endpoints:"):  # whose logs nobody shows us
+    if not without_proxy(plan.target).startswith("endpoints:"):  # whose logs nobody shows us
         found.append(logs)
     found += [
         check_faults(faults, members),
@@ -139,7 +140,7 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
     if not (plan.strict if strict is None else strict):
         run.known = recognise(known_to(plan, (stored.get("versions") or {}).get("members") or {}))
     run.leader_changes = directory.leader_changes()
-    run.direct = not plan.target.startswith("endpoints:")
+    run.direct = not without_proxy(plan.target).startswith("endpoints:")
     return run
 
 

@@ -6,13 +6,14 @@ import re
 from collections.abc import Mapping
 
 from gauntlet.harness.plan import Plan
+from gauntlet.harness.target_spec import without_proxy
 from gauntlet.workloads.known_bugs import KnownBug, affecting
 
 
 def known_to(plan: Plan, versions: Mapping[str, str]) -> list[KnownBug]:
     """versions: member -> version, at the start. Faults may install the others that the target names. Only
     etcd is excused by them, not our node, nor a store that tells etcd's version."""
-    target = re.sub(r"^proxy:((grpc|gateway)[^:]*:)?", "", plan.target)
+    target = without_proxy(plan.target)
     if not target.startswith(("etcd:", "docker:", "endpoints:")):
         return []
     named = re.findall(r"\d+\.\d+\.\d+", target) if target.startswith("etcd:") else ()

@@ -11,6 +11,7 @@ from typing import Any, Self
 
 from gauntlet.harness.config import applies_here
 from gauntlet.harness.errors import HarnessError, unknown
+from gauntlet.harness.target_spec import without_proxy
 
 DEFAULT_FAULTS = "all"
 LEAST_DURATION = 0.5  # seconds
@@ -73,7 +74,7 @@ class Plan:
         for flag in self.flags:
             if not self.for_member(flag)[1].startswith("-"):
                 raise PlanError(f"--flag takes a flag or MEMBER:FLAG, not {flag!r}")
-        ours = not self.target.startswith("endpoints:")
+        ours = not without_proxy(self.target).startswith("endpoints:")
         if self.credentials and ours:
             raise PlanError("--credentials is for --target endpoints:..., whose members are not ours")
         if (self.tls or self.auth) and not ours:

@@ -34,6 +34,7 @@ from gauntlet.harness.plan import SIMULATED, NotPossible, Plan, PlanError
 from gauntlet.harness.play import Play
 from gauntlet.harness.report import write_report
 from gauntlet.harness.rundir import COMPLETE, FAILED, INTERRUPTED, RUNNING, RUNS, RunDirectory
+from gauntlet.harness.target_spec import without_proxy
 from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.data import remove_data
 from gauntlet.harness.versions import versions
@@ -126,7 +127,7 @@ def default_directory(plan: Plan, parent: Path = RUNS) -> Path:
 
 def on_keys_of_its_own(plan: Plan) -> Plan:
     """Somebody's cluster is not empty, and not for us alone: there every run has keys that nobody used."""
-    if plan.target.startswith("endpoints:") and plan.prefix == Plan().prefix:
+    if without_proxy(plan.target).startswith("endpoints:") and plan.prefix == Plan().prefix:
         return dataclasses.replace(plan, prefix=f"{plan.prefix}/{secrets.token_hex(6)}")
     return plan
 
@@ -156,7 +157,7 @@ def planned_faults(plan: Plan, target: Target) -> FaultPlan:
 def target_options(plan: Plan, members: Path, observer: Observer | None = None) -> TargetOptions:
     kinds = taken(plan.workload, plan.clients, plan.seed)
     wanted = (
-        () if plan.target.startswith("command:") else dict.fromkeys(kinds)
+        () if without_proxy(plan.target).startswith("command:") else dict.fromkeys(kinds)
     )  # that takes no flags of etcd's
     flags = [flag for kind in wanted for flag in kind.flags(Swarm(plan.seed))]
     env: dict[str, str] = {}

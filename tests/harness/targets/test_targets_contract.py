@@ -54,12 +54,13 @@ TARGETS: dict[str, tuple[Callable[[], str], bool]] = {  # name -> its words, wit
     "etcd gateway": (lambda: f"proxy:gateway@{support.etcd()}:reference", False),
     "mixed": (mixed, False),
     "docker": (lambda: f"docker:{support.etcd()}", False),
+    "proxy docker": (lambda: f"proxy:docker:{support.etcd()}", False),
 }
 
 
 def marked(name: str) -> Any:
     marks = [] if name == "simulated" else [pytest.mark.chaos]
-    if name in ("etcd", "mixed", "docker", "gateway", "etcd proxy", "etcd gateway"):
+    if name in ("etcd", "mixed", "docker", "proxy docker", "gateway", "etcd proxy", "etcd gateway"):
         marks = [pytest.mark.upstream, pytest.mark.slow]
     return pytest.param(name, marks=marks)
 
@@ -67,13 +68,13 @@ def marked(name: str) -> Any:
 @pytest.mark.parametrize("name", [marked(name) for name in TARGETS])
 def test_a_target(name: str, tmp_path: Path, run: Run, request: pytest.FixtureRequest) -> None:
     spec, tls = TARGETS[name]
-    if name == "docker":
+    if "docker" in name:
         request.getfixturevalue("daemon")
     options = TargetOptions(
         tmp_path / "members",
-        toxiproxy="auto" if name == "docker" else "embedded",
+        toxiproxy="auto" if "docker" in name else "embedded",
         tls=tls,
-        flags=PATIENT if name == "docker" else (),
+        flags=PATIENT if "docker" in name else (),
         start_timeout=200.0,
     )
 

@@ -262,7 +262,7 @@ async def test_the_cache_follows_writes_that_bypass_it(stage: Stage) -> None:
 
 @case(etcd_fails="its cache answers anybody")
 async def test_nobody_gains_rights_from_another_caller(stage: Stage) -> None:
-    proxy = stage.start_proxy(stage.start_member().address)
+    proxy = stage.start_proxy(stage.start_member().address, "--debug")
     root, reader, stranger = [await stage.connect(proxy) for _ in range(3)]
     for name in ("root", "reader"):
         await call(root, "UserAdd", name=name, password="pw")
@@ -283,6 +283,7 @@ async def test_nobody_gains_rights_from_another_caller(stage: Stage) -> None:
         refused = await reader.watch(pb.WatchRequest(create_request={"key": b"secret"}))
         assert "permission denied" in (await refused.receive()).cancel_reason
     assert json.loads(proxy.page("/health"))["health"] == "true"
+    assert "PERMISSION_DENIED" in proxy.log.read_text()
 
 
 # Other calls.
@@ -294,6 +295,15 @@ async def test_an_empty_operation_is_refused(stage: Stage) -> None:
     with pytest.raises(RpcError) as refusal:
         await call(await stage.connect(proxy), "Txn", success=[{}])
     assert refusal.value == errors.KEY_NOT_FOUND
+
+
+@case(etcd_fails="it writes a key that it does not own twice")
+async def test_a_put_with_leasing_is_applied_once(stage: Stage) -> None:
+    client = await stage.connect(
+        stage.start_proxy(stage.member.address, "--experimental-leasing-prefix=own/")
+    )
+    await client.put(b"once", b"")
+    assert (await (await stage.connect(stage.member)).get(b"once")).kvs[0].version == 1
 
 
 @case(etcd_fails="it turns the code into Unknown")
@@ -359,6 +369,8 @@ async def test_registration_pages_and_limits(stage: Stage) -> None:
     while len(members := (await client.member_list()).members) < 2:  # noqa: ASYNC110 - only asking tells
         await asyncio.sleep(0.02)
     assert {member.clientURLs[0] for member in members} == {one.address, other.address}
+    (entry,) = (await client.get(f"proxies/{one.address}".encode())).kvs
+    assert (await call(client, "LeaseTimeToLive", ID=entry.lease)).grantedTTL == 600
     await support.until(lambda: "MemberList" in other.log.read_text())
     await support.until(lambda: "started gRPC proxy" in one.log.read_text())
     for address in (one.address, pages):

@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import gzip
+import hashlib
+import json
 import re
+import signal
 import ssl
 import subprocess
 import sys
@@ -26,30 +30,28 @@ from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
 from gauntlet.api.srv import Endpoint
+from gauntlet.api.wire.http1_client import fetch
 from gauntlet.api.wire.http2_client import Http2Channel
 from gauntlet.api.wire.server import Limits, Server
 from gauntlet.api.wire.types import Method
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.known import known_to
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.targets import TargetOptions, TargetSpecError, certificates, create_target
-from gauntlet.proxy import cache, calls, endpoints, server, tls
+from gauntlet.harness.targets import certificates
+from gauntlet.proxy import cache, calls, endpoints, namespace, server, tls
 from gauntlet.proxy.cluster import MEMBER_LIST, RANGE, WATCH
 from gauntlet.proxy.flags import COMMANDS
 from gauntlet.proxy.gateway import Gateway
 from gauntlet.proxy.leases import KEEP_ALIVE
-from gauntlet.reference.server.flags import UsageError, parse
+from gauntlet.reference.server.flags import UsageError
 from gauntlet.reference.server.log import Logger
 from gauntlet.reference.server.main import main
-from gauntlet.reference.server.settings import FlagValues
+from google.protobuf.empty_pb2 import Empty
+from google.protobuf.unknown_fields import UnknownFieldSet
+from proxy_stage import QUIET, flags
 from silent_peer import HELLO, PING, silent_peer
 
-QUIET = Logger("fatal")
 PUT = "/etcdserverpb.KV/Put"
-
-
-def flags(*arguments: str) -> FlagValues:
-    return FlagValues(parse(arguments, {}, COMMANDS["grpc-proxy"]), COMMANDS["grpc-proxy"])
 
 
 class Scripted:
@@ -348,6 +350,128 @@ def test_a_silent_member_is_pinged_and_dropped(monkeypatch: pytest.MonkeyPatch) 
     asyncio.run(run())
 
 
+@pytest.mark.parametrize("permitted", [True, False])
+def test_pings_without_a_call(permitted: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(server, "PING_SECONDS", 0.0)
+    options = (
+        f"--permit-without-stream={permitted}",
+        "--dial-keepalive-time=20ms",
+        "--dial-keepalive-timeout=20ms",
+    )
+
+    async def run() -> None:
+        async with silent_peer() as (address, lifetimes):
+            cluster = await server._cluster(flags("--endpoints", address, *options), QUIET)
+            (await cluster.stream(WATCH, ())).cancel()
+            dropped = asyncio.create_task(lifetimes.get())
+            await asyncio.wait([dropped], timeout=support.DEADLINE if permitted else 0.2)
+            assert dropped.done() == permitted
+            await cluster.close()
+
+    asyncio.run(run())
+
+
+async def page(client: EtcdClient, path: str) -> Any:
+    return await fetch(f"http://{client.endpoint}", path, timeout=support.DEADLINE)
+
+
+@scripted("--enable-pprof")
+async def test_profiles(member: Scripted, client: EtcdClient) -> None:
+    held = []
+
+    def busy() -> None:
+        held.append(bytes(1000))
+        hashlib.pbkdf2_hmac("sha256", b"", b"", 10_000)
+
+    for name, expected in (("profile", b".busy"), ("heap", b"test_proxy_parts.py:")):
+        body = b""
+        while expected not in body:
+            taking = asyncio.create_task(page(client, f"/debug/pprof/{name}?seconds=0.05&debug=1"))
+            await support.until(lambda task=taking: busy() or task.done())
+            body = taking.result().body
+    profile = Empty.FromString(gzip.decompress((await page(client, "/debug/pprof/goroutine")).body))
+    strings = [field.data for field in UnknownFieldSet(profile) if field.field_number == 6]
+    assert strings[:3] == [b"", b"tasks", b"count"]
+    assert b"Cluster.check_health" in strings
+    for path, status in {"": 200, "cmdline": 200, "trace": 404, "heap?seconds=nan": 400}.items():
+        assert (await page(client, f"/debug/pprof/{path}")).status == status
+    both = [asyncio.create_task(page(client, "/debug/pprof/profile?seconds=600")) for _ in range(2)]
+    assert (await next(asyncio.as_completed(both))).status == 500
+    for task in both:
+        task.cancel()
+    await support.until(lambda: signal.getitimer(signal.ITIMER_PROF) == (0, 0), "the end of sampling")
+
+
+@scripted("--advertise-client-url=proxy:1")
+async def test_the_pages_and_the_member_list_of_a_plain_proxy(member: Scripted, client: EtcdClient) -> None:
+    assert [each.clientURLs for each in (await client.member_list()).members] == [["proxy:1"]]
+    metrics = (await page(client, "/proxy/metrics")).body.decode()
+    assert set(re.findall(r"^etcd_grpc_proxy_(\w+)_total ", metrics, re.MULTILINE)) == {
+        *("cache_keys", "cache_hits", "cache_misses", "watchers_coalescing", "events_coalescing")
+    }
+    assert 'grpc_server_started_total{grpc_method="MemberList"' in metrics
+    for path in ("/debug/pprof/", "/v3/kv/range"):
+        assert (await page(client, path)).status == 404
+    health = asyncio.create_task(page(client, "/health"))
+    request, reply = await member.next()
+    reply(errors.NO_LEADER)
+    assert (request.serializable, (await health).status) == (False, 503)
+
+
+@scripted("--namespace=app/", "--max-send-bytes=100")
+async def test_a_request_is_measured_before_it_is_walked(member: Scripted, client: EtcdClient) -> None:
+    with pytest.raises(RpcError, match="larger than max"):  # only with its prefix
+        await client.put(bytes(98), b"")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.delattr(namespace.Namespace, "add")
+        with pytest.raises(RpcError, match="larger than max"):
+            await client.call("/etcdserverpb.KV/Txn", pb.TxnRequest(compare=[{"key": b"k"}] * 100))
+
+
+@scripted("--resolver-prefix=proxies", "--resolver-ttl=60")
+async def test_the_member_list_skips_what_is_no_registration(member: Scripted, client: EtcdClient) -> None:
+    listing = asyncio.create_task(client.member_list())
+    inner = "[" * 100_000, '{"name":"good"}'
+    values = [inner[0], *(json.dumps({"Addr": "a:1", "Metadata": each}) for each in inner)]
+    (await member.next())[1](pb.RangeResponse(kvs=[{"value": value.encode()} for value in values]))
+    assert [each.name for each in (await listing).members] == ["good"]
+
+
+@scripted()
+async def test_a_watch_from_the_past_joins_at_a_progress_notification(
+    member: Scripted, client: EtcdClient
+) -> None:
+    stream = await client.watch()
+    shared = await create(member, stream, b"k", 5)
+    await stream.send(pb.WatchRequest(create_request={"key": b"k", "start_revision": 2}))
+    _, own = await member.next()
+    own.send(told(5, created=True))
+    await stream.receive()
+    assert not own.context.cancelled
+    own.send(told(5))
+    await support.until(lambda: own.context.cancelled or shared.context.cancelled)
+
+
+@scripted()
+async def test_renewals_with_other_credentials_have_their_own_stream(
+    member: Scripted, client: EtcdClient
+) -> None:
+    async with EtcdClient(client.endpoint, timeout=support.DEADLINE, metadata=[("token", "t")]) as user:
+        streams = [await each.lease_keep_alive(1) for each in (client, user)]
+        assert {(await member.next())[1].context.metadata.get("token") for _ in streams} == {None, "t"}
+
+
+def test_the_versions_and_cipher_suites_for_clients(tmp_path: Path) -> None:
+    auto = f"--data-dir={tmp_path}", "--auto-tls"
+    newest = tls.for_clients(flags(*auto, "--tls-min-version=TLS1.3"), QUIET)
+    assert newest.minimum_version == ssl.TLSVersion.TLSv1_3
+    one = tls.for_clients(
+        flags(*auto, "--listen-cipher-suites=TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"), QUIET
+    )
+    names = [each["name"] for each in one.get_ciphers() if each["protocol"] != "TLSv1.3"]
+    assert names == ["ECDHE-ECDSA-AES128-GCM-SHA256"]
+
+
 def test_the_options_of_a_self_signed_certificate(tmp_path: Path) -> None:
     options = "--auto-tls", "--self-signed-cert-validity=3", "--tls-max-version=TLS1.2"
     context = tls.for_clients(flags(f"--data-dir={tmp_path}", *options), QUIET)
@@ -378,9 +502,6 @@ def test_a_certificate_that_names_a_user_is_refused(tmp_path: Path, monkeypatch:
         ("gateway start --endpoints=localhost:23790", "own --listen-addr"),
         ("gateway start --listen-addr=:9 --endpoints=127.0.0.1:9", "own --listen-addr"),
         ("grpc-proxy start --endpoints=", "is empty"),
-        ("grpc-proxy start --enable-pprof", "only the default"),
-        ("grpc-proxy start --permit-without-stream", "only the default"),
-        ("grpc-proxy start --experimental-leasing-prefix=a", "only the default"),
         ("grpc-proxy start --resolver-ttl=5", "together"),
         ("grpc-proxy start --trusted-ca-file=ca", "needs --cert-file"),
         ("grpc-proxy start --cacert=/nowhere", "cannot use"),
@@ -391,6 +512,7 @@ def test_bad_arguments(
     command: str, complaint: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(Logger, "relay", lambda _: None)  # it would take over pytest's logging
+    monkeypatch.setenv("ETCD_HELP", "true")  # the environment is not read
     assert main(command.split()) == 2
     assert complaint in capsys.readouterr().err
 
@@ -406,10 +528,7 @@ def test_the_flags_are_etcds(command: str) -> None:
         assert flag.default in ([default[1].strip('"[]')] if default else ["", "0", "0s", "false"]), name
 
 
-def test_the_words_of_the_target(tmp_path: Path) -> None:
-    for spec in ("proxy:", "proxy:simulated", "proxy:tcp:reference", "proxy:grpc@new:reference"):
-        with pytest.raises(TargetSpecError):
-            create_target(spec, TargetOptions(tmp_path))
+def test_known_bugs_are_those_of_the_members() -> None:
     assert known_to(Plan(target="proxy:gateway:etcd:3.7.4"), {})
     assert not known_to(Plan(target="proxy:grpc@/bin/etcd:reference"), {"m1": "3.7.4"})
 

@@ -158,7 +158,7 @@ class Calls:
         except RpcError as error:
             code = error.code
             end(error)
-        except Exception:
+        except Exception:  # a defect: the client gets an answer, and the loop logs it
             code = DEFECT.code
             end(DEFECT)
             raise

@@ -3,7 +3,7 @@ from them."""
 
 from __future__ import annotations
 
-from gauntlet.reference.server.flags import read_table
+from gauntlet.reference.server.flags import CONNECTION_ROWS, read_table
 
 _BOTH = """
 General
@@ -28,13 +28,13 @@ _GATEWAY = """
     How long to wait before an endpoint that failed is checked again.
 """
 
-_GRPC_PROXY = """
+_GRPC_PROXY = f"""
   namespace string
     A prefix for all keys, locks and elections. Clients do not see it.
   experimental-serializable-ordering bool false
     Never answers a serializable read from a revision older than one already answered.
   experimental-leasing-prefix string
-    Where etcd's proxy records which keys it owns.
+    Answers linearizable reads of the keys that this proxy owns, and records owners under this prefix.
 
 Connections to members
   endpoints-auto-sync-interval duration 0s
@@ -44,7 +44,7 @@ Connections to members
   dial-keepalive-timeout duration 20s
     How long the member may take to answer that ping.
   permit-without-stream bool false
-    Whether to ping while no call is open.
+    Also pings while no call is open. A member may then hang up, and is dialed again for the next call.
   max-send-bytes int 1572864
     The largest unary request that is passed on; 0 means 2 MiB.
   max-recv-bytes int 2147483647
@@ -59,14 +59,7 @@ Connections to members
     Accepts any certificate from a member. For tests.
 
 Connections from clients
-  max-concurrent-streams int 4294967295
-    How many calls a connection may have open.
-  grpc-keepalive-min-time duration 5s
-    Clients that ping more often than this are disconnected.
-  grpc-keepalive-interval duration 2h0m0s
-    After how long a silence a client is pinged; 0s is never.
-  grpc-keepalive-timeout duration 20s
-    How long a client may take to answer that ping.
+{CONNECTION_ROWS}
   cert-file string
     The certificate shown to clients.
   key-file string
@@ -104,16 +97,10 @@ Monitoring
   experimental-enable-grpc-logging bool false
     Logs every call with its method, client and status, but not its content.
   enable-pprof bool false
-    Profiles of the running program.
+    Serves profiles of the proxy below /debug/pprof/ on --listen-addr.
 """
 
-_REFUSED = {
-    "enable-pprof": "pprof profiles Go programs",
-    "experimental-leasing-prefix": "the leasing protocol of etcd's Go client is not implemented",
-    "permit-without-stream": "members disconnect clients that ping without an open call",
-}
-
 COMMANDS = {
-    "gateway": read_table(_BOTH + _GATEWAY, _REFUSED),
-    "grpc-proxy": read_table(_BOTH + _GRPC_PROXY, _REFUSED),
+    "gateway": read_table(_BOTH + _GATEWAY, {}),
+    "grpc-proxy": read_table(_BOTH + _GRPC_PROXY, {}),
 }

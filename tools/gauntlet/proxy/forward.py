@@ -29,14 +29,20 @@ class Forwarder:
         self._max_request = int(flags.text("max-send-bytes")) or 2 << 20
         self._max_response = int(flags.text("max-recv-bytes")) or math.inf
         self._ordered = flags.truth("experimental-serializable-ordering")
-        self._revision = 0  # the newest that was answered
+        self.revision = 0  # the newest that was answered
         self._cache = Cache(asyncio.get_running_loop().time)
         metrics.cache_keys.set_function(self._cache.__len__)
 
+    def admit(self, request: Message) -> None:
+        """RpcError if it is too large. To be asked before anything walks through a request."""
+        _check_size(request, self._max_request, "trying to send")
+
     async def unary(self, path: str, request: Message, metadata: Metadata = ()) -> Any:
         """The response, or RpcError. Changes the request."""
-        self._namespace.add(request)
-        _check_size(request, self._max_request, "trying to send")
+        self.admit(request)
+        if self._namespace.prefix:
+            self._namespace.add(request)
+            self.admit(request)
         if not (isinstance(request, pb.RangeRequest) and request.serializable):
             try:
                 return await self._ask(path, request, metadata)
@@ -58,14 +64,14 @@ class Forwarder:
                 for read in reads:
                     read.serializable = False
                 response = await self._cluster.call(path, request, metadata)
-            self._revision = max(self._revision, response.header.revision)
+            self.revision = max(self.revision, response.header.revision)
         _check_size(response, self._max_response, "grpc: received")
         self._namespace.remove(response)
         return response
 
     def _in_order(self, response: Any) -> bool:
         """The first response never is: what the proxy answered before a restart is not known."""
-        return not self._ordered or 0 < self._revision <= response.header.revision
+        return not self._ordered or 0 < self.revision <= response.header.revision
 
     async def stream(self, path: str, client: Client) -> None:
         """A stream of responses, read from the member no faster than the client takes them."""

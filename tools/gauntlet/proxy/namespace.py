@@ -30,21 +30,21 @@ class Namespace:
     """Changes messages in place."""
 
     def __init__(self, prefix: bytes) -> None:
-        self._prefix = prefix
+        self.prefix = prefix
 
     def add(self, request: Message) -> None:
         """RpcError for an empty key, which the member could no longer recognize."""
-        for message, field in _keys(request) if self._prefix else ():
+        for message, field in _keys(request) if self.prefix else ():
             value = getattr(message, field)
             if field == "key" and not value:
                 raise errors.EMPTY_KEY.fresh()
             if field == "range_end" and value == _TO_THE_END:
-                message.range_end = prefix_end(self._prefix)
+                message.range_end = prefix_end(self.prefix)
             elif value or field == "name":
-                setattr(message, field, self._prefix + value)
+                setattr(message, field, self.prefix + value)
 
     def remove(self, response: Message) -> None:
-        prefix = self._prefix
+        prefix = self.prefix
         for message, field in _keys(response) if prefix else ():
             if field == "keys":
                 message.keys[:] = [key.removeprefix(prefix) for key in message.keys if key.startswith(prefix)]

@@ -8,6 +8,7 @@ import ssl
 
 from gauntlet.api.wire.http1_client import HttpClientError, fetch
 from gauntlet.api.wire.http_types import HttpRequest, HttpResponder, send_error
+from gauntlet.proxy import pprof
 from gauntlet.proxy.cluster import Cluster
 from gauntlet.proxy.endpoints import DIAL_SECONDS
 from gauntlet.proxy.metrics import Metrics
@@ -25,6 +26,19 @@ class Pages:
         self._tls = tls
         self._metrics = metrics
         self._tasks = tasks
+        self._profiles = pprof.Profiles()
+
+    def with_profiles(self, request: HttpRequest, responder: HttpResponder) -> None:
+        """The handler for --enable-pprof."""
+        if not f"{request.path}/".startswith(f"{pprof.PATH}/"):
+            self(request, responder)
+            return
+        task = self._tasks.start(self._profiles.serve(request, responder))
+
+        def cancel() -> None:
+            task.cancel()
+
+        responder.on_close(cancel)
 
     def __call__(self, request: HttpRequest, responder: HttpResponder) -> None:
         if request.path == "/proxy/metrics":

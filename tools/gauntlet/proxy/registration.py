@@ -43,7 +43,7 @@ class Registration:
         if self.prefix:
             request = pb.RangeRequest(key=f"{self.prefix}/".encode(), range_end=f"{self.prefix}0".encode())
             for pair in (await self._call(RANGE, request, metadata)).kvs:
-                with suppress(ValueError, LookupError, TypeError):  # somebody else's key
+                with suppress(ValueError, LookupError, TypeError, RecursionError):  # somebody else's key
                     entry = json.loads(pair.value)
                     name = json.loads(entry["Metadata"])["name"]
                     response.members.append(pb.Member(name=name, clientURLs=[entry["Addr"]]))

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import math
 import os
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 
 from gauntlet.api.messages import services
+from gauntlet.api.wire.client_connection import Metadata
 from gauntlet.api.wire.http2_client import PING_SECONDS, Http2Channel
 from gauntlet.api.wire.server import Limits, Server
 from gauntlet.api.wire.types import Method
@@ -19,6 +20,7 @@ from gauntlet.proxy.endpoints import as_url, find
 from gauntlet.proxy.forward import Forwarder
 from gauntlet.proxy.leader import LeaderMonitor
 from gauntlet.proxy.leases import KEEP_ALIVE, KeepAlives, Renewer
+from gauntlet.proxy.leasing import Leasing
 from gauntlet.proxy.metrics import Metrics
 from gauntlet.proxy.namespace import Namespace
 from gauntlet.proxy.pages import Pages
@@ -28,6 +30,7 @@ from gauntlet.proxy.watches import Watches
 from gauntlet.reference.server.flags import UsageError
 from gauntlet.reference.server.log import Logger
 from gauntlet.reference.server.settings import FlagValues
+from google.protobuf.message import Message
 
 GRACE_SECONDS = 1.0  # for calls under way when the proxy stops
 MESSAGE_BYTES = 4 << 20  # what a gRPC server takes by default
@@ -49,7 +52,8 @@ async def serving(flags: FlagValues, log: Logger) -> AsyncIterator[None]:
         metrics = Metrics()
         pages = Pages(cluster, tls.for_members(flags), metrics, tasks)
         methods = _methods(cluster, metrics, tasks, flags, log)
-        servers = {"listen-addr": Server(methods, pages, limits=_limits(flags))}
+        handler = pages.with_profiles if flags.truth("enable-pprof") else pages
+        servers = {"listen-addr": Server(methods, handler, limits=_limits(flags))}
         if flags.text("metrics-addr"):
             servers["metrics-addr"] = Server({}, pages)
         for flag, server in servers.items():
@@ -69,9 +73,9 @@ async def _cluster(flags: FlagValues, log: Logger) -> Cluster:
     endpoints = await find(flags, "https" if secure else "http", secure, log)
     silence = max(flags.seconds("dial-keepalive-time") or math.inf, PING_SECONDS)
     keepalive = silence, flags.seconds("dial-keepalive-timeout") or math.inf
-    return Cluster(
-        [each.url for each in endpoints], partial(Http2Channel, tls=secure, keepalive_seconds=keepalive), log
-    )
+    idle = flags.truth("permit-without-stream")
+    dial = partial(Http2Channel, tls=secure, keepalive_seconds=keepalive, ping_idle=idle)
+    return Cluster([each.url for each in endpoints], dial, log)
 
 
 def _methods(
@@ -90,6 +94,11 @@ def _methods(
     registration = Registration(forwarder, flags, log)
     if registration.prefix:
         tasks.start(registration.keep(Renewer(cluster, (), tasks)))
+    unary: Callable[[str, Message, Metadata], Awaitable[Message]] = forwarder.unary
+    if prefix := os.fsencode(flags.text("experimental-leasing-prefix")):
+        leasing = Leasing(prefix, cluster, namespace, forwarder)
+        tasks.start(leasing.run(log))
+        unary = leasing.unary
     methods = {}
     for path, method in services.items():
         if path in shared:
@@ -97,7 +106,7 @@ def _methods(
         elif path == MEMBER_LIST and registration.address:
             methods[path] = calls.unary(method, registration.member_list)
         elif method.unary:
-            methods[path] = calls.unary(method, partial(forwarder.unary, path))
+            methods[path] = calls.unary(method, partial(unary, path))
         else:
             methods[path] = calls.streaming(method, partial(forwarder.stream, path))
     return methods

@@ -118,7 +118,7 @@ class Watches:
         try:
             stream.post(pb.WatchRequest(create_request=create).SerializeToString())
             return stream, await _receive(stream)
-        except BaseException:
+        except BaseException:  # cancellation too: nobody else has the stream yet
             stream.cancel()
             raise
 

@@ -8,7 +8,7 @@ Rules:
    that wait take turns, one frame each.
 2. A stream's window is opened again as its messages arrive, unless WINDOW bytes of them wait for a reader.
 3. While calls are open, a connection that was silent for `ping_seconds` is pinged, and given up when it stays
-   silent for `pong_seconds` more.
+   silent for `pong_seconds` more. With `ping_idle`, this goes on after the last call.
 4. What a connection sends in one turn of the event loop is one write, but for long messages.
 """
 
@@ -365,9 +365,10 @@ class ClientStream(_Call):
 class ClientConnection:
     """One connection: `takes_calls` from the server's SETTINGS until it is lost or says goodbye."""
 
-    def __init__(self, loop: Loop, ping_seconds: float, pong_seconds: float) -> None:
+    def __init__(self, loop: Loop, ping_seconds: float, pong_seconds: float, ping_idle: bool = False) -> None:
         self._ping_seconds = ping_seconds
         self._pong_seconds = pong_seconds
+        self._ping_idle = ping_idle
         self.loop = loop
         self.settled: Future[None] = self.loop.create_future()
         self.takes_calls = False
@@ -706,7 +707,7 @@ class ClientConnection:
     def _check_silence(self) -> None:
         """A timer runs while calls are open, and asks the server for a sign of life when it was silent."""
         self._timer = None
-        if not self._streams:
+        if not self._streams and not (self._ping_idle and self.takes_calls):
             return
         silent = self.loop.time() - self._heard
         if silent < self._ping_seconds:

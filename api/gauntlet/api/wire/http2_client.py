@@ -47,11 +47,14 @@ class Http2Channel:
         server_name: str | None = None,
         connect_seconds: float = CONNECT_SECONDS,
         keepalive_seconds: tuple[float, float] = (PING_SECONDS, PONG_SECONDS),
+        ping_idle: bool = False,
     ) -> None:
         """`tls` is for the schemes with an s; `server_name` is expected in the certificate instead of the
-        endpoint's host. `keepalive_seconds` are the silence before a ping, and the wait for its answer."""
+        endpoint's host. `keepalive_seconds` are the silence before a ping, and the wait for its answer.
+        `ping_idle`: whether to ping between calls too."""
         self._connect_seconds = connect_seconds
         self._keepalive_seconds = keepalive_seconds
+        self._ping_idle = ping_idle
         self._origin = Origin.parse(endpoint)
         self._tls = (tls or ssl.create_default_context()) if self._origin.scheme.endswith("s") else None
         if self._tls is not None:
@@ -158,7 +161,7 @@ class Http2Channel:
 
     async def _dial(self, dialed: asyncio.Future[_Connection | RpcError]) -> None:
         """One attempt. Its outcome is a value, for perhaps nobody waits for it any more."""
-        connection = _Connection(*self._keepalive_seconds)
+        connection = _Connection(*self._keepalive_seconds, self._ping_idle)
         try:
             async with asyncio.timeout(self._connect_seconds):
                 await self._open(connection)
@@ -193,8 +196,8 @@ class Http2Channel:
 class _Connection(ClientConnection, asyncio.Protocol):
     """A connection that asyncio drives, on which several tasks may wait for room."""
 
-    def __init__(self, ping_seconds: float, pong_seconds: float) -> None:
-        super().__init__(asyncio.get_running_loop(), ping_seconds, pong_seconds)
+    def __init__(self, ping_seconds: float, pong_seconds: float, ping_idle: bool) -> None:
+        super().__init__(asyncio.get_running_loop(), ping_seconds, pong_seconds, ping_idle)
 
     async def wait_for_end(self) -> None:
         """Until a call ends, or all do with the connection."""

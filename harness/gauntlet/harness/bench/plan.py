@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.target_spec import without_proxy
 
 AUTO, NONE = "auto", "none"
 LEADER, SPREAD = "leader", "spread"
@@ -94,7 +95,7 @@ def option(name: str) -> str:
 
 def split_target(target: str) -> tuple[str, tuple[str, ...]]:
     """`etcd:3.7.4 --snapshot-count=1000` is a target and flags for its members. A command line is one."""
-    if target.startswith("command:"):
+    if without_proxy(target).startswith("command:"):
         return target, ()
     spec, *flags = shlex.split(target)
     return spec, tuple(flags)

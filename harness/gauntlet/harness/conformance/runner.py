@@ -20,6 +20,7 @@ from gauntlet.harness.conformance.case import Case, Needs
 from gauntlet.harness.conformance.expect import Mismatch, words
 from gauntlet.harness.conformance.known import known
 from gauntlet.harness.conformance.talk import Exchange, Place, Talk
+from gauntlet.harness.target_spec import without_proxy
 from gauntlet.harness.targets.base import TargetError
 
 JOBS = 4
@@ -234,7 +235,7 @@ async def run_suite(
     chosen = list(cases)
     specs = [target] if against is None else [target, against]
     work = deque(shares(chosen))
-    if any(spec.startswith("endpoints:") for spec in specs):
+    if any(without_proxy(spec).startswith("endpoints:") for spec in specs):
         jobs = 1
     results: dict[str, Result] = {}
     with tempfile.TemporaryDirectory(prefix="gauntlet-conformance-") as scratch:

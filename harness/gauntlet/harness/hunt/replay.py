@@ -30,6 +30,7 @@ from gauntlet.harness.plan import Plan
 from gauntlet.harness.recorder import RunClock
 from gauntlet.harness.rundir import RunDirectory, read_lines
 from gauntlet.harness.store_watch import StoreWatch
+from gauntlet.harness.target_spec import without_proxy
 from gauntlet.harness.targets import TargetError, TargetOptions, create_target
 from gauntlet.harness.targets.cluster import LocalCluster
 from gauntlet.harness.targets.programs import MemberPlan
@@ -88,7 +89,7 @@ class Bench:
 
     def __init__(self, plan: Plan, folder: Path) -> None:
         """TargetError where the target is no program that we can start."""
-        target = create_target(plan.target, TargetOptions(folder, nodes=1))
+        target = create_target(without_proxy(plan.target), TargetOptions(folder, nodes=1))
         if not isinstance(target, LocalCluster):
             raise TargetError(f"{plan.target} is no program of ours to start")
         target.prepare()

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.init import wheel
+from gauntlet.harness.target_spec import without_proxy
 from gauntlet.harness.targets import TargetOptions, create_target
 
 TEMPLATES = Path(__file__).with_name("templates")
@@ -32,7 +33,8 @@ def init(repository: Path, target: str, ci: str | None, source: str | None) -> i
 
     HarnessError for a file that cannot be written and, before any is, for a malformed target.
     """
-    toxiproxy = "IMAGE" if target.startswith("docker:") else "auto"  # this machine need not have one
+    # This machine need not have one.
+    toxiproxy = "IMAGE" if without_proxy(target).startswith("docker:") else "auto"
     create_target(target, TargetOptions(Path(), toxiproxy=toxiproxy))
     ci = ci or ("gitlab" if (repository / PIPELINE).exists() else "github")
     for name, content in dict(_files(target, ci, source)).items():
@@ -41,7 +43,7 @@ def init(repository: Path, target: str, ci: str | None, source: str | None) -> i
     print("\nRun `pytest chaos` at the top of the repository, then commit these files.")
     if ci == "gitlab" and JOBS[ci].encode() not in (repository / PIPELINE).read_bytes():
         print(f"Add `- local: {JOBS[ci]}` under `include:` in {PIPELINE}.")
-    if needs := NEEDS.get(target.partition(":")[0]):
+    if needs := NEEDS.get(without_proxy(target).partition(":")[0]):
         print(f"For {target}, the job needs {needs}.")
     else:
         print(f"The target {target} is Gauntlet's own node. Name yours in chaos/pytest.ini.")
@@ -57,7 +59,7 @@ def _files(target: str, ci: str, source: str | None) -> Iterator[tuple[str, byte
         name, content = wheel.pack()
         yield f"chaos/{name}", content
         source = f"./chaos/{name}"
-    containers = ["testcontainers"] if target.startswith("docker:") else []
+    containers = ["testcontainers"] if without_proxy(target).startswith("docker:") else []
     yield "chaos/requirements.txt", _lines(source, "pytest>=8", *containers)
     yield JOBS[ci], (TEMPLATES / f"{ci}.yml").read_bytes()
     if ci == "gitlab":

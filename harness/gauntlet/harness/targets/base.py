@@ -368,7 +368,7 @@ class Target(ABC):
         self.waiting.add(member.name)
         try:
             for through_link in (False, True):
-                while not await member.is_healthy(3.0, through_link):
+                while not await self._serves(member, through_link):
                     self.check()
                     if loop.time() > deadline:
                         where = " through its client link" if through_link else ""
@@ -379,6 +379,9 @@ class Target(ABC):
                     await asyncio.sleep(0.05)
         finally:
             self.waiting.discard(member.name)
+
+    async def _serves(self, member: Member, through_link: bool) -> bool:
+        return await member.is_healthy(3.0, through_link)
 
     async def __aenter__(self) -> Self:
         try:

@@ -145,6 +145,9 @@ class CommandCluster(LocalCluster):
         while first.pid is not None and now() < deadline:
             for self._speaks_json in (False, True):
                 if await first.is_healthy(1.0):
+                    if self._speaks_json:  # it may have begun to serve since gRPC was tried
+                        self._speaks_json = False
+                        self._speaks_json = not await first.is_healthy()
                     return
             await asyncio.sleep(0.05)
         self._speaks_json = False

@@ -11,7 +11,7 @@ from gauntlet.harness.targets.commands import CommandCluster
 from gauntlet.harness.targets.containers import ContainerCluster
 from gauntlet.harness.targets.endpoints import EndpointsTarget
 from gauntlet.harness.targets.programs import REFERENCE, Reference, parse_programs
-from gauntlet.harness.targets.proxies import ProxyCluster
+from gauntlet.harness.targets.proxies import ProxiedTarget
 
 SIMULATED = "gauntlet.simulation.target"
 
@@ -31,7 +31,7 @@ def create_target(spec: str, options: TargetOptions) -> Target:
     if colon and kind == "docker":
         return ContainerCluster(spec, options)
     if colon and kind == "proxy":
-        return ProxyCluster(spec, options)
+        return ProxiedTarget(spec, options, create_target)
     if colon and kind == "etcd":
         return LocalCluster(spec, options, parse_programs(rest, options.nodes))
     if rest.partition(",")[0].isdigit():  # HOST:PORT

@@ -101,6 +101,7 @@ class Links:
         """tls: what members ask of those who connect to them."""
         self._api = api
         self._tls = tls
+        self._redirected: dict[str, Tls | None] = {}
         self._switchboard = switchboard
         self._prefix = prefix
         self._links: dict[str, Link] = {}
@@ -117,6 +118,12 @@ class Links:
         self._links[name] = link
         self._held[name] = {}
         return link
+
+    @_job
+    def redirect(self, link: Link, upstream: str, tls: Tls | None) -> None:
+        """Leads the link to another HOST:PORT, which asks for `tls`. Its connections are closed."""
+        self._api.update(link.name, upstream=upstream)
+        self._redirected[link.name] = tls
 
     async def close(self, delete: bool = False) -> None:
         """Ends our use of the server; `delete` takes our proxies away, for a server that lives on."""
@@ -256,7 +263,9 @@ class Links:
         now = asyncio.get_running_loop().time
         begin = now()
         try:
-            answer = await http.get(*link.listen, "/version", timeout, close=False, tls=self._tls)
+            answer = await http.get(
+                *link.listen, "/version", timeout, close=False, tls=self._redirected.get(link.name, self._tls)
+            )
             result: dict[str, Any] = {"result": "answered", "bytes": len(answer.body)}
         except TimeoutError:
             result = {"result": "stalled"}

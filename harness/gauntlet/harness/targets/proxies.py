@@ -1,85 +1,118 @@
-"""Target `proxy:[KIND[@ETCD]:]TARGET`: a local cluster with one of etcd's proxies in front of each member.
+"""Target `proxy:[KIND[@ETCD]:]TARGET`: another target with one of etcd's proxies in front of each member.
 
     proxy:reference                     our gRPC proxy before our node
-    proxy:gateway:etcd:3.7.4            our gateway before etcd
+    proxy:gateway:docker:IMAGE          our gateway before containers
     proxy:grpc@3.7.4:etcd:3.7.4         etcd's gRPC proxy (a version or a path) before etcd
 
-Clients go through their link, then the proxy, to the member. Each proxy has one member as its endpoint, so
-the history still says who answered. Faults hit links and members, not proxies. The harness's own observers
-bypass the proxies, and spare members have none.
+Proxies are local processes on loopback. Clients go through their link, then the proxy, to the member. A
+Toxiproxy in a container or on another machine cannot reach a proxy, so there the proxy comes before the link.
+Each proxy has one member as its endpoint, so the history still says who answered. Faults hit links and
+members, not proxies. The harness's own observers bypass the proxies, and spare members have none.
 """
 
 from __future__ import annotations
 
 import asyncio
-import re
-from collections.abc import Mapping
+from collections.abc import Callable, Sequence
+from contextlib import AsyncExitStack, closing
 from dataclasses import replace
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
 
 from gauntlet.api.errors import PERMISSION_DENIED, USER_EMPTY, RpcError
-from gauntlet.harness.targets.base import MemberDied, TargetOptions, TargetSpecError
-from gauntlet.harness.targets.cluster import LocalCluster, LocalMember
+from gauntlet.harness.target_spec import PROXY, without_proxy
+from gauntlet.harness.targets.base import (
+    NETWORK,
+    Member,
+    MemberDied,
+    Target,
+    TargetError,
+    TargetOptions,
+    TargetSpecError,
+)
 from gauntlet.harness.targets.programs import REFERENCE, parse_programs
+from gauntlet.harness.tasks import shielded
 from gauntlet.harness.tls import Tls
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.spawn import Child, spawn, tail
 
 if TYPE_CHECKING:
-    from gauntlet.harness.channel import Dial
+    from gauntlet.harness.channel import Channel, Dial
 
-_SPEC = re.compile(
-    r"proxy:(?:(?P<kind>grpc|gateway)(?:@(?P<program>[^:,]+))?:)?(?:reference|etcd:(?P<members>.+))"
+_HOST = "127.0.0.1"
+_GRACE_SECONDS = 3.0
+# Flags that go to the gRPC proxies. A limit on a client's connection belongs where that connection ends.
+_OWN_FLAGS = (
+    "--max-concurrent-streams=",
+    "--experimental-leasing-prefix=",
+    "--experimental-serializable-ordering",
 )
 
 
-class ProxiedMember(LocalMember):
-    async def is_healthy(self, timeout: float = 3.0, through_link: bool = False) -> bool:
-        """The proxy is asked for a key: with authentication on, /health of etcd's always fails."""
-        if not through_link:
-            return await super().is_healthy(timeout)
-        async with self.connect(self.endpoint, timeout) as client:
-            try:
-                await client.get(b"health")
-            except RpcError as error:
-                return error.message in (USER_EMPTY.message, PERMISSION_DENIED.message)
-        return True
-
-
-class ProxyCluster(LocalCluster):
-    member_kind = ProxiedMember
-
-    def __init__(self, name: str, options: TargetOptions) -> None:
-        spec = _SPEC.fullmatch(name)
-        if spec is None:
+class ProxiedTarget(Target):
+    def __init__(
+        self, name: str, options: TargetOptions, create: Callable[[str, TargetOptions], Target]
+    ) -> None:
+        """`create` makes the target behind the proxies."""
+        super().__init__(name, options)
+        spec, behind = PROXY.match(name), without_proxy(name)
+        if behind == "simulated":
+            raise TargetSpecError(f"{name}: simulated members have no address that a proxy could dial")
+        if spec is None or not behind or PROXY.match(behind):
             raise TargetSpecError(
                 f"{name!r} is not proxy:TARGET, proxy:KIND:TARGET or proxy:KIND@VERSION:TARGET,"
-                " where KIND is grpc or gateway, and TARGET is reference or etcd:..."
+                " where KIND is grpc or gateway, and TARGET is not itself a proxy"
             )
-        # A limit on a client's connection belongs where that connection ends.
-        limits = [flag for flag in options.flags if flag.startswith("--max-concurrent-streams=")]
-        self._flags = [] if spec["kind"] == "gateway" else limits
-        options = replace(options, flags=tuple(flag for flag in options.flags if flag not in self._flags))
-        super().__init__(name, options, parse_programs(spec["members"] or REFERENCE, options.nodes))
         self.passes_http = spec["kind"] == "gateway"
+        self._flags = [flag for flag in options.flags if flag.startswith(_OWN_FLAGS) and not self.passes_http]
+        others = tuple(flag for flag in options.flags if flag not in self._flags)
+        self._behind = create(behind, replace(options, flags=others))
+        self.members, self.spares = self._behind.members, self._behind.spares
+        self.versions, self.waiting = self._behind.versions, self._behind.waiting
         (self._proxy,) = parse_programs(spec["program"] or REFERENCE, 1)
         self._addresses: dict[str, str] = {}
+        self._tls: dict[str, Tls | None] = {}  # for clients, by the addresses that lead to a proxy
         self._children: dict[str, Child] = {}
+        self._started = AsyncExitStack()
+
+    @property
+    def dial(self) -> Dial:
+        def dial(endpoint: str, tls: Tls | None = None) -> Channel:
+            return self._behind.dial(endpoint, tls or self._tls.get(endpoint))
+
+        return dial
 
     @property
     def gateway(self) -> Dial | None:
-        return super().gateway if self.passes_http else None
+        return self._behind.gateway if self.passes_http else None
+
+    @property
+    def user(self) -> str:
+        return self._behind.user
+
+    @property
+    def programs(self) -> Sequence[str]:
+        return self._behind.programs
+
+    @property
+    def capabilities(self) -> frozenset[str]:
+        return self._behind.capabilities
+
+    @property
+    def member_names(self) -> list[str]:
+        return self._behind.member_names
+
+    @property
+    def spare_names(self) -> list[str]:
+        return self._behind.spare_names
 
     @property
     def tested_endpoints(self) -> dict[str, str]:
         return dict(self._addresses)
 
-    def prepare(self) -> None:
-        super().prepare()
-        self._proxy.find(self.options.say)
-
     def check(self) -> None:
-        super().check()
+        self._behind.check()
         for name, child in self._children.items():
             if child.returncode is not None:
                 log = tail(self.options.directory / f"proxy-{name}.log", 60)
@@ -87,46 +120,69 @@ class ProxyCluster(LocalCluster):
                     f"the proxy of {name} ended by itself with status {child.returncode}", "\n".join(log)
                 )
 
-    def _take_addresses(self, ports: PortPool) -> None:
-        self._addresses = {name: f"127.0.0.1:{ports.take()}" for name in self.member_names}
-
-    async def _interpose(
-        self, clients: Mapping[str, str], peers: Mapping[str, str], ports: PortPool, tls: Tls | None
-    ) -> tuple[dict[str, str], dict[str, str]]:
-        self._take_addresses(ports)
-        return await super()._interpose({**clients, **self._addresses}, peers, ports, tls)
-
-    async def _wait_started(self) -> None:
+    async def start(self) -> None:
         """The members first: etcd's gRPC proxy exits if it finds none."""
-        linked = self.endpoints
-        if not self.options.proxied:
-            assert self._ports is not None
-            self._take_addresses(self._ports)
-            linked = self._addresses
+        from gauntlet.harness.gateway import GatewayChannel  # and grpcio; lists of faults do without
+
+        await asyncio.to_thread(self._proxy.find, self.options.say)
+        await self._started.enter_async_context(self._behind)
+        if self._behind.dial is GatewayChannel and not self.passes_http:
+            raise TargetError(f"{self.name}: the members serve no gRPC; try proxy:gateway:")
+        self.whole = self._behind.whole
+        self._links = self._behind.links if self.can(NETWORK) else None
+        ports = self._started.enter_context(closing(PortPool(_HOST)))
         for member in self.members.values():
-            member.endpoint = member.direct
-        await super()._wait_started()
-        for name, member in self.members.items():
-            member.endpoint = linked[name]
-            command = [*self._proxy.executable, *self._arguments(self._local[name])]
-            self._children[name] = spawn(command, self.options.directory / f"proxy-{name}.log")
-        await super()._wait_started()
+            await self._interpose(member, f"{_HOST}:{ports.take()}")
+        await self.wait_healthy(self.options.start_timeout)
 
-    def _arguments(self, member: LocalMember) -> list[str]:
-        flags = [f"--listen-addr={self._addresses[member.name]}", f"--endpoints={member.plan.client_url}"]
+    async def stop(self) -> None:
+        self._children, self._links = {}, None
+        await shielded(self._started.aclose())
+
+    async def _interpose(self, member: Member, address: str) -> None:
+        name, tls = member.name, member.tls
         if self.passes_http:
-            return ["gateway", "start", *flags, "--retry-delay=100ms"]
-        # The member list and the limit on requests are to be the cluster's.
-        flags += ["--advertise-client-url=", f"--max-send-bytes={64 << 20}"]
-        if files := member.plan.certificates:
-            flags += [f"--{flag}={files.authority}" for flag in ("cacert", "trusted-ca-file")]
-            flags += [f"--{flag}={files.certificate}" for flag in ("cert", "cert-file")]
-            flags += [f"--{flag}={files.key}" for flag in ("key", "key-file")]
-        return ["grpc-proxy", "start", *flags, *self._flags]
+            arguments = ["gateway", "start", "--retry-delay=100ms"]
+        else:  # the member list and the limit on requests are to be the cluster's
+            arguments = ["grpc-proxy", "start", "--advertise-client-url=", f"--max-send-bytes={64 << 20}"]
+            if tls is not None:
+                flags, tls = self._secure(tls)
+                arguments += flags
+        if self._links is not None and self.links.client(name).listen[0] == _HOST:
+            upstream = member.direct
+            await self.links.redirect(self.links.client(name), address, tls)
+        else:
+            upstream, member.endpoint = member.endpoint, address
+        self._addresses[name] = address
+        self._tls[address] = self._tls[member.endpoint] = tls
+        arguments += [f"--listen-addr={address}", f"--endpoints={'https' if tls else 'http'}://{upstream}"]
+        command = [*self._proxy.executable, *arguments, *self._flags]
+        self._children[name] = spawn(command, self.options.directory / f"proxy-{name}.log")
+        self._started.push_async_callback(self._children[name].stop, _GRACE_SECONDS)
 
-    async def _halt(self, grace: float) -> None:
-        children, self._children = self._children, {}
-        try:
-            await asyncio.gather(*(child.stop(grace) for child in children.values()))
-        finally:
-            await super()._halt(grace)
+    def _secure(self, inner: Tls) -> tuple[list[str], Tls]:
+        """The flags of a gRPC proxy whose member asks for `inner`, and what its own clients need. The files
+        stay out of the run's directory, because the key may be the user's."""
+        from gauntlet.harness.targets.certificates import make_certificates  # takes time to load
+
+        folder = Path(self._started.enter_context(TemporaryDirectory(prefix="gauntlet-proxy-")))
+        outer = inner if self.options.tls else make_certificates(folder).tls()
+        files = {"cacert": inner.ca, "cert": inner.certificate, "key": inner.key}
+        files |= {"trusted-ca-file": outer.ca, "cert-file": outer.certificate, "key-file": outer.key}
+        flags = []
+        for flag, content in files.items():
+            if content is not None:
+                (folder / flag).write_bytes(content)
+                flags.append(f"--{flag}={folder / flag}")
+        return flags, outer
+
+    async def _serves(self, member: Member, through_link: bool) -> bool:
+        """The proxy is asked for a key: with authentication on, /health of etcd's always fails."""
+        if not through_link:
+            return await super()._serves(member, through_link)
+        async with self.connect(member.endpoint, 3.0) as client:
+            try:
+                await client.get(b"health")
+            except RpcError as error:
+                return error.message in (USER_EMPTY.message, PERMISSION_DENIED.message)
+        return True

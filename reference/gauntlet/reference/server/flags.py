@@ -46,8 +46,20 @@ _REFUSED = {
     "backend-bbolt-freelist-type": "free pages are found by a map, there is no other way here",
 }
 
+# Rows that the gRPC proxy has too.
+CONNECTION_ROWS: Final = """
+  max-concurrent-streams int 4294967295
+    How many calls a connection may have open.
+  grpc-keepalive-min-time duration 5s
+    Clients that ping more often than this are disconnected.
+  grpc-keepalive-interval duration 2h0m0s
+    After how long a silence a client is pinged; 0s is never.
+  grpc-keepalive-timeout duration 20s
+    How long a client may take to answer that ping.
+"""
+
 # Groups as in etcd's own help; of a flag its name, its kind and its default, and below what it does.
-_TABLE = """
+_TABLE = f"""
 General
   config-file string
     A YAML file with all settings. Other flags and the environment then count for nothing.
@@ -95,14 +107,7 @@ Member
     How many operations a transaction may have.
   max-request-bytes int 1572864
     How large a request may be.
-  max-concurrent-streams int 4294967295
-    How many calls a connection may have open.
-  grpc-keepalive-min-time duration 5s
-    Clients that ping more often than this are disconnected.
-  grpc-keepalive-interval duration 2h0m0s
-    After how long a silence a client is pinged; 0s is never.
-  grpc-keepalive-timeout duration 20s
-    How long a client may take to answer that ping.
+{CONNECTION_ROWS}
   socket-reuse-port bool false
     Lets several processes listen on one port (SO_REUSEPORT).
   socket-reuse-address bool false
@@ -249,8 +254,9 @@ Logging
     `json`, or `console` for people.
   enable-log-rotation bool false
     Begins the log file anew when it is full.
-  log-rotation-config-json string {"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false,\
- "compress": false}
+  log-rotation-config-json string {{
+    "maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false,\
+ "compress": false}}
     When the file is full (MB), how long (days) and how many old ones are kept; 0 is no limit.
   warning-unary-request-duration duration 300ms
     Calls that take longer are logged.

@@ -1,0 +1,12 @@
+"""The `proxy:` in front of a --target, for those who need to know what is behind it."""
+
+from __future__ import annotations
+
+import re
+
+PROXY = re.compile(r"^proxy:(?:(?P<kind>grpc|gateway)(?:@(?P<program>[^:,]+))?:)?")
+
+
+def without_proxy(spec: str) -> str:
+    """The target that has the members: `etcd:3.7.4` for itself and for `proxy:gateway:etcd:3.7.4`."""
+    return PROXY.sub("", spec)
