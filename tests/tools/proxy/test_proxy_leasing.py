@@ -31,8 +31,9 @@ def stage(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stage]:
 
 
 @pytest.fixture(autouse=True)
-def _no_backoff(monkeypatch: pytest.MonkeyPatch) -> None:
+def _times(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(leasing, "BACKOFF_SECONDS", 0.0)
+    monkeypatch.setattr(leasing, "REVOKE_SECONDS", support.DEADLINE)
 
 
 async def proxy(stage: Stage, stack: AsyncExitStack | None = None) -> EtcdClient:
@@ -139,12 +140,12 @@ async def test_claims_end_when_the_proxy_is_full_and_when_it_stops(stage: Stage)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(leasing, "MAX_KEYS", 1)
         patch.setattr(leasing, "TRUSTED_SHARE", 0.05)  # renewals every second
-        patch.setattr(leasing, "REVOKE_SECONDS", support.DEADLINE)
-        async with AsyncExitStack() as stack:
-            client = await proxy(stage, stack)
-            assert await own(client, b"first") != await own(client, b"second")
-            assert await read(direct, b"app/owners/first") == []
-    assert await read(direct, b"app/owners/second") == []
+        client = await proxy(stage)
+        assert await own(client, b"first") != await own(client, b"second")
+        assert await read(direct, b"app/owners/first") == []
+    async with AsyncExitStack() as stack:
+        await own(await proxy(stage, stack), b"third")
+    assert await read(direct, b"app/owners/third") == []
 
 
 @pytest.mark.parametrize("release", ["3.4", pytest.param("newest", marks=pytest.mark.upstream)])

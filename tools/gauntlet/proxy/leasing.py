@@ -177,7 +177,13 @@ class Leasing:
                 getattr(txn.success.add(), f"request_{kind}").CopyFrom(request)
                 for start, end in spans:
                     bound = max(checked, self._forget(start, end)) + 1
-                    txn.compare.add(key=start, range_end=end, target="MOD", result="LESS", mod_revision=bound)
+                    txn.compare.add(
+                        key=start,
+                        range_end=end,
+                        target=pb.Compare.MOD,
+                        result=pb.Compare.LESS,
+                        mod_revision=bound,
+                    )
                     txn.failure.add(request_range={"key": start, "range_end": end})
                 answer = await self._call(_TXN, txn, metadata)
                 if answer.succeeded:
@@ -208,7 +214,9 @@ class Leasing:
         answer = await self._call(_TXN, _while_it_exists(claim, ask), metadata)
         if answer.succeeded:
             deletion = pb.WatchCreateRequest(
-                key=claim.key, start_revision=answer.header.revision + 1, filters=["NOPUT"]
+                key=claim.key,
+                start_revision=answer.header.revision + 1,
+                filters=[pb.WatchCreateRequest.NOPUT],
             )
             stream = await self._watch(deletion, metadata)
             try:
@@ -309,14 +317,17 @@ def _claiming(key: bytes, name: bytes, lease: int) -> pb.TxnRequest:
     """Reads the key, and puts the claim if there is none, or if it is ours and nobody has asked for it."""
     read = pb.RequestOp(request_range=pb.RangeRequest(key=key))
     put = pb.RequestOp(request_put=pb.PutRequest(key=name, lease=lease))
-    ours = pb.Compare(key=name, target="LEASE", lease=lease), pb.Compare(key=name, target="VALUE", value=b"")
+    ours = (
+        pb.Compare(key=name, target=pb.Compare.LEASE, lease=lease),
+        pb.Compare(key=name, target=pb.Compare.VALUE, value=b""),
+    )
     claim = pb.TxnRequest(
-        compare=[pb.Compare(key=name, target="CREATE", create_revision=0)],
+        compare=[pb.Compare(key=name, target=pb.Compare.CREATE, create_revision=0)],
         success=[put],
         failure=[pb.RequestOp(request_txn=pb.TxnRequest(compare=ours, success=[put]))],
     )
     return pb.TxnRequest(
-        compare=[pb.Compare(key=key, target="LEASE", lease=0)],
+        compare=[pb.Compare(key=key, target=pb.Compare.LEASE, lease=0)],
         success=[read, pb.RequestOp(request_txn=claim)],
         failure=[read],
     )
@@ -327,5 +338,5 @@ def _has_put(answer: pb.TxnResponse) -> bool:
 
 
 def _while_it_exists(claim: mvccpb.KeyValue, operation: pb.RequestOp) -> pb.TxnRequest:
-    same = pb.Compare(key=claim.key, target="CREATE", create_revision=claim.create_revision)
+    same = pb.Compare(key=claim.key, target=pb.Compare.CREATE, create_revision=claim.create_revision)
     return pb.TxnRequest(compare=[same], success=[operation])
