@@ -254,8 +254,7 @@ Logging
     `json`, or `console` for people.
   enable-log-rotation bool false
     Begins the log file anew when it is full.
-  log-rotation-config-json string {{
-    "maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false,\
+  log-rotation-config-json string {{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false,\
  "compress": false}}
     When the file is full (MB), how long (days) and how many old ones are kept; 0 is no limit.
   warning-unary-request-duration duration 300ms
