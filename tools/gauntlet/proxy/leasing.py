@@ -29,8 +29,7 @@ from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.keys import prefix_end
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb
-from gauntlet.api.wire.client_connection import ClientStream, Metadata
-from gauntlet.api.wire.http2_client import RECONNECT_SECONDS
+from gauntlet.api.wire.client_connection import RECONNECT_SECONDS, ClientStream, Metadata
 from gauntlet.proxy.cluster import RANGE, WATCH, Cluster
 from gauntlet.proxy.forward import Forwarder
 from gauntlet.proxy.leases import Renewer
