@@ -239,7 +239,8 @@ def test_a_newcomer_can_follow(
             newcomer.run("mkdir empty && cd empty")
         else:
             newcomer.run(f"git clone --quiet '{TOP}' clone && cd clone")
-        for page in [document, *AFTER_README] if document == "README.md" else [document]:
+        # They judge the newest run again, which after the whole README is that of a mutant.
+        for page in [document, *AFTER_README] if document == "README.md" and not slow else [document]:
             newcomer.follow(page, slow)
 
 

@@ -42,6 +42,7 @@ from typing import Any
 
 from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
+from gauntlet.api.wire.types import Context
 from gauntlet.reference.apply import Applied, StateMachine
 from gauntlet.reference.auth.tokens import NOBODY, AuthInfo
 from gauntlet.reference.backend import Changes
@@ -50,7 +51,7 @@ from gauntlet.reference.lease_expirer import LeaseExpirer
 from gauntlet.reference.mvcc.compaction import CompactionJob
 from gauntlet.reference.peer_messages import objection
 from gauntlet.reference.ports import DatabaseCopy, Disk, Network, Write
-from gauntlet.reference.proposals import OnApplied, Proposals
+from gauntlet.reference.proposals import OnApplied, Proposal, Proposals
 from gauntlet.reference.raft.errors import ProposalDropped, StepLocalMessage, StepPeerNotFound
 from gauntlet.reference.raft.rawnode import RawNode, Ready
 from gauntlet.reference.raft.sizes import payload_size
@@ -77,6 +78,7 @@ MAX_PRIORITY_GAP = 2 * MAX_APPLY_GAP
 # etcd has no code of its own for this text: clients get it as Unknown.
 TOO_MANY_REQUESTS = RpcError(errors.Code.UNKNOWN, errors.REQUEST_TOO_MANY_REQUESTS.message, definite=True)
 LONG_LOG = 128 << 20
+KEPT_FOR_RECOVERY = 200_000  # entries at most, for a follower that is sent a snapshot
 CUT_EVERY = 1000  # entries: freeing many more at once would be felt
 SHORTEST_PIECE = 0.001  # seconds, of an entry that is applied in steps
 
@@ -238,13 +240,14 @@ class Node:
         body: Any,
         on_applied: OnApplied,
         caller: AuthInfo = NOBODY,
+        call: Context | None = None,
         *,
         as_leader: bool = False,
     ) -> None:
         """Takes a request through the log: `body`, which goes into the field `name` of an
         InternalRaftRequest, and is not changed any more. `on_applied` hears what applying it gave, or why
-        that is not known. With `as_leader` it is dropped if this member no longer leads when it could be
-        proposed."""
+        that is not known. It is dropped if the client's `call` has ended when it could be proposed, and with
+        `as_leader` if this member no longer leads then."""
         gap = self.commit_index - self.machine.applied_index
         if self._stopped:
             on_applied(Applied(error=errors.STOPPED))
@@ -259,10 +262,11 @@ class Node:
             on_applied(Applied(error=errors.REQUEST_TOO_LARGE))
             return
         request = Request(name, body, caller)
+        proposal = Proposal(request, on_applied, self._clock(), call)
         if name != "put" and not as_leader and self.machine.is_long(request):
-            self.proposals.add_long(data, request, on_applied, self._clock())
+            self.proposals.add_long(data, proposal)
         else:
-            self.proposals.add(data, request, on_applied, self._clock(), as_leader)
+            self.proposals.add(data, proposal, as_leader)
         self.wake()
 
     def propose_conf_change(self, change: ConfChange, on_applied: OnApplied) -> Callable[[], None]:
@@ -651,7 +655,7 @@ class Node:
             and self.peers.connected_since(member) <= sent
         }
         reached = (max(index, progress[member].match) for member, (index, _) in self._recovering.items())
-        return min([keep_from, *reached])
+        return max(keep_from - KEPT_FOR_RECOVERY, min([keep_from, *reached]))
 
     def _kept_from(self, keep_from: int, index: int) -> int:
         """`keep_from`, or a later entry if those from there to `index` are too large."""

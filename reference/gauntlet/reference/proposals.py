@@ -9,6 +9,7 @@ Rules (etcd 3.7.4):
 - It is answered when its entry is applied. An entry is known by its bytes, which hold an id of their own.
 - After the request time-out the answer says why there is none. A proposal that has not been handed to raft
   by then never is; one that has may still be applied, so the error is indefinite.
+- Nor is one whose call has ended by then: cancelled, past its deadline, or without a connection.
 - A configuration change has no time-out of the server's own: it waits until it is applied, or until its
   caller gives up. Raft takes one at a time; the others it silently drops.
 - What a leader proposes for itself is dropped when it no longer leads: the next leader must not get it.
@@ -18,9 +19,11 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from itertools import chain
 
 from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
+from gauntlet.api.wire.types import Context
 from gauntlet.reference.apply import Applied
 from gauntlet.reference.raft.errors import ProposalDropped
 from gauntlet.reference.raft.rawnode import RawNode
@@ -33,11 +36,15 @@ _CHANGE = Request("", None)
 
 
 class Proposal:
-    """`request` is what the entry says, so that nobody has to parse it again."""
+    """`request` is what the entry says, so that nobody has to parse it again. `call` is that of the
+    client who waits, if one does."""
 
-    __slots__ = ("on_applied", "request", "started")
+    __slots__ = ("call", "on_applied", "request", "started")
 
-    def __init__(self, request: Request, on_applied: OnApplied, started: float) -> None:
+    def __init__(
+        self, request: Request, on_applied: OnApplied, started: float, call: Context | None = None
+    ) -> None:
+        self.call = call
         self.request = request
         self.on_applied = on_applied
         self.started = started
@@ -62,28 +69,21 @@ class Proposals:
     def __len__(self) -> int:
         return len(self.unanswered)
 
-    def add(
-        self,
-        data: bytes,
-        request: Request,
-        on_applied: OnApplied,
-        now: float,
-        as_leader: bool = False,
-    ) -> None:
-        self.unanswered[data] = Proposal(request, on_applied, now)
+    def add(self, data: bytes, proposal: Proposal, as_leader: bool = False) -> None:
+        self.unanswered[data] = proposal
         (self._as_leader if as_leader else self._queue).append(data)
 
-    def add_long(self, data: bytes, request: Request, on_applied: OnApplied, now: float) -> None:
-        self.unanswered[data] = Proposal(request, on_applied, now)
+    def add_long(self, data: bytes, proposal: Proposal) -> None:
+        self.unanswered[data] = proposal
         self._long.append(data)
 
     def add_change(self, change: ConfChange, on_applied: OnApplied, now: float) -> None:
         self.unanswered[change.id] = Proposal(_CHANGE, on_applied, now)
         self._changes.append(change)
 
-    def cancel(self, key: bytes | int) -> None:
-        """Nobody wants the answer any more."""
-        self.unanswered.pop(key, None)
+    def cancel(self, change_id: int) -> None:
+        """Nobody wants the answer to a configuration change any more."""
+        self.unanswered.pop(change_id, None)
 
     def hand_over(self) -> None:
         """Gives raft what waits, if it can take it now."""
@@ -94,6 +94,7 @@ class Proposals:
             self._step_down()
         if not raft.leader:
             return
+        self._withdraw()
         if self._long and not (self._last_long[0] in self.unanswered and self._last_long[1] == raft.term):
             self._last_long = (self._long[0], raft.term)
             self._queue.append(self._long.popleft())
@@ -110,20 +111,15 @@ class Proposals:
 
     def expire(self, now: float, reason: Callable[[float], RpcError]) -> None:
         """Ends what has waited too long; `reason` says why, given when the waiting began."""
+        self._withdraw()
         late: list[bytes] = []
         for key, proposal in self.unanswered.items():
             if proposal.started > now - self._timeout:
                 break
             if isinstance(key, bytes):
                 late.append(key)
-        if not late:
-            return
         self.failed += len(late)
-        ended = [self.unanswered.pop(key) for key in late]
-        self._queue = [data for data in self._queue if data in self.unanswered]
-        self._as_leader = [data for data in self._as_leader if data in self.unanswered]
-        self._long = deque(data for data in self._long if data in self.unanswered)
-        for proposal in ended:
+        for proposal in self._take(late):
             proposal.on_applied(Applied(error=reason(proposal.started)))
 
     def fail(self, error: RpcError) -> None:
@@ -133,6 +129,26 @@ class Proposals:
         self._long.clear()
         for proposal in unanswered.values():
             proposal.on_applied(Applied(error=error))
+
+    def _withdraw(self) -> None:
+        """Ends what raft has not got yet, and nobody waits for any more."""
+        unanswered = self.unanswered
+        unwanted = [
+            data
+            for data in chain(self._queue, self._long)
+            if (proposal := unanswered.get(data)) and proposal.call and proposal.call.cancelled
+        ]
+        for proposal in self._take(unwanted):
+            proposal.on_applied(Applied(error=errors.CANCELED))
+
+    def _take(self, keys: list[bytes]) -> list[Proposal]:
+        """Out of everything that waits."""
+        taken = [self.unanswered.pop(key) for key in keys]
+        if taken:
+            self._queue = [data for data in self._queue if data in self.unanswered]
+            self._as_leader = [data for data in self._as_leader if data in self.unanswered]
+            self._long = deque(data for data in self._long if data in self.unanswered)
+        return taken
 
     def _step_down(self) -> None:
         dropped, self._as_leader = self._as_leader, []

@@ -14,6 +14,7 @@ from gauntlet.api.wire.calls import MESSAGES_A_LOOK
 from gauntlet.api.wire.connection import FRAMES_A_LOOK, Connection
 from gauntlet.api.wire.deadlines import Deadlines
 from gauntlet.api.wire.grpc import Dispatcher
+from gauntlet.api.wire.hpack_cache import encode_headers
 from gauntlet.api.wire.limits import Limits
 from gauntlet.api.wire.sender import ANSWERS
 from gauntlet.api.wire.stream import Stream
@@ -254,3 +255,30 @@ def test_who_has_had_nothing_does_not_stand_behind_those_who_go_on() -> None:
     before = len(done)
     loop.turn()
     assert len(done) > before
+
+
+def test_the_headers_of_open_calls_are_bounded(frame_clients: Callable[[], Any]) -> None:
+    connection = Connection(Stream, lambda: None, Limits(open_header_bytes=200_000))
+    connection.receive(frame_clients().opening(), 0.0)
+    fields = {b":method": b"POST", b":scheme": b"http", b":path": b"/", b"x-large": b"x" * 10_000}
+
+    def call(stream_id: int) -> bytes:
+        return frames.frame(frames.HEADERS, frames.END_HEADERS, stream_id, encode_headers(fields.items()))
+
+    connection.receive(b"".join(call(each) + frames.rst_stream(each, 8) for each in range(1, 200, 2)), 0.0)
+    assert not connection.closing
+    connection.receive(b"".join(map(call, range(201, 250, 2))), 0.0)
+    assert b"the headers of open calls are too large" in connection.sender.take()
+
+
+def test_thousands_of_windows_that_open_by_a_byte_take_turns(frame_clients: Callable[[], Any]) -> None:
+    client, connection = frame_clients(), Connection(Stream, lambda: None, Limits())
+    calls = b"".join(client.request(2 * n + 1, PUT) for n in range(1000))
+    connection.receive(client.opening() + frames.settings([(4, 0)]) + calls, 0.0)
+    for stream in connection.streams.values():
+        connection.send_data(stream, b"x")
+    connection.receive(frames.settings([(4, 1)]), 0.0)
+    assert connection.sender.backlog > 800
+    for _ in range(10):
+        connection.sender.refill()
+    assert connection.sender.backlog == 0

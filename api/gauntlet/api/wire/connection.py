@@ -55,6 +55,7 @@ FRAMES_A_LOOK = 4
 """Frames between two looks at the time."""
 LITTLE, FEW_FRAMES = 1000, 12
 """So many bytes, or frames of them, are read whatever the time: it takes as long to let them wait."""
+LARGE_HEAD = 1024
 FEW_STREAMS = 8
 """A client with no more, that makes one new call, asks for little."""
 
@@ -80,6 +81,8 @@ class Connection:
         "_buffer",
         "_decoder",
         "_drain_state",
+        "_head_bytes",
+        "_large_heads",
         "_pong",
         "_preface_left",
         "_recv_left",
@@ -146,6 +149,8 @@ class Connection:
         self._under_way = 0  # bytes of requests
         self._block: list[bytes] | None = None
         self._block_stream = self._block_flags = self._block_frames = 0
+        self._large_heads: dict[int, int] = {}  # bytes by stream, also of some that are over
+        self._head_bytes = 0
         self._skipped: list[tuple[int, int]] = []
 
     # For the owner.
@@ -500,6 +505,8 @@ class Connection:
                 raise StreamFault(ErrorCode.REFUSED_STREAM, "too many streams")
             if self.sender.backlog > self.limits.backlog_bytes:
                 raise StreamFault(ErrorCode.ENHANCE_YOUR_CALM, "take your answers first")
+            if head.size > LARGE_HEAD:
+                self._count_head(stream_id, head.size)
             self._accept(self, stream_id, head, bool(ended))
             return
         stream = self.streams.get(stream_id)
@@ -512,6 +519,17 @@ class Connection:
             raise StreamFault(ErrorCode.PROTOCOL_ERROR, head.bad_trailers or "malformed trailers")
         stream.ended = True
         stream.end_received()
+
+    def _count_head(self, stream_id: int, size: int) -> None:
+        """A call holds its headers for as long as it is open."""
+        most, heads = self.limits.open_header_bytes, self._large_heads
+        if self._head_bytes > most or len(heads) > 2 * len(self.streams):
+            heads = self._large_heads = {each: heads[each] for each in heads if each in self.streams}
+            self._head_bytes = sum(heads.values())
+            if 2 * self._head_bytes > most:
+                raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "the headers of open calls are too large")
+        heads[stream_id] = size
+        self._head_bytes += size
 
     def _trailers_for_none(self, stream_id: int, ended: int) -> None:
         was_reset = self.lingering.get(stream_id)

@@ -60,10 +60,8 @@ class Dispatcher:
         """Connection's `accept`."""
         route: Route | None = head.route
         if route is None:
-            route = head.base.route
-            if route is None:
-                route = head.base.route = self._route(head)
-            head.route = route
+            base = head.base or head
+            route = head.route = base.route = base.route or self._route(head)
         method = route.method
         if method is not None:
             deadline: float | None = None

@@ -42,7 +42,7 @@ class Head:
     `malformed` says which rule of RFC 9113, section 8 a request with these fields breaks, or is None.
     `bad_trailers` says the same of these fields as trailers. `route` is for the layer above: what it worked
     out for this head, kept as long as the head is; `base` is the head that this one differs from only in its
-    timeout (itself when there is none), so that what does not depend on the timeout can be kept there.
+    timeout (None when there is none), so that what does not depend on the timeout can be kept there.
     """
 
     __slots__ = (
@@ -55,12 +55,14 @@ class Head:
         "method",
         "path",
         "route",
+        "size",
         "timeout",
     )
 
     def __init__(self, fields: Fields) -> None:
         self.fields = fields
-        self.base = self
+        self.size = sum(32 + len(name) + len(value) for name, value in fields)  # as HTTP/2 counts
+        self.base: Head | None = None
         self.timeout: str | None = None
         self.route: Any = None
         self.method = self.path = self.authority = ""
@@ -80,6 +82,7 @@ class Head:
         head.method = self.method
         head.path = self.path
         head.route = self.route
+        head.size = self.size
         head.timeout = timeout
         return head
 
@@ -183,7 +186,7 @@ class HeaderDecoder:
         head = self._heads.get(fields)
         if head is None:
             head = Head(fields)
-            if sum(len(name) + len(value) for name, value in fields) <= 2 * CACHED_BLOCK_BYTES:
+            if head.size <= 2 * CACHED_BLOCK_BYTES:
                 if len(self._heads) >= CACHED_BLOCKS:
                     self._heads.clear()
                 self._heads[fields] = head

@@ -19,6 +19,8 @@ class Limits:
     stream_ceiling: int = 100_000
     header_list_bytes: int = 64 << 10
     """A request's header list, counted as HTTP/2 counts (32 bytes more per field)."""
+    open_header_bytes: int = 32 << 20
+    """Large header lists of one connection's open calls; from half of it on the connection may be ended."""
     connection_window: int = 16 << 20
     stream_window: int = 1 << 20
     partial_bytes: int = 64 << 20

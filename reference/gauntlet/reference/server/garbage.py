@@ -2,43 +2,46 @@
 
 Rules:
 
-- The code, and the store that was read at the start, are never looked at.
 - Requests live until they are applied, so a busy member mostly finds live ones: it waits for MANY new
   objects. A member that has time looks as soon as there are FEW, and nobody notices.
-- What has survived is looked at again only when the process has grown by a quarter. That takes the longer the
-  more keys were added since the start, and is of no use while memory does not grow.
+- What has survived is looked at again now and then, for a thousandth of the time.
+- The code and the store are no garbage, and going through a million keys takes a fifth of a second. So all
+  that lives is set aside for good: at the start, and whenever the store is larger by GROWTH than it ever was.
+  Cycles among that, such as the transports of open connections, are never freed; the quota bounds how often.
 """
 
 from __future__ import annotations
 
-import asyncio
 import gc
-import resource
 from collections.abc import Callable
 
-FEW, MANY = 1000, 50_000
-GROWTH = 1.25
-INTERVAL = 0.05  # seconds
+FEW, MANY = 1000, 50_000  # objects
+GROWTH = 20_000  # revisions
+INTERVAL = 0.05  # seconds between two looks
+SOONEST, LATEST = 5.0, 60.0  # seconds between two full collections
 _NEVER = 1 << 30
 
 
-def collect_garbage(busy: Callable[[], bool]) -> None:
-    """From now on, for as long as the running loop lives."""
-    loop = asyncio.get_running_loop()
+class Collector:
+    """Takes over from Python's own schedule. `stored`: the revisions in the store."""
 
-    def look(allowed: float) -> None:
-        if (peak := _peak_memory()) > allowed:
+    def __init__(self, clock: Callable[[], float], stored: int) -> None:
+        self._clock = clock
+        self._set_aside = stored
+        self._full_at = clock() + SOONEST
+        gc.freeze()
+        gc.set_threshold(MANY, 5, _NEVER)
+        gc.enable()
+
+    def look(self, stored: int, busy: bool) -> None:
+        """To be called every INTERVAL."""
+        now = self._clock()
+        grown = stored >= self._set_aside + GROWTH
+        if grown or now >= self._full_at:
             gc.collect()
-            allowed = GROWTH * peak
-        elif gc.get_count()[0] > FEW and not busy():
+            self._full_at = now + min(LATEST, max(SOONEST, 1000 * (self._clock() - now)))
+            if grown:
+                gc.freeze()
+                self._set_aside = stored
+        elif gc.get_count()[0] > FEW and not busy:
             gc.collect(1)
-        loop.call_later(INTERVAL, look, allowed)
-
-    gc.freeze()
-    gc.set_threshold(MANY, 5, _NEVER)
-    gc.enable()
-    look(GROWTH * _peak_memory())
-
-
-def _peak_memory() -> int:
-    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss

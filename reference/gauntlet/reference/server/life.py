@@ -9,14 +9,16 @@ import sys
 from collections.abc import Callable
 from typing import Any, NoReturn
 
+from gauntlet.reference.backend import KEY
 from gauntlet.reference.membership import ClusterConfigError
+from gauntlet.reference.node import Node
 from gauntlet.reference.ports import DiskFailedError
 from gauntlet.reference.server.announce import described
 from gauntlet.reference.server.config import Config
 from gauntlet.reference.server.discovery import ClusterFullError, DiscoveryError, discover
 from gauntlet.reference.server.disk import DataDirError
 from gauntlet.reference.server.flags import UsageError
-from gauntlet.reference.server.garbage import collect_garbage
+from gauntlet.reference.server.garbage import INTERVAL, Collector
 from gauntlet.reference.server.host import Host
 from gauntlet.reference.server.join import has_log, look_around
 from gauntlet.reference.server.listeners import Listeners
@@ -26,6 +28,7 @@ from gauntlet.reference.server.system import real_host
 from gauntlet.reference.server.tls import Contexts
 
 EXIT_FAILED = 1
+BUSY = 50  # proposals that wait
 
 
 def live(config: Config, log: Logger) -> int:
@@ -44,12 +47,23 @@ def live(config: Config, log: Logger) -> int:
     return EXIT_FAILED
 
 
+def _collect_garbage(node: Node) -> None:
+    loop = asyncio.get_running_loop()
+    collector = Collector(loop.time, node.machine.backend.count(KEY))
+
+    def look() -> None:
+        collector.look(node.machine.backend.count(KEY), busy=len(node.proposals) >= BUSY)
+        loop.call_later(INTERVAL, look)
+
+    look()
+
+
 async def run(config: Config, log: Logger, host: Host) -> int:
     """A member's life as this process; returns the exit status."""
     stop = asyncio.Event()
 
     def loaded(member: Member) -> None:
-        collect_garbage(busy=lambda: len(member.node.proposals) >= 50)
+        _collect_garbage(member.node)
         # Before there is a member nothing needs to be ended in order: signals do what they always do.
         for number in (signal.SIGTERM, signal.SIGINT):
             asyncio.get_running_loop().add_signal_handler(number, stop.set)

@@ -22,11 +22,13 @@ from gauntlet.reference.apply import Applied
 from gauntlet.reference.formats.varint import encode
 from gauntlet.reference.mvcc import txn
 from gauntlet.reference.node import Node
+from gauntlet.reference.reads import Done
 from gauntlet.reference.services.guard import Guard
 from gauntlet.reference.steps import Steps
 
 REQUIRE_LEADER = "hasleader"
 CLIENT_VERSION = "client-api-version"
+LARGE_REQUEST = 1024  # bytes
 
 
 class Service:
@@ -121,7 +123,7 @@ class Service:
             else:
                 self.turns.later(answer)
 
-        self.node.read(release)
+        self.node.read(_while_wanted(context, release) if context.request_bytes > LARGE_REQUEST else release)
 
     def run(self, context: Context, steps: Generator[None, None, Answer], reply: Reply) -> None:
         """Answers with what the steps come to, which may take several turns, and much memory: those of a
@@ -131,6 +133,13 @@ class Service:
     def run_now(self, context: Context, steps: Generator[None, None, Answer], reply: Reply) -> None:
         """The same for a call that has been in line."""
         self.turns.run(_answering(context, steps, reply))
+
+
+def _while_wanted(context: Context, done: Done) -> Done:
+    """`done`, which is let go of with all that it holds as soon as the call is cancelled."""
+    wanted = [done]
+    context.on_cancel(wanted.clear)
+    return lambda error: wanted.pop()(error) if wanted else None
 
 
 def _answering(context: Context, steps: Generator[None, None, Answer], reply: Reply) -> Iterator[None]:

@@ -87,11 +87,11 @@ class Guard:
     def propose(self, context: Context, name: str, request: Any, answer: OnApplied) -> None:
         """`Node.propose` in the caller's name."""
         if not self.store.enabled:
-            self._node.propose(name, request, answer)
+            self._node.propose(name, request, answer, NOBODY, context)
             return
 
         def known(info: AuthInfo | None) -> None:
-            self._node.propose(name, request, answer, info or NOBODY)
+            self._node.propose(name, request, answer, info or NOBODY, context)
 
         self.identify(context, known, lambda error: answer(Applied(error=error)))
 

@@ -29,6 +29,7 @@ class MaintenanceService(Service):
         self._version = version
         self._quota = quota
         self._copying: dict[str, dict[SnapshotStream, None]] = {}  # by peer, in order
+        self._defragmenting: list[Reply] = []
 
     def alarm(self, context: Context, request: pb.AlarmRequest, reply: Reply) -> None:
         """Looking is for every user, changing for root."""
@@ -87,13 +88,20 @@ class MaintenanceService(Service):
         )
 
     def defragment(self, context: Context, request: pb.DefragmentRequest, reply: Reply) -> None:
-        """Others are served meanwhile."""
+        """Others are served meanwhile. All calls that come during one run share the next."""
+        self._defragmenting.append(reply)
+        if len(self._defragmenting) == 1:
+            self._defragment()
+
+    def _defragment(self) -> None:
+        served = self._defragmenting[:]
 
         def done(problem: str | None) -> None:
-            if problem is None:
-                reply(pb.DefragmentResponse())
-            else:
-                reply(RpcError(errors.Code.UNKNOWN, problem, definite=True))
+            del self._defragmenting[: len(served)]
+            if self._defragmenting:
+                self._defragment()
+            failed = None if problem is None else RpcError(errors.Code.UNKNOWN, problem, definite=True)
+            self.turns.run(reply(failed or pb.DefragmentResponse()) for reply in served)
 
         self.node.defragment(done)
 
