@@ -168,7 +168,7 @@ def test_discovery_in_the_configuration_file(tmp_path: Path) -> None:
         "    dial-timeout: 3000000000\n    secure: {cert: c, key: k, insecure-transport: false}\n"
         "    auth: {username: u, password: p}\n"
     )
-    found = build(read_config_file(str(path))).more.discovery
+    found = build(read_config_file(str(path))).discovery
     assert found is not None
     assert (found.endpoints, found.token, found.dial_timeout) == (("http://a:1", "http://b:1"), "tok", 3.0)
     assert (found.cert_file, found.key_file, found.insecure) == ("c", "k", False)

@@ -179,19 +179,19 @@ def test_ignored_flags_take_their_value_along() -> None:
 def test_meanings() -> None:
     config = build(parse(["--quota-backend-bytes=-1", "--auto-compaction-retention=2"], {}))
     assert config.quota_bytes == UNLIMITED_QUOTA
-    assert config.more.upkeep.compaction_retention == 7200
+    assert config.upkeep.compaction_retention == 7200
     config = build(parse(["--auto-compaction-mode=revision", "--auto-compaction-retention=1000"], {}))
-    assert config.more.upkeep.compaction_retention == 1000
+    assert config.upkeep.compaction_retention == 1000
     gates = build(parse(["--feature-gates=AllAlpha=true,StopGRPCServiceOnDefrag=false"], {}))
-    assert gates.more.upkeep.initial_check
-    assert not gates.more.features["StopGRPCServiceOnDefrag"][1]
-    assert gates.more.enabled("PriorityRequest")
-    assert gates.more.enabled("LeaseCheckpointPersist")
-    assert build(parse(["--raft-read-timeout=1s"], {})).more.sockets.read_timeout == 5
-    assert build(parse([], {})).more.upkeep.compaction_pause == 0.01
-    assert build(parse(["--compaction-sleep-interval=2s"], {})).more.upkeep.compaction_pause == 2
+    assert gates.upkeep.initial_check
+    assert not gates.features["StopGRPCServiceOnDefrag"][1]
+    assert gates.enabled("PriorityRequest")
+    assert gates.enabled("LeaseCheckpointPersist")
+    assert build(parse(["--raft-read-timeout=1s"], {})).sockets.read_timeout == 5
+    assert build(parse([], {})).upkeep.compaction_pause == 0.01
+    assert build(parse(["--compaction-sleep-interval=2s"], {})).upkeep.compaction_pause == 2
     logs = ["--enable-log-rotation", "--log-outputs=stderr,a.log", '--log-rotation-config-json={"maxsize":1}']
-    assert build(parse(logs, {})).more.rotation == LogRotation(max_size=1)
+    assert build(parse(logs, {})).log_rotation == LogRotation(max_size=1)
     assert parse_duration("1h2m3.5s") == 3723.5
 
 
@@ -235,16 +235,15 @@ def test_the_configuration_file(tmp_path: Path) -> None:
     assert config.advertise_client_urls == ("http://localhost:2379",)
     assert (config.tick_seconds, config.keepalive_min_time) == (0.05, 7.0)
     assert config.log_outputs == ("stderr", "a.log")
-    more = config.more
-    assert more.upkeep.check_interval == 120
-    assert more.upkeep.compaction_retention == 3 * 3600
-    assert more.web.cors == ("https://a", "https://b")
-    assert more.tls.client.client_cert_auth
-    assert more.tls.client.allowed_hosts == ("db", "web")
-    assert more.tls.peer.auto
-    assert more.tls.peer.allowed_names == ("peer",)
-    assert more.tls.peer.skip_address_check
-    assert more.upkeep.hash_check
+    assert config.upkeep.check_interval == 120
+    assert config.upkeep.compaction_retention == 3 * 3600
+    assert config.web.cors == ("https://a", "https://b")
+    assert config.tls.client.client_cert_auth
+    assert config.tls.client.allowed_hosts == ("db", "web")
+    assert config.tls.peer.auto
+    assert config.tls.peer.allowed_names == ("peer",)
+    assert config.tls.peer.skip_address_check
+    assert config.upkeep.hash_check
 
 
 @pytest.mark.parametrize(

@@ -18,9 +18,8 @@ from gauntlet.reference.server.flags import (
     unknown_variables,
 )
 from gauntlet.reference.server.log import Logger
-from gauntlet.reference.server.peers.links import LEAST_TIMEOUT
 from gauntlet.reference.server.release import VERSION
-from gauntlet.reference.server.settings import FEATURES
+from gauntlet.reference.server.settings import FEATURES, LEAST_TIMEOUT
 
 DEPRECATED = {
     "max-snapshots": "--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8.",
@@ -47,7 +46,7 @@ def prepare(given: Mapping[str, str], arguments: Sequence[str]) -> tuple[Config,
         given = with_srv(given)
     try:
         config = build(given)
-        log = Logger(config.log_level, config.log_outputs, config.log_format, config.more.rotation)
+        log = Logger(config.log_level, config.log_outputs, config.log_format, config.log_rotation)
     except ValueError as error:
         raise UsageError(str(error)) from None
     except OSError as error:
@@ -86,8 +85,7 @@ def tell(
     for flag, least in (("raft-read-timeout", LEAST_TIMEOUT), ("raft-write-timeout", LEAST_TIMEOUT)):
         if parse_duration(given.get(flag, FLAGS[flag].default)) < least:
             log.info(f"{flag} increased to minimum value: {least:g}s")
-    more = config.more
-    if more.enabled("LeaseCheckpoint") and not more.enabled("LeaseCheckpointPersist"):
+    if config.enabled("LeaseCheckpoint") and not config.enabled("LeaseCheckpointPersist"):
         log.warn(
             "Detected that checkpointing is enabled without persistence. "
             "Consider enabling feature gate LeaseCheckpointPersist"
@@ -131,7 +129,7 @@ def described(config: Config) -> dict[str, object]:
         "pre-vote": config.pre_vote,
         "feature-gates": ",".join(
             f"{name}={str(on).lower()}"
-            for name, (_, on) in config.more.features.items()
+            for name, (_, on) in config.features.items()
             if on != FEATURES[name][1]
         ),
         "max-learners": config.max_learners,

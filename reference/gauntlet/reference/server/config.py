@@ -6,11 +6,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from urllib.parse import urlsplit
 
-from gauntlet.api.go_text import parse_bool, parse_duration
+from gauntlet.api.go_text import parse_bool
+from gauntlet.reference.server import settings
 from gauntlet.reference.server.flags import FLAGS, UsageError
 from gauntlet.reference.server.initial_cluster import parse_initial_cluster
-from gauntlet.reference.server.settings import Settings
-from gauntlet.reference.server.settings import read as read_settings
 
 SEGMENT_BYTES = 64_000_000
 MAX_RAFT_MESSAGE = 1024 * 1024
@@ -75,7 +74,18 @@ class Config:
     log_level: str
     log_outputs: tuple[str, ...]
     log_format: str
-    more: Settings
+    log_rotation: settings.LogRotation | None
+    tls: settings.TlsSettings
+    web: settings.WebSettings
+    upkeep: settings.UpkeepSettings
+    sockets: settings.SocketSettings
+    discovery: settings.Discovery | None
+    v2: settings.V2Settings
+    features: dict[str, tuple[str, bool]]
+    """Stage and state of the feature gates, by name."""
+
+    def enabled(self, feature: str) -> bool:
+        return self.features[feature][1]
 
 
 def check_together(given: Mapping[str, str]) -> None:
@@ -114,13 +124,13 @@ def split_urls(flag: str, text: str) -> tuple[str, ...]:
     return urls
 
 
-def check_url_schemes(given: Mapping[str, str], more: Settings) -> None:
+def check_url_schemes(given: Mapping[str, str], tls: settings.TlsSettings) -> None:
     """A listener with TLS needs a certificate; UsageError in etcd's words where there is none."""
     for flag, files in (
-        ("listen-client-urls", more.tls.client),
-        ("listen-client-http-urls", more.tls.client),
-        ("listen-metrics-urls", more.tls.client),
-        ("listen-peer-urls", more.tls.peer),
+        ("listen-client-urls", tls.client),
+        ("listen-client-http-urls", tls.client),
+        ("listen-metrics-urls", tls.client),
+        ("listen-peer-urls", tls.peer),
     ):
         for url in split_urls(flag, given.get(flag, "")):
             if urlsplit(url).scheme.endswith("s") and not files.given:
@@ -128,7 +138,7 @@ def check_url_schemes(given: Mapping[str, str], more: Settings) -> None:
                     raise UsageError(f"client {MISSING_TLS} must be provided for metrics secure url")
                 raise UsageError(
                     f"{MISSING_TLS} must be provided for client url {url} with HTTPS scheme"
-                    if files is more.tls.client
+                    if files is tls.client
                     else f"--{flag}: {url} needs --peer-cert-file and --peer-key-file, or --peer-auto-tls"
                 )
 
@@ -147,14 +157,12 @@ def check_timing(heartbeat: int, election: int) -> None:
 
 
 def first_members(
-    name: str, peer_urls: Sequence[str], given: Mapping[str, str], more: Settings
+    name: str, peer_urls: Sequence[str], given: Mapping[str, str]
 ) -> tuple[dict[str, list[str]], str]:
     """The cluster as far as the flags tell, and its token. ClusterConfigError."""
-    if more.discovery is not None:
+    if token := given.get("discovery-token") or given.get("discovery"):
         # Until the others are known; the members' ids come from the token of the discovery.
-        return {name: sorted(peer_urls)}, more.discovery.token
-    if more.v2.discovery:
-        return {name: sorted(peer_urls)}, more.v2.discovery
+        return {name: sorted(peer_urls)}, token
     text = given.get("initial-cluster") or ",".join(f"{name}={url}" for url in peer_urls)
     token = given.get("initial-cluster-token", FLAGS["initial-cluster-token"].default)
     return parse_initial_cluster(text), token
@@ -162,9 +170,8 @@ def first_members(
 
 def build(given: Mapping[str, str]) -> Config:
     """A Config out of the flags that were given; UsageError where they do not fit together."""
-
-    def text(name: str) -> str:
-        return given.get(name, FLAGS[name].default)
+    flags = settings.FlagValues(given)
+    text = flags.text
 
     def number(name: str) -> int:
         return int(text(name))
@@ -174,9 +181,11 @@ def build(given: Mapping[str, str]) -> Config:
     heartbeat, election = number("heartbeat-interval"), number("election-timeout")
     check_timing(heartbeat, election)
     check_together(given)
-    more = read_settings(given, split_urls)
-    check_url_schemes(given, more)
-    cluster, token = first_members(name, peer_urls, given, more)
+    flags.one_of("v2-deprecation", ("not-yet", "write-only", "write-only-drop-data", "gone"))
+    flags.one_of("logger", ("zap",))
+    tls, features = settings.tls_settings(flags), settings.feature_gates(flags)
+    check_url_schemes(given, tls)
+    cluster, token = first_members(name, peer_urls, given)
     quota = number("quota-backend-bytes")
     return Config(
         name=name,
@@ -205,22 +214,31 @@ def build(given: Mapping[str, str]) -> Config:
         max_concurrent_streams=number("max-concurrent-streams"),
         quota_bytes=UNLIMITED_QUOTA if quota < 0 else quota or DEFAULT_QUOTA,
         compaction_batch=number("compaction-batch-limit") or 1000,
-        progress_interval=parse_duration(text("watch-progress-notify-interval")) or 600.0,
-        keepalive_min_time=parse_duration(text("grpc-keepalive-min-time")),
-        keepalive_interval=parse_duration(text("grpc-keepalive-interval")),
-        keepalive_timeout=parse_duration(text("grpc-keepalive-timeout")),
-        pre_vote=parse_bool(text("pre-vote")),
-        strict_reconfig=parse_bool(text("strict-reconfig-check")),
-        force_new_cluster=parse_bool(text("force-new-cluster")),
-        client_cert_auth=parse_bool(text("client-cert-auth")),
+        progress_interval=flags.seconds("watch-progress-notify-interval") or 600.0,
+        keepalive_min_time=flags.seconds("grpc-keepalive-min-time"),
+        keepalive_interval=flags.seconds("grpc-keepalive-interval"),
+        keepalive_timeout=flags.seconds("grpc-keepalive-timeout"),
+        pre_vote=flags.truth("pre-vote"),
+        strict_reconfig=flags.truth("strict-reconfig-check"),
+        force_new_cluster=flags.truth("force-new-cluster"),
+        client_cert_auth=flags.truth("client-cert-auth"),
         auth_token=text("auth-token"),
         auth_token_ttl=number("auth-token-ttl"),
         bcrypt_cost=number("bcrypt-cost"),
-        advance_election=parse_bool(text("initial-election-tick-advance")),
-        unsafe_no_fsync=parse_bool(text("unsafe-no-fsync")),
+        advance_election=flags.truth("initial-election-tick-advance"),
+        unsafe_no_fsync=flags.truth("unsafe-no-fsync"),
         raft_trace=text("experimental-raft-trace"),
         log_level=text("log-level"),
         log_outputs=tuple(text("log-outputs").split(",")),
         log_format=text("log-format"),
-        more=more,
+        log_rotation=settings.log_rotation(flags),
+        tls=tls,
+        web=settings.web_settings(
+            flags, split_urls("listen-client-http-urls", text("listen-client-http-urls"))
+        ),
+        upkeep=settings.upkeep_settings(flags, features),
+        sockets=settings.socket_settings(flags),
+        discovery=settings.discovery_settings(flags),
+        v2=settings.v2_settings(flags),
+        features=features,
     )

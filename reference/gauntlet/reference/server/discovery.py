@@ -73,8 +73,8 @@ class Service(Protocol):
 
 async def discover(config: Config, log: Logger, files: Files) -> Config:
     """`config` with the members that discovery names, where it is asked for. DiscoveryError, UsageError."""
-    settings = config.more.discovery
-    if settings is None and not config.more.v2.discovery:
+    settings = config.discovery
+    if settings is None and not config.v2.discovery:
         return config
     if has_log(config, files):
         log.warn(

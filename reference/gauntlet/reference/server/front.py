@@ -58,15 +58,15 @@ class Front:
         turns: Turns,
         v2: HttpHandler | None,
     ) -> None:
-        more, clock = config.more, host.clock
+        clock = host.clock
         self.tally = tally
         self._config = config
         self._log = log
         self._tls = contexts.clients
-        slow = more.upkeep.warn_request
-        calls = Calls(self.tally, clock.monotonic, more.web.extensive_metrics, slow, self._slow_request)
+        slow = config.upkeep.warn_request
+        calls = Calls(self.tally, clock.monotonic, config.web.extensive_metrics, slow, self._slow_request)
         counted = calls.wrap(methods)
-        limit = more.upkeep.warn_apply
+        limit = config.upkeep.warn_apply
         Applies(self.tally, clock, node, limit, partial(self._slow_apply, limit))
         metrics = on_first_request(partial(self._metrics_page, node, calls, peers, host))
         health: dict[str, HttpHandler] = {"/metrics": metrics, **health_pages(node, self.tally)}
@@ -77,10 +77,10 @@ class Front:
             counted,
             max_message=max_message,
             turns=turns,
-            hosts=more.web.hosts,
-            origins=more.web.cors,
-            gateway=more.web.gateway,
-            refuses_names=lambda: more.tls.client.client_cert_auth and node.machine.auth.enabled,
+            hosts=config.web.hosts,
+            origins=config.web.cors,
+            gateway=config.web.gateway,
+            refuses_names=lambda: config.tls.client.client_cert_auth and node.machine.auth.enabled,
             v2=v2,
         )
         limits = Limits(
@@ -90,7 +90,7 @@ class Front:
             keepalive_interval=config.keepalive_interval,
             keepalive_timeout=config.keepalive_timeout,
         )
-        self._split = bool(more.web.http_urls)
+        self._split = bool(config.web.http_urls)
         headers = header_log(os.environ, clock.wall)
         serve = partial(Server, header_log=headers, wall=clock.wall, turns=turns)
         self._server = serve(counted, None if self._split else web, limits=limits)
@@ -111,7 +111,7 @@ class Front:
             peers,
             version=VERSION,
             quota=config.quota_bytes,
-            features=config.more.features,
+            features=config.features,
         )
         return MetricsPage(collector, self.tally, host.describe_process)
 
@@ -119,7 +119,7 @@ class Front:
         """Serves the clients."""
         for url in self._config.listen_client_urls:
             await self._listen(self._server, listeners, url, "grpc" if self._split else "grpc+http")
-        for url in self._config.more.web.http_urls:
+        for url in self._config.web.http_urls:
             await self._listen(self._http_server, listeners, url, "http")
 
     async def listen_metrics(self, listeners: Listeners) -> None:

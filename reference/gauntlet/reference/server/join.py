@@ -41,7 +41,7 @@ async def look_around(
         url for name, urls in config.initial_cluster.items() if name != config.name for url in urls
     )
     if config.initial_cluster_state == "existing":
-        if config.more.discovery is not None or config.more.v2.discovery:
+        if config.discovery is not None or config.v2.discovery:
             raise UsageError("discovery URL should not be set when joining existing initial cluster")
         found = await first_answer(others, JOIN_TIMEOUT, tls)
         if found is None:

@@ -68,14 +68,14 @@ async def run(config: Config, log: Logger, host: Host) -> int:
         for number in (signal.SIGTERM, signal.SIGINT):
             asyncio.get_running_loop().add_signal_handler(number, stop.set)
 
-    if config.more.v2.proxy != "off":
+    if config.v2.proxy != "off":
         if not has_log(config, host.files):
             await run_proxy(config, log, host)
         log.warn("--proxy is ignored: the data directory is that of a member")
     try:
         reason = await live_in(config, log, host, stop, loaded)
     except ClusterFullError:
-        if not config.more.v2.proxy_if_full:
+        if not config.v2.proxy_if_full:
             raise
         log.warn("discovery cluster is full, falling back to proxy")
         await run_proxy(config, log, host)

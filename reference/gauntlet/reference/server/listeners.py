@@ -26,12 +26,12 @@ class Listeners:
     def __init__(self, config: Config, open_socket: OpenSocket) -> None:
         clients = config.listen_client_urls
         urls = [*config.listen_peer_urls, *(url for url in clients if secure_twin(url) not in clients)]
-        urls += [*config.more.web.http_urls, *config.listen_metrics_urls]
+        urls += [*config.web.http_urls, *config.listen_metrics_urls]
         self._sockets: list[tuple[str, socket.socket]] = []
         try:
             for url in urls:
                 reserve = 0 if url in config.listen_peer_urls else RESERVED_FILES
-                held = open_socket(url, reuse_port=config.more.sockets.reuse_port, reserve=reserve)
+                held = open_socket(url, reuse_port=config.sockets.reuse_port, reserve=reserve)
                 self._sockets.append((url, held))
         except OSError:
             self.close()

@@ -84,9 +84,9 @@ class Member:
         self.driver = Driver(
             self._disk,
             self._loop,
-            config.more.upkeep.compaction_pause,
-            config.more.upkeep.commit_interval,
-            config.more.upkeep.commit_limit,
+            config.upkeep.compaction_pause,
+            config.upkeep.commit_interval,
+            config.upkeep.commit_limit,
             on_tick=self._tick,
             on_end=self._ended,
         )
@@ -97,9 +97,7 @@ class Member:
         self._passwords = BcryptPasswords(
             config.bcrypt_cost, host.random, partial(host.make_worker, "bcrypt", self._fail)
         )
-        self._versions = VersionMonitor(
-            self.node, VERSION, self._tls.dial, config.more.upkeep.downgrade_check
-        )
+        self._versions = VersionMonitor(self.node, VERSION, self._tls.dial, config.upkeep.downgrade_check)
         self._turns = turns_of(self._loop)
         self._api = Api(self.node, self._leader, self._passwords, config, host.clock.wall, self._turns)
         serve_leases(self._peers.routes, self._api.leases)
@@ -109,7 +107,7 @@ class Member:
         self._tally.promotions = self._api.cluster.promotions
         self._tally.received_snapshots = self._peers.received_snapshots
         self._v2 = None
-        if config.more.v2.enabled:
+        if config.v2.enabled:
             from gauntlet.reference.v2.api import V2Api
 
             self._v2 = V2Api(config, log, self._api, self._passwords, self._peers.peers, host.clock.wall)
@@ -148,15 +146,15 @@ class Member:
             links=Links(
                 self._tls.dial,
                 local_host(config),
-                config.more.sockets.read_timeout,
-                config.more.sockets.write_timeout,
+                config.sockets.read_timeout,
+                config.sockets.write_timeout,
             ),
             on_removed=self.driver.leave,
         )
 
     def _make_peer_server(self) -> Server:
         handler = self._peers.http_handler
-        if self._tls.peers is not None and not self.config.more.tls.peer.skip_address_check:
+        if self._tls.peers is not None and not self.config.tls.peer.skip_address_check:
             handler = AddressChecked(handler, self._host.make_worker("names", self._fail))
         return Server({}, handler, wall=self._host.clock.wall)
 
@@ -171,15 +169,15 @@ class Member:
             max_learners=config.max_learners,
             compaction_batch=config.compaction_batch,
             tokens=make_tokens(config.auth_token, config.auth_token_ttl, self._host.clock.wall),
-            lease_checkpoints=config.more.enabled("LeaseCheckpoint"),
-            persist_checkpoints=config.more.enabled("LeaseCheckpointPersist"),
+            lease_checkpoints=config.enabled("LeaseCheckpoint"),
+            persist_checkpoints=config.enabled("LeaseCheckpointPersist"),
         )
         machine.cluster.seed(boot.joining)
         return machine
 
     def _defragment(self, boot: Bootstrap) -> None:
         """Where --bootstrap-defrag-threshold-megabytes asks for it."""
-        threshold, sizes = self.config.more.upkeep.defrag_threshold, boot.database.sizes
+        threshold, sizes = self.config.upkeep.defrag_threshold, boot.database.sizes
         if not threshold:
             return
         if sizes.file - sizes.in_use < threshold:
@@ -226,8 +224,8 @@ class Member:
                 snapshot_count=config.snapshot_count,
                 catch_up_entries=config.catch_up_entries,
                 max_request_bytes=config.max_request_bytes,
-                priority_requests=config.more.enabled("PriorityRequest"),
-                fast_keep_alive=config.more.enabled("FastLeaseKeepAlive"),
+                priority_requests=config.enabled("PriorityRequest"),
+                fast_keep_alive=config.enabled("FastLeaseKeepAlive"),
             ),
             raft,
             storage,
@@ -339,7 +337,7 @@ class Member:
 def local_host(config: Config) -> str:
     """The address to dial peers from: with SetMemberLocalAddr the first one advertised that others can reach,
     empty for the system's choice."""
-    if config.more.enabled("SetMemberLocalAddr"):
+    if config.enabled("SetMemberLocalAddr"):
         for url in config.advertise_peer_urls:
             host = urlsplit(url).hostname or ""
             try:

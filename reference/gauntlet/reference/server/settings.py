@@ -1,20 +1,21 @@
-"""The settings beside those that the cluster needs: TLS, HTTP, logs, compaction, checks, sockets.
+"""The groups of a member's Config: TLS, HTTP, logs, compaction, checks, sockets.
 
-Each group is a value of its own; `read` makes them all out of the flags that were given.
+Each is a value of its own, and has a function that makes it out of the flags or raises UsageError.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 
 from gauntlet.api.go_text import parse_bool, parse_duration
 from gauntlet.api.wire.origin import Origin
 from gauntlet.reference.server.flags import FLAGS, Flag, UsageError
-from gauntlet.reference.server.peers.links import LEAST_TIMEOUT
 
 HOUR = 3600.0
+# Seconds; as in etcd, the flags --raft-read-timeout and --raft-write-timeout can only raise them.
+LEAST_TIMEOUT = 5.0
 COMMIT_INTERVAL = 0.1  # seconds
 COMMIT_LIMIT = 10_000
 COMPACTION_PAUSE = 0.01  # seconds between two batches
@@ -137,22 +138,6 @@ class V2Settings:
     proxy_read_timeout: float
 
 
-@dataclass(frozen=True, slots=True)
-class Settings:
-    tls: TlsSettings
-    web: WebSettings
-    rotation: LogRotation | None
-    upkeep: UpkeepSettings
-    sockets: SocketSettings
-    discovery: Discovery | None
-    v2: V2Settings
-    features: dict[str, tuple[str, bool]]
-    """Stage and state of the feature gates, by name."""
-
-    def enabled(self, feature: str) -> bool:
-        return self.features[feature][1]
-
-
 FEATURES: dict[str, tuple[str, bool]] = {
     "AllAlpha": ("ALPHA", False),
     "AllBeta": ("BETA", False),
@@ -166,33 +151,6 @@ FEATURES: dict[str, tuple[str, bool]] = {
     "StopGRPCServiceOnDefrag": ("ALPHA", False),
     "TxnModeWriteWithSharedBuffer": ("BETA", True),
 }
-
-
-def read(given: Mapping[str, str], urls: Callable[[str, str], tuple[str, ...]]) -> Settings:
-    """UsageError where values do not fit; `urls` checks the URLs of a flag."""
-    flags = FlagValues(given)
-    _one_of(flags, "v2-deprecation", ("not-yet", "write-only", "write-only-drop-data", "gone"))
-    _one_of(flags, "logger", ("zap",))
-    return Settings(
-        tls=tls_settings(flags),
-        web=WebSettings(
-            http_urls=urls("listen-client-http-urls", flags.text("listen-client-http-urls")),
-            cors=flags.strings("cors"),
-            hosts=flags.strings("host-whitelist"),
-            gateway=flags.truth("enable-grpc-gateway"),
-            extensive_metrics=_one_of(flags, "metrics", ("basic", "extensive")) == "extensive",
-        ),
-        rotation=_rotation(flags),
-        upkeep=_upkeep(flags, features := _features(flags)),
-        sockets=SocketSettings(
-            reuse_port=flags.truth("socket-reuse-port"),
-            read_timeout=max(LEAST_TIMEOUT, flags.seconds("raft-read-timeout")),
-            write_timeout=max(LEAST_TIMEOUT, flags.seconds("raft-write-timeout")),
-        ),
-        discovery=_discovery(flags),
-        v2=_v2(flags),
-        features=features,
-    )
 
 
 class FlagValues:
@@ -214,12 +172,29 @@ class FlagValues:
     def strings(self, name: str) -> tuple[str, ...]:
         return tuple(part.strip() for part in self.text(name).split(",") if part.strip())
 
+    def one_of(self, name: str, allowed: tuple[str, ...]) -> str:
+        value = self.text(name)
+        if value not in allowed:
+            raise UsageError(f"--{name}: {value!r} is none of {', '.join(allowed)}")
+        return value
 
-def _one_of(flags: FlagValues, name: str, allowed: tuple[str, ...]) -> str:
-    value = flags.text(name)
-    if value not in allowed:
-        raise UsageError(f"--{name}: {value!r} is none of {', '.join(allowed)}")
-    return value
+
+def web_settings(flags: FlagValues, http_urls: tuple[str, ...]) -> WebSettings:
+    return WebSettings(
+        http_urls=http_urls,
+        cors=flags.strings("cors"),
+        hosts=flags.strings("host-whitelist"),
+        gateway=flags.truth("enable-grpc-gateway"),
+        extensive_metrics=flags.one_of("metrics", ("basic", "extensive")) == "extensive",
+    )
+
+
+def socket_settings(flags: FlagValues) -> SocketSettings:
+    return SocketSettings(
+        reuse_port=flags.truth("socket-reuse-port"),
+        read_timeout=max(LEAST_TIMEOUT, flags.seconds("raft-read-timeout")),
+        write_timeout=max(LEAST_TIMEOUT, flags.seconds("raft-write-timeout")),
+    )
 
 
 def tls_settings(flags: FlagValues) -> TlsSettings:
@@ -270,7 +245,7 @@ def _files(flags: FlagValues, prefix: str) -> TlsFiles:
     )
 
 
-def _rotation(flags: FlagValues) -> LogRotation | None:
+def log_rotation(flags: FlagValues) -> LogRotation | None:
     if not flags.truth("enable-log-rotation"):
         return None
     outputs = flags.strings("log-outputs")
@@ -293,8 +268,8 @@ def _rotation(flags: FlagValues) -> LogRotation | None:
         raise UsageError(f"--log-rotation-config-json: {error}") from None
 
 
-def _upkeep(flags: FlagValues, features: dict[str, tuple[str, bool]]) -> UpkeepSettings:
-    mode = _one_of(flags, "auto-compaction-mode", ("periodic", "revision"))
+def upkeep_settings(flags: FlagValues, features: dict[str, tuple[str, bool]]) -> UpkeepSettings:
+    mode = flags.one_of("auto-compaction-mode", ("periodic", "revision"))
     hash_interval = flags.seconds("compact-hash-check-time")
     if hash_interval <= 0:
         raise UsageError("--compact-hash-check-time must be >0 (set to 0s)")
@@ -328,7 +303,7 @@ def _retention(mode: str, text: str) -> float:
     return seconds * 1e9 if mode == "revision" else seconds
 
 
-def _features(flags: FlagValues) -> dict[str, tuple[str, bool]]:
+def feature_gates(flags: FlagValues) -> dict[str, tuple[str, bool]]:
     wanted: dict[str, bool] = {}
     for part in flags.strings("feature-gates"):
         name, equals, value = part.partition("=")
@@ -354,7 +329,7 @@ def _features(flags: FlagValues) -> dict[str, tuple[str, bool]]:
     return gates
 
 
-def _v2(flags: FlagValues) -> V2Settings:
+def v2_settings(flags: FlagValues) -> V2Settings:
     def seconds(name: str) -> float:
         return int(flags.text(name)) / 1000
 
@@ -376,7 +351,7 @@ def _v2(flags: FlagValues) -> V2Settings:
         discovery=url,
         discovery_proxy=proxy,
         proxy_if_full=flags.text("discovery-fallback") == "proxy",
-        proxy=_one_of(flags, "proxy", ("off", "on", "readonly")),
+        proxy=flags.one_of("proxy", ("off", "on", "readonly")),
         proxy_failure_wait=seconds("proxy-failure-wait"),
         proxy_refresh=seconds("proxy-refresh-interval"),
         proxy_dial_timeout=seconds("proxy-dial-timeout"),
@@ -385,8 +360,8 @@ def _v2(flags: FlagValues) -> V2Settings:
     )
 
 
-def _discovery(flags: FlagValues) -> Discovery | None:
-    fallback = _one_of(flags, "discovery-fallback", ("exit", "proxy"))
+def discovery_settings(flags: FlagValues) -> Discovery | None:
+    fallback = flags.one_of("discovery-fallback", ("exit", "proxy"))
     if fallback == "proxy" and not flags.text("discovery"):
         raise UsageError(
             f'v2 proxy is deprecated, and --discovery-fallback can\'t be configured as "{fallback}"'

@@ -209,7 +209,7 @@ class Contexts:
     """The TLS contexts of a member; None where a side has no TLS. UsageError for unusable files."""
 
     def __init__(self, config: Config, log: Logger) -> None:
-        settings = config.more.tls
+        settings = config.tls
         own = Path(config.data_dir, "fixtures")
         client = _prepared(
             settings.client, own / "client", config.listen_client_urls, settings.validity_years

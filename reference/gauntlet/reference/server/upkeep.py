@@ -43,7 +43,7 @@ class Upkeep:
     def __init__(
         self, config: Config, log: Logger, node: Node, tls: ssl.SSLContext | None, tally: Tally
     ) -> None:
-        self._settings = config.more.upkeep
+        self._settings = config.upkeep
         self._log = log
         self._node = node
         self._tls = tls

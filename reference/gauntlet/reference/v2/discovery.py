@@ -48,7 +48,7 @@ class Directory:
     def __init__(self, config: Config, log: Logger) -> None:
         self._config = config
         self._log = log
-        self._origin = Origin.parse(config.more.v2.discovery)
+        self._origin = Origin.parse(config.v2.discovery)
 
     async def join(self) -> dict[str, list[str]]:
         """Registers this member; the peer URLs of all, by name. ClusterFullError if it comes too late."""
@@ -115,7 +115,7 @@ class Directory:
             await asyncio.sleep(1 << failures)
 
     async def _fetch(self, method: str, path: str, body: bytes | None, timeout: float) -> HttpResponse:
-        origin, proxy = self._origin, self._config.more.v2.discovery_proxy
+        origin, proxy = self._origin, self._config.v2.discovery_proxy
         connection = await HttpClientConnection.open(Origin.parse(proxy) if proxy else origin)
         connection.origin = origin  # for the Host header
         target = (f"http://{origin.authority}" if proxy else "") + origin.base + path

@@ -48,11 +48,11 @@ class Proxy:
     def __init__(self, config: Config, log: Logger, host: Host) -> None:
         """UsageError for TLS files that cannot be used."""
         self._config = config
-        self._settings = config.more.v2
+        self._settings = config.v2
         self._log = log
         self._host = host
         self._tls = Contexts(config, log)
-        tls = config.more.tls
+        tls = config.tls
         own = tls.client.cert_file or tls.client.trusted_ca_file
         self._dial = client_context(tls.client, tls) if own else self._tls.dial
         self._file = PurePath(config.data_dir, "proxy", "cluster")
@@ -62,7 +62,7 @@ class Proxy:
 
     async def run(self) -> NoReturn:
         """Serves until the process ends. UsageError, DiscoveryError and OSError keep it from starting."""
-        config, web = self._config, self._config.more.web
+        config, web = self._config, self._config.web
         sockets = {url: self._host.open_socket(url) for url in config.listen_client_urls}
         peers = await self._refresh(await self._first_peers())
         server = Server({}, Access(self._handle, web.hosts, web.cors), wall=self._host.clock.wall)

@@ -5,8 +5,7 @@ from __future__ import annotations
 import ssl
 from dataclasses import dataclass
 
-# Seconds; as in etcd, the flags --raft-read-timeout and --raft-write-timeout can only raise them.
-LEAST_TIMEOUT = 5.0
+from gauntlet.reference.server.settings import LEAST_TIMEOUT
 
 
 @dataclass(frozen=True, slots=True)
