@@ -9,6 +9,10 @@ Rules (encoding/json for the syntax, protojson 1.36 for the meaning):
   base64 of either alphabet, padded or not; a bool is true or false and nothing else.
 - A long list is read in steps: others come between.
 - Positions are line and column, counted from 1; columns count characters.
+
+Why not protobuf's json_format: it accepts what Go refuses ("!!!" as empty bytes, "1_0" as 10, a field under
+both names) and rounds 9007199254740993.0, so each value would still be checked here. Its errors have no line
+and column. And it can't pause: a txn of 2 MB would hold the loop for a second or more.
 """
 
 from __future__ import annotations
