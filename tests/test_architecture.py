@@ -16,6 +16,26 @@ WORLD = {"asyncio", "socket", "time", "random", "os", "threading", "subprocess",
 PURE = [
     "porcupine",
     "gauntlet.checkers",
+    "gauntlet.api.wire.allowance",
+    "gauntlet.api.wire.body",
+    "gauntlet.api.wire.calls",
+    "gauntlet.api.wire.client_connection",
+    "gauntlet.api.wire.connection",
+    "gauntlet.api.wire.deadlines",
+    "gauntlet.api.wire.frames",
+    "gauntlet.api.wire.grpc",
+    "gauntlet.api.wire.hpack_cache",
+    "gauntlet.api.wire.hpack_decoder",
+    "gauntlet.api.wire.http1_content",
+    "gauntlet.api.wire.http2_exchange",
+    "gauntlet.api.wire.http_types",
+    "gauntlet.api.wire.limits",
+    "gauntlet.api.wire.origin",
+    "gauntlet.api.wire.sender",
+    "gauntlet.api.wire.status",
+    "gauntlet.api.wire.stream",
+    "gauntlet.api.wire.turns",
+    "gauntlet.api.wire.types",
     "gauntlet.reference.raft",
     "gauntlet.reference.mvcc",
     "gauntlet.reference.formats",
@@ -229,6 +249,14 @@ def test_pure_code_touches_nothing_of_the_world() -> None:
             roots = {found.split(".")[0] for found in imports(name, path)} - DOORS.get(name, set())
             wrong += [f"{name} is PURE and must not import {found}" for found in sorted(roots & WORLD)]
     assert not wrong
+
+
+def test_pure_code_imports_only_the_pure_part_of_the_wire() -> None:
+    impure = {name for name, _ in MODULES if name.startswith("gauntlet.api.wire.")} - set(PURE)
+    assert "gauntlet.api.wire.server" in impure
+    for name, path in MODULES:
+        if any(within(name, pure) for pure in PURE):
+            assert not imports(name, path) & impure, name
 
 
 def test_a_member_has_the_world_from_its_host() -> None:

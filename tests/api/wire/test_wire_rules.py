@@ -1,16 +1,13 @@
-"""Rules of the code itself, and small parts on their own."""
+"""Small parts of the wire on their own."""
 
 from __future__ import annotations
 
-import ast
 import asyncio
 import socket
 from collections.abc import Callable
-from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-import gauntlet.api.wire.connection
 import pytest
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.wire import status
@@ -20,53 +17,6 @@ from gauntlet.api.wire.server import Server, Speech
 from gauntlet.api.wire.turns import Turns
 from gauntlet.api.wire.types import Context, Method
 from gauntlet.api.wire.websocket import MOST_PONGS, WebSocket
-
-FOLDER = Path(gauntlet.api.wire.connection.__file__).parent
-PURE = [
-    "types",
-    "frames",
-    "limits",
-    "hpack_cache",
-    "hpack_decoder",
-    "stream",
-    "sender",
-    "allowance",
-    "status",
-]
-PURE += [
-    "connection",
-    "deadlines",
-    "turns",
-    "calls",
-    "grpc",
-    "http2_exchange",
-    "http_types",
-    "body",
-    "http1_content",
-]
-FORBIDDEN = {"asyncio", "socket", "time", "random", "os", "threading"}
-
-
-def imported(name: str) -> set[str]:
-    names: set[str] = set()
-    for node in ast.walk(ast.parse((FOLDER / f"{name}.py").read_text())):
-        if isinstance(node, ast.Import):
-            names.update(alias.name for alias in node.names)
-        elif isinstance(node, ast.ImportFrom) and node.module is not None:
-            names.add(node.module)
-    return names
-
-
-@pytest.mark.parametrize("name", PURE)
-def test_the_pure_modules_are_pure(name: str) -> None:
-    names = imported(name)
-    assert not {name.partition(".")[0] for name in names} & FORBIDDEN
-    own = {name.rpartition(".")[2] for name in names if name.startswith("gauntlet.api.wire.")}
-    assert own <= set(PURE)
-
-
-def test_the_check_for_purity_can_fail() -> None:
-    assert imported("server") & FORBIDDEN
 
 
 @pytest.mark.parametrize(
