@@ -17,8 +17,8 @@ from pathlib import Path
 import pytest
 from gauntlet.harness.tools.build import find_go
 from gauntlet.harness.tools.cache import ToolError, building, cached
+from support import RELEASE
 
-RELEASES = {"common": "3.7.1", "e2e": "3.7.4"}  # of each package
 MODULE = "go.etcd.io/etcd/tests/v3"
 TOOLS = {name: f"go.etcd.io/etcd/{name}/v3" for name in ("etcdctl", "etcdutl")}
 BUILD_SECONDS = 1200.0
@@ -132,15 +132,15 @@ def go(folder: Path, *arguments: str, fetches: bool = False) -> str:
 
 def build(work: Path, package: str) -> Path:
     """A package as it drives whole processes (build tag e2e), and the tools it calls."""
-    release, program = RELEASES[package], f"{package}.test"
+    program = f"{package}.test"
     go(work, "mod", "init", "gauntlet.invalid/build")
-    wanted = (f"{MODULE}/{package}@v{release}", *(f"{module}@v{release}" for module in TOOLS.values()))
+    wanted = (f"{MODULE}/{package}@v{RELEASE}", *(f"{module}@v{RELEASE}" for module in TOOLS.values()))
     go(work, "get", "-t", *wanted, fetches=True)
-    with building(f"upstream-{package}", release) as folder:
+    with building(f"upstream-{package}", RELEASE) as folder:
         go(work, "test", "-c", "-vet=off", "-tags=e2e", "-o", str(folder / program), f"{MODULE}/{package}")
         for name, module in TOOLS.items():
             go(work, "build", "-o", str(folder / name), module)
-    built = cached(f"upstream-{package}", release, program)
+    built = cached(f"upstream-{package}", RELEASE, program)
     assert built is not None
     return built
 
@@ -158,9 +158,8 @@ def e2e_suite(tmp_path_factory: pytest.TempPathFactory) -> Suite:
 
 def set_up(work: Path, package: str) -> Suite:
     """A package of upstream's, set on our node, or on the etcd that GAUNTLET_TEST_COMMON_ETCD names."""
-    release = RELEASES[package]
-    module = json.loads(go(work, "mod", "download", "-json", f"{MODULE}@v{release}", fetches=True))
-    program = cached(f"upstream-{package}", release, f"{package}.test") or build(work, package)
+    module = json.loads(go(work, "mod", "download", "-json", f"{MODULE}@v{RELEASE}", fetches=True))
+    program = cached(f"upstream-{package}", RELEASE, f"{package}.test") or build(work, package)
     folder, tools, logs = work / "run", work / "bin", work / "logs"
     for made in (folder, tools, logs):
         made.mkdir()
@@ -187,7 +186,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: p
         for outcome in ("passed", "skipped", "failed", "error")
     }
     said = ", ".join(f"{count} {outcome}" for outcome, count in counts.items() if count)
-    terminalreporter.write_line(f"upstream's package common at v{RELEASES['common']}: {said}")
+    terminalreporter.write_line(f"upstream's package common at v{RELEASE}: {said}")
     if suite.second_tries:
         names = ", ".join(suite.second_tries)
         terminalreporter.write_line(f"run a second time: {names}; logs of what failed are in {suite.logs}")

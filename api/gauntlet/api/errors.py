@@ -131,7 +131,7 @@ def _open(code: Code, message: str) -> RpcError:
     return _KNOWN.setdefault(message, RpcError(code, message, definite=False))
 
 
-# The client-visible errors of etcd 3.7.1, all of them; named as upstream names them.
+# The client-visible errors of etcd 3.7.4, all of them; named as upstream names them.
 EMPTY_KEY = _refused(Code.INVALID_ARGUMENT, "etcdserver: key is not provided")
 KEY_NOT_FOUND = _refused(Code.INVALID_ARGUMENT, "etcdserver: key not found")
 VALUE_PROVIDED = _refused(Code.INVALID_ARGUMENT, "etcdserver: value is provided")

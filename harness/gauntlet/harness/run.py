@@ -1,6 +1,6 @@
 """One test run, from the plan to the verdict directory.
 
-    result = await run(Plan(target="etcd:3.7.1", seed=7), Path("out"))
+    result = await run(Plan(target="etcd:3.7.4", seed=7), Path("out"))
     result.verdict, result.directory, result.explanation
     result.check()                           # RunFailed, unless the verdict is valid
 

@@ -1,4 +1,4 @@
-"""Alarms: which members are out of space or hold data that differs. Source: etcd server v3.7.1, v3alarm.
+"""Alarms: which members are out of space or hold data that differs. Source: etcd 3.7, v3alarm.
 
 Raised and lowered by log entries, so every member has the same. Kept in the bucket `alarm`: the key is the
 AlarmMember message itself, the value is empty.

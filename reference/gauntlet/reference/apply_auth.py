@@ -1,6 +1,6 @@
 """What authentication adds to applying an entry: the auth requests, and the permissions of all others.
 
-Rules (etcd 3.7.1, etcdserver/apply/auth.go): an entry names the user who proposed it and the auth revision
+Rules (etcd 3.7, etcdserver/apply/auth.go): an entry names the user who proposed it and the auth revision
 the user's credentials were good for. While authentication is on, permissions are judged when the entry is
 applied, by what the log has said up to there; so the verdict is the same on every member.
 

@@ -1,4 +1,4 @@
-"""Who belongs to the cluster. Source: go.etcd.io/etcd/server/v3 v3.7.1, etcdserver/api/membership.
+"""Who belongs to the cluster. Source: etcd 3.7, etcdserver/api/membership.
 
 1. Members change by configuration changes in the log. A change is checked once more when it is applied,
    against what the log has said so far, and refused the same way on every member.

@@ -1,6 +1,6 @@
 """Who leads, as a member sees it: changes, transfers asked for, and those to be told when nobody leads.
 
-Rules (etcd 3.7.1): a transfer is done when the member that was asked leads, and has failed after the request
+Rules (etcd 3.7): a transfer is done when the member that was asked leads, and has failed after the request
 time-out. Streams that want a leader end once there has been none for three election time-outs.
 """
 

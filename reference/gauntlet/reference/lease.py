@@ -1,6 +1,6 @@
 """The lessor: which leases exist, which keys are attached to them, and when they run out.
 
-Rules (source: go.etcd.io/etcd/server/v3 v3.7.1, package lease):
+Rules (source: etcd 3.7, package lease):
 
 1. Every member knows every lease and its keys: grant, revoke, attach, detach and checkpoint happen when an
    entry is applied, so they are the same everywhere and depend on no clock.

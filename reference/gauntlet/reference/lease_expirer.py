@@ -1,6 +1,6 @@
 """What a leader owes the leases: those that ran out are revoked, remaining times are logged now and then.
 
-Rules (etcd's lessor loop, 3.7.1):
+Rules (etcd's lessor loop, 3.7):
 
 - Revoking is a proposal like any other, at most MAX_PENDING_REVOKES of them at a time, one after the other,
   and REVOKE_RATE a second. A leader that has stalled revokes nothing: somebody else may lead by now.

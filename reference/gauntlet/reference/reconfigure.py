@@ -1,6 +1,6 @@
 """Committed configuration changes: applied to the membership, to raft and to the connections.
 
-Rules (etcd 3.7.1):
+Rules (etcd 3.7):
 
 - A change is judged once more when it is applied. Raft must not hear of one that is refused (raft's own rule;
   to know that nothing is pending any more, it is enough that the entry counts as applied). Nor does the

@@ -103,9 +103,9 @@ def test_codes_and_texts_are_upstreams() -> None:
     cache = os.environ.get("GOMODCACHE")
     gopath = Path(os.environ.get("GOPATH") or Path.home() / "go")
     root = Path(cache) if cache else gopath / "pkg" / "mod"
-    source = root / "go.etcd.io/etcd/api/v3@v3.7.1/v3rpc/rpctypes/error.go"
+    source = root / "go.etcd.io/etcd/api/v3@v3.7.4/v3rpc/rpctypes/error.go"
     if not source.exists():
-        pytest.skip("go.etcd.io/etcd/api/v3@v3.7.1 is not in Go's module cache")
+        pytest.skip("go.etcd.io/etcd/api/v3@v3.7.4 is not in Go's module cache")
     rows = re.findall(r'ErrGRPC(\w+)\s*= status\.Error\(codes\.(\w+), "([^"]+)"\)', source.read_text())
     assert len(rows) == 63
 

@@ -201,14 +201,14 @@ def test_services_table() -> None:
 # ---- against upstream's own descriptors ----
 
 # Our file -> the module and file in Go's module cache that carries upstream's descriptor.
-ETCD_API = "go.etcd.io/etcd/api/v3@v3.7.1"
-ETCD_SERVER = "go.etcd.io/etcd/server/v3@v3.7.1"
+ETCD_API = "go.etcd.io/etcd/api/v3@v3.7.4"
+ETCD_SERVER = "go.etcd.io/etcd/server/v3@v3.7.4"
 UPSTREAM = {
     "authpb/auth.proto": (ETCD_API, "authpb/auth.pb.go"),
     "etcdserverpb/etcdserver.proto": (ETCD_API, "etcdserverpb/etcdserver.pb.go"),
     "etcdserverpb/raft_internal.proto": (ETCD_API, "etcdserverpb/raft_internal.pb.go"),
     "etcdserverpb/rpc.proto": (ETCD_API, "etcdserverpb/rpc.pb.go"),
-    "grpc_health_v1/health.proto": ("google.golang.org/grpc@v1.82.1", "health/grpc_health_v1/health.pb.go"),
+    "grpc_health_v1/health.proto": ("google.golang.org/grpc@v1.83.2", "health/grpc_health_v1/health.pb.go"),
     "leasepb/lease.proto": (ETCD_SERVER, "lease/leasepb/lease.pb.go"),
     "membershippb/membership.proto": (ETCD_API, "membershippb/membership.pb.go"),
     "mvccpb/kv.proto": (ETCD_API, "mvccpb/kv.pb.go"),

@@ -1,4 +1,4 @@
-"""The same calls to our node and to etcd 3.7.1, with authentication on and off: the same answers."""
+"""The same calls to our node and to etcd 3.7.4, with authentication on and off: the same answers."""
 
 from __future__ import annotations
 

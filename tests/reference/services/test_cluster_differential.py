@@ -1,4 +1,4 @@
-"""Members come and go, on a cluster of ours and on one of etcd 3.7.1: the same answers from both."""
+"""Members come and go, on a cluster of ours and on one of etcd 3.7.4: the same answers from both."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Locks, elections, health and downgrades: the same calls to our node and to etcd 3.7.1, the same answers."""
+"""Locks, elections, health and downgrades: the same calls to our node and to etcd 3.7.4, the same answers."""
 
 from __future__ import annotations
 

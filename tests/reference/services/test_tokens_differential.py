@@ -1,4 +1,4 @@
-"""Signed tokens, names in certificates, and several members: the same answers as etcd 3.7.1 gives."""
+"""Signed tokens, names in certificates, and several members: the same answers as etcd 3.7.4 gives."""
 
 from __future__ import annotations
 

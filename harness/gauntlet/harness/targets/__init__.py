@@ -3,7 +3,7 @@
 A target starts its members, knows them, and stops them whatever happens; each client link and each directed
 member link runs through a Toxiproxy proxy of its own. Use:
 
-    target = create_target("etcd:3.7.1", TargetOptions(directory=run.members, nodes=3))
+    target = create_target("etcd:3.7.4", TargetOptions(directory=run.members, nodes=3))
     async with target:                      # start ... stop; nothing is left running, even after SIGKILL
         target.endpoints                    # {"m1": "127.0.0.1:20001", ...} through the client links
         target.direct_endpoints             # the same, past the proxies: for observers, not for clients

@@ -1,6 +1,6 @@
 """Which keys a user may read and write: the ranges of all roles of a user, merged once and then looked up.
 
-Rules (etcd's unified range permissions, server v3.7.1):
+Rules (etcd's unified range permissions, 3.7):
 
 - A permission without a range end is for one key. A range end of one zero byte means "no end"; any other is
   the first key that no longer belongs.

@@ -1,6 +1,6 @@
 """JSON Web Tokens: credentials that any member can check without having seen them made.
 
-Rules (etcd 3.7.1): the token carries the user, the revision of the auth store it was made at, and when it
+Rules (etcd 3.7): the token carries the user, the revision of the auth store it was made at, and when it
 ends. Only the configured signing method is accepted. Nothing can be called back before it ends, except by
 raising the auth revision. With a public key alone a member checks tokens but makes none.
 """

@@ -1,4 +1,4 @@
-"""Users, roles and whether authentication is on. Source: go.etcd.io/etcd/server/v3 v3.7.1, package auth.
+"""Users, roles and whether authentication is on. Source: etcd 3.7, package auth.
 
 Rules:
 

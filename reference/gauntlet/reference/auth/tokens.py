@@ -1,6 +1,6 @@
 """Tokens: what a client shows after it has proven who it is.
 
-Simple tokens, rules (etcd 3.7.1):
+Simple tokens, rules (etcd 3.7):
 
 - A token is a random prefix, a dot, and the index of the entry before the one that made it. It is made when
   that is applied, so every member knows it; a member that has not come that far waits before it judges.

@@ -1,7 +1,7 @@
 """Raft's values as the protobuf bytes etcd writes into its log and sends to its peers.
 
 Field numbers are those of raftpb in go.etcd.io/raft/v3 v3.7.0. The writer leaves out zero fields, except
-where real etcd 3.7.1 writes them (a hard state is always written whole), so
+where real etcd 3.7 writes them (a hard state is always written whole), so
 that a log of ours is byte for byte the log etcd would have written. The reader takes any field order and
 unknown fields.
 

@@ -1,6 +1,6 @@
 """etcd's .snap files: `TERM-INDEX.snap` (16 hex digits each) holds {crc = 1, data = 2}.
 
-`data` is a raftpb.Snapshot, `crc` the CRC32C of its bytes. Source: go.etcd.io/etcd/server/v3 v3.7.1,
+`data` is a raftpb.Snapshot, `crc` the CRC32C of its bytes. Source: etcd 3.7,
 etcdserver/api/snap.
 """
 

@@ -1,6 +1,6 @@
 """etcd's write-ahead log: records, frames, segments, and how to read them back after a crash.
 
-Source: go.etcd.io/etcd/server/v3 v3.7.1, storage/wal.
+Source: etcd 3.7, storage/wal.
 
 A log is a row of segment files `SEQ-INDEX.wal`, both 16 hex digits: SEQ counts from 0, INDEX is the raft
 index that the first entry of the segment would have. Each holds frames:

@@ -1,7 +1,7 @@
 """What members ask each other about the cluster over the peer port: promoting a learner, and whether a
 downgrade is under way.
 
-Rules (etcd 3.7.1): a follower posts to /members/promote/{id in decimal} at the leader, with the caller's
+Rules (etcd 3.7): a follower posts to /members/promote/{id in decimal} at the leader, with the caller's
 token in `Authorization`, again and again while there is a leader to ask, until it is promoted, refused for
 good, or the request times out.
 """

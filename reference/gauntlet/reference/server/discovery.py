@@ -1,6 +1,6 @@
 """The first members of a cluster out of another cluster: --discovery-token and --discovery-endpoints.
 
-Rules (etcd 3.7.1, v3discovery):
+Rules (etcd 3.7, v3discovery):
 
 - Whoever makes a new cluster writes its size under `/_etcd/registry/TOKEN/_config/size`. Every member writes
   `NAME=URLS` under `/_etcd/registry/TOKEN/members/ID` and waits until as many are there.

@@ -1,6 +1,6 @@
 """The discovery service over gRPC, as an etcd client asks it.
 
-Rules (etcd's clientv3 as 3.7.1 sets it up for discovery): https means TLS, http means none; without a scheme
+Rules (etcd's clientv3 as 3.7 sets it up for discovery): https means TLS, http means none; without a scheme
 there is TLS when a certificate or CA is given or --discovery-insecure-transport is false. Endpoints are asked
 in turn; the request time-out is for all of them together. With user and password a token is fetched first,
 within the dial time-out; a service without authentication does not mind.

@@ -1,7 +1,7 @@
 """The log: `<data-dir>/member/wal`, and beside the database the `.snap` files that say from where on it is
 needed.
 
-Rules (their sources: etcd server v3.7.1, storage/wal and etcdserver/api/snap; fsync: Rebello et al.,
+Rules (their sources: etcd 3.7, storage/wal and etcdserver/api/snap; fsync: Rebello et al.,
 "Can Applications Recover from fsync Failures?", USENIX ATC 2020):
 
 1. One process owns the directory: by flock, and, against etcd itself, by the lock etcd takes on the log.

@@ -1,6 +1,6 @@
 """--force-new-cluster: what is left of a cluster goes on with one member.
 
-Rules (etcd 3.7.1): everything that was not committed is dropped. Then the log gets one committed change for
+Rules (etcd 3.7): everything that was not committed is dropped. Then the log gets one committed change for
 each other member, removing it, and one that adds this member if the log knows nothing of it. The cluster
 keeps its id and its data.
 """

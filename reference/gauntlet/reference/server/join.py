@@ -1,6 +1,6 @@
 """What a new member asks the others before it starts.
 
-Rules (etcd 3.7.1, bootstrap.go):
+Rules (etcd 3.7, bootstrap.go):
 
 - Joining a running cluster: the members named in --initial-cluster are asked for the member list, the first
   answer counts. The cluster must already list this member, by its peer URLs, and run a version that this

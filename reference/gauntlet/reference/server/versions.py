@@ -118,7 +118,7 @@ def downgraded(running: list[Version] | None, downgrade: Downgrade) -> bool:
 
 
 def parse(version: str) -> Version:
-    """Major and minor of `3.7.1`; ValueError for anything else."""
+    """Major and minor of `3.7.4`; ValueError for anything else."""
     major, minor = version.split(".")[:2]
     return int(major), int(minor)
 

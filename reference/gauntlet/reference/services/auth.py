@@ -1,6 +1,6 @@
 """Auth: users, roles, permissions, and the token that follows from a password.
 
-Rules (etcd 3.7.1):
+Rules (etcd 3.7):
 
 - Everything goes through the log, questions too; who may do it is judged when the entry is applied.
 - A password is hashed before it is proposed and compared before a token is asked for, outside the event loop

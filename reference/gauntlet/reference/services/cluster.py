@@ -1,6 +1,6 @@
 """Cluster: who the members are, and changing it.
 
-Rules (etcd 3.7.1):
+Rules (etcd 3.7):
 
 - Changing is root's. The change goes through the log as a configuration change; the answer is the members
   after it. There is no time-out: without a leader, or without a quorum, the caller's patience decides.

@@ -1,6 +1,6 @@
 """Downgrade: preparing a cluster to be run by the version before its own.
 
-Rules (etcd 3.7.1, package version): the only target is one minor version below the cluster's. Enabling is an
+Rules (etcd 3.7, package version): the only target is one minor version below the cluster's. Enabling is an
 entry in the log; the leader then lowers the cluster version, and calls the downgrade off by itself when every
 member runs the target. Cancelling always succeeds, also where there is nothing to cancel.
 """

@@ -1,6 +1,6 @@
 """Authorization: who is calling, and whether the call may go on to the node.
 
-Rules (etcd 3.7.1, AuthInfoFromCtx and its callers):
+Rules (etcd 3.7, AuthInfoFromCtx and its callers):
 
 - A caller is known by a token in the metadata (`token`, else `authorization`, with or without `Bearer `), or
   where none is given and client certificates are checked, by the common name of the certificate. A call that

@@ -1,6 +1,6 @@
 """What locks and elections are made of: one call that takes several steps against the store.
 
-Rules (etcd 3.7.1, client/v3/concurrency, which upstream's server runs inside itself):
+Rules (etcd 3.7, client/v3/concurrency, which upstream's server runs inside itself):
 
 - Who takes part has a key `<name>/<lease in hex>` under a lease; the key with the lowest create revision is
   first. A caller that gives no lease gets one of 60 s.

@@ -4,10 +4,10 @@ Rules:
 1. Keys, leases, users and roles come from small pools, so that requests meet; odd ones are among them.
 2. Nothing that would end a single member: no removal of the member itself. A second voter, which nobody
    starts, ends a sequence, so it is drawn seldom.
-3. No txn that deletes "from a key on" and puts: upstream 3.7.1 has two bugs there, and both end the member
+3. No txn that deletes "from a key on" and puts: upstream 3.7.4 has two bugs there, and both end the member
    (it reads a value that the txn has deleted; it loses a key if the compaction is at the txn's revision).
    tests/reference/mvcc/test_upstream_equal.py goes as near to them as one can.
-4. No update that takes another member's URLs away or makes them wrong: upstream 3.7.1 ends then, too.
+4. No update that takes another member's URLs away or makes them wrong: upstream 3.7.4 ends then, too.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The two encodings of raft messages on a peer stream, as pure functions of bytes.
 
-Rules (etcd's rafthttp, 3.7.1; integers are big-endian u64):
+Rules (etcd's rafthttp, 3.7; integers are big-endian u64):
 
 - message stream: `length | Message`. The link's own heartbeat is a MsgHeartbeat from 0 to 0, which raft never
   sends.

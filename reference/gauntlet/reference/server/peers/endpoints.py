@@ -2,7 +2,7 @@
 
 Every request below /raft, probes aside, must come from a compatible member of this cluster (see identity.py).
 A message must also be from a member that has not been removed, and for this member. The status codes and
-bodies are etcd's (rafthttp and etcdhttp, 3.7.1): a member that dials acts upon them.
+bodies are etcd's (rafthttp and etcdhttp, 3.7): a member that dials acts upon them.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Who speaks to whom: the headers members send with every peer request, and the checks they must pass.
 
-Rules (etcd's rafthttp, 3.7.1):
+Rules (etcd's rafthttp, 3.7):
 
 - Member and cluster ids are lower-case hexadecimal without leading zeros.
 - A member refuses another whose version is below the lowest it can work with, or that cannot work with a

@@ -1,6 +1,6 @@
 """Requests we make of a peer beside the streams: messages while no stream is up, snapshots, probes.
 
-Rules (etcd's rafthttp, 3.7.1):
+Rules (etcd's rafthttp, 3.7):
 
 - `POST /raft` carries one message. 204 means processed; 403 means that this member has been removed, or that
   the address is another member's now. When the connection breaks the message may have been processed, so a

@@ -1,6 +1,6 @@
 """The receiving end of a peer stream: we dial, and read the answer for as long as it lasts.
 
-Rules (etcd's rafthttp, 3.7.1):
+Rules (etcd's rafthttp, 3.7):
 
 - At most one dial every `DIAL_PAUSE` seconds; a dial that fails moves on to the peer's next URL.
 - A stream that brings nothing for the read time-out, heartbeats included, is broken.

@@ -1,6 +1,6 @@
 """The peer transport: all connections to and from the other members, behind one object.
 
-Rules (etcd's rafthttp, 3.7.1):
+Rules (etcd's rafthttp, 3.7):
 
 - A MsgApp goes on the msgapp stream, everything else on the message stream; a stream that is not up is stood
   in for by the message stream, and that by POST requests. A MsgSnap is a POST of its own, with the state.

@@ -1,6 +1,6 @@
 """The sending end of a peer stream: a GET of the peer's that we answer for as long as it lasts.
 
-Rules (etcd's rafthttp, 3.7.1):
+Rules (etcd's rafthttp, 3.7):
 
 - The peer dials; the newest connection takes the place of the one before.
 - Every third of the read time-out a heartbeat goes out, so that a silent stream is a broken one.
