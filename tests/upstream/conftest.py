@@ -17,8 +17,8 @@ from pathlib import Path
 import pytest
 from gauntlet.harness.tools.build import find_go
 from gauntlet.harness.tools.cache import ToolError, building, cached
-from support import RELEASE
 
+RELEASE = "3.7.4"
 MODULE = "go.etcd.io/etcd/tests/v3"
 TOOLS = {name: f"go.etcd.io/etcd/{name}/v3" for name in ("etcdctl", "etcdutl")}
 BUILD_SECONDS = 1200.0
