@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import signal
 import subprocess
 from collections.abc import Callable
@@ -92,15 +93,30 @@ def test_a_snapshot_of_ours_restores_into_etcd_and_the_reverse(etcd: Etcd, tmp_p
         assert (member.everything(), member.hash_kv().hash) == (wanted, hashed)
 
 
-def test_etcdutl_defragments_and_migrates_a_directory_of_ours(ours: Etcd, tmp_path: Path) -> None:
-    data = ours.copy(tmp_path)
-    before = ours.utl("hashkv", ours.db).stdout
-    for words in (("defrag",), ("migrate", "--target-version", "3.6", "--force")):
-        done = ours.utl(*words, "--data-dir", data)
+@pytest.mark.parametrize("version", ["3.7.4", "3.6.17", "3.5.36"])
+def test_etcdutl_works_on_a_directory_of_ours(
+    version: str, ours: Etcd, releases: Callable[[str], Etcd], tmp_path: Path
+) -> None:
+    data, utl = ours.copy(tmp_path), releases(version).utl
+    database = data / "member/snap/db"
+    with ours.start_ours(data) as member:
+        # hashkv of 3.6.17 panics on a key with a lease, also in etcd's own files.
+        member.call("Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=77), pb.LeaseRevokeResponse)
+        hashed = member.hash_kv()
+    assert (
+        json.loads(utl("snapshot", "status", database, "-w", "json").stdout)["revision"]
+        == hashed.header.revision
+    )
+    commands = [["defrag"]]
+    if version != "3.5.36":  # which has neither
+        assert utl("hashkv", database).stdout.startswith(f"{hashed.hash}, ")
+        commands.append(["migrate", "--target-version", "3.6", "--force"])
+    for words in commands:
+        done = utl(*words, "--data-dir", data)
         assert done.returncode == 0, done.stderr
-        sound(data / "member/snap/db")
+        sound(database)
         with ours.start_ours(data) as member:
-            assert before.startswith(f"{member.hash_kv().hash}, ")
+            assert member.hash_kv().hash == hashed.hash
 
 
 @pytest.mark.parametrize("how", [signal.SIGTERM, signal.SIGKILL])

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
+import shutil
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -81,6 +83,41 @@ def test_snapshots_go_both_ways(version: str, releases: Callable[[str], Etcd], t
             members[away] = running.enter_context(start(away))
             agree(members)
             assert "restored snapshot" in (tmp_path / f"{away}.log").read_text()
+
+
+def test_a_rolling_replacement_and_back(releases: Callable[[str], Etcd], tmp_path: Path) -> None:
+    """One member is removed and joins with an empty disk; the others go on in their directories."""
+    theirs = [str(releases("3.7.4").programs / "etcd")]
+    peers = {name: f"http://127.0.0.1:{free_port()}" for name in "abc"}
+    cluster = ",".join(f"{name}={peer}" for name, peer in peers.items())
+
+    def start(program: Sequence[str], name: str, state: str) -> Member:
+        options = (
+            *SHORT_LOG,
+            "--election-timeout=3000",
+            "--strict-reconfig-check=false",
+            f"--initial-cluster-state={state}",
+        )
+        return Member(program, peers[name], tmp_path / name, options, name=name, cluster=cluster)
+
+    with ExitStack() as running:
+        members = {name: start(theirs, name, "new") for name in peers}
+        for member in members.values():
+            running.enter_context(member)
+        for program, (name, other) in product((REFERENCE, theirs), ("ab", "bc", "ca")):
+            lead(members, other)
+            leaving = status(members[name]).header.member_id
+            members.pop(name).__exit__()
+            if name == "a":
+                call = members[other].call
+                call("Cluster/MemberRemove", pb.MemberRemoveRequest(ID=leaving), pb.MemberRemoveResponse)
+                call("Cluster/MemberAdd", pb.MemberAddRequest(peerURLs=[peers[name]]), pb.MemberAddResponse)
+                shutil.rmtree(tmp_path / name)
+            write(members[other], 30)
+            members[name] = running.enter_context(start(program, name, "existing"))
+            write(members[name], 30)
+            agree(members)
+        assert status(members["a"]).header.revision == 1 + 6 * 60
 
 
 @pytest.mark.parametrize("seed", range(1, 21))
