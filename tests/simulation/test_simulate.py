@@ -11,12 +11,19 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from gauntlet.harness.hunt.attempt import attempt
+from gauntlet.harness.hunt.attempt import Outcome, attempt
 from gauntlet.harness.hunt.draw import with_seed
 from gauntlet.harness.hunt.findings import Findings
 from gauntlet.harness.plan import SIMULATED
 from porcupine.search import Verdict
 
+BROKEN = """
+from gauntlet.workloads.workload import Workload, step
+class Broken(Workload):
+    @step(1)
+    async def divide(self):
+        1 / 0
+"""
 DIGESTS = """
 import sys, tempfile
 from pathlib import Path
@@ -88,6 +95,23 @@ def test_a_finding_is_made_small_and_repeats(tmp_path: Path) -> None:
         [*command, *words, "--out", str(tmp_path)], capture_output=True, text=True, timeout=300, check=False
     )
     assert again.returncode == 1, again.stdout + again.stderr
+
+
+def test_seeds_that_cannot_be_run_are_no_pass(tmp_path: Path) -> None:
+    (tmp_path / "broken.py").write_text(BROKEN)
+    command = [sys.executable, "-m", "gauntlet.harness", "simulate", "--workload", "broken:Broken"]
+    command += ["--first", "5", "--seeds", "1"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=300, check=False)
+    assert done.returncode == 3, done.stdout + done.stderr
+    assert "division by zero" in done.stdout
+    assert "--seed 5" in done.stdout
+
+
+def test_a_failure_of_the_harness_fails_the_mark() -> None:
+    findings = Findings()
+    findings.add(Outcome(with_seed(SIMULATED, 5), failed="a run had not ended"))
+    with pytest.raises(AssertionError, match="seed 5: a run had not ended"):
+        findings.check()
 
 
 @pytest.mark.gauntlet_seeds(3, first=7, workload="register", duration=4.0)

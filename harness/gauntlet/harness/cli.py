@@ -363,12 +363,16 @@ def hunt(**values: Any) -> int:
 
 
 @main.command()
-@click.option("--seeds", metavar="N", type=int, help="How many seeds to try, one a core.")
+@click.option(
+    "--seeds", metavar="N", type=click.IntRange(1), help="How many seeds to try; 100 when not given."
+)
 @click.option("--first", metavar="N", type=int, help="The first of them; drawn when not given.")
 @click.option("--seed", metavar="N", type=int, help="Run this one only, and print its hash.")
 @click.option("--keep-going", is_flag=True, help="Collect distinct findings, not just the first.")
 @click.option("--shrink/--no-shrink", default=True, help="Make findings small, which takes some more runs.")
-@click.option("--jobs", metavar="N", type=int, help="Seeds at a time; as many as cores when not given.")
+@click.option(
+    "--jobs", metavar="N", type=click.IntRange(1), help="Seeds at a time; one a core when not given."
+)
 @click.option("--story", is_flag=True, help="With --seed: a line for every change of every member.")
 @mutated
 @cluster("--nodes", metavar="N", default=SIMULATED.nodes, help="Members of the cluster.")
@@ -406,6 +410,10 @@ def simulate(seeds: int | None, seed: int | None, **values: Any) -> int:
     """
     if seed is not None and seeds is not None:
         raise click.BadParameter("--seed runs one seed and --seeds many: give one of them")
+    if seed is not None and values["first"] is not None:
+        raise click.BadParameter("--first goes with --seeds, not with --seed")
+    if seed is None and values["story"]:
+        raise click.BadParameter("--story tells one run: name it with --seed")
     from gauntlet.harness import cli_simulate
 
     return cli_simulate.simulate(seeds=seeds, seed=seed, **values)

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from gauntlet.harness.cli_result import show_result
+from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.hunt.draw import with_seed
 from gauntlet.harness.observer import Observer
 from gauntlet.harness.plan import SIMULATED, Plan
@@ -50,6 +51,8 @@ def simulate(
     print("\n".join(found.describe()) or "nothing found")
     for finding in found:
         print(f"kept in {keep(finding.example.plan, out).directory}")
+    if found.failed and not found.found:
+        raise HarnessError(f"{found.failed.total()} of {found.runs} seeds could not be run")
     return FOUND if found.found else 0
 
 

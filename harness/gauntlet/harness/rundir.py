@@ -175,7 +175,7 @@ def read_lines(path: Path) -> Iterator[dict[str, Any]]:
         raise RunDirectoryError(f"cannot read {path}: {error.strerror}") from error
 
 
-_encode = json.JSONEncoder(separators=(",", ":")).encode
+_encode = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
 
 
 class LineWriter:

@@ -6,14 +6,15 @@ import asyncio
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
-from gauntlet.harness.hunt.attempt import Outcome, attempt
+from gauntlet.harness.hunt.attempt import Outcome, attempt, outcome_of
 from gauntlet.harness.hunt.draw import with_seed
 from gauntlet.harness.hunt.findings import Findings
 from gauntlet.harness.hunt.search import Search, every
 from gauntlet.harness.hunt.workers import Workers
 from gauntlet.harness.observer import Observer
-from gauntlet.harness.plan import Plan
+from gauntlet.harness.plan import SIMULATED, Plan
 from gauntlet.harness.report import write_report
 from gauntlet.harness.run import default_directory
 
@@ -33,7 +34,16 @@ def campaign(
     It ends with the first finding, unless it is to keep going. `say` gets a line of progress every so many
     seconds.
     """
+    _warm_up()
     return asyncio.run(_campaign(plan, seeds, jobs or 0, keep_going, shrink, say, seconds))
+
+
+def _warm_up() -> None:
+    """A short run in this process, so that the seeds' processes inherit the node's modules and tables.
+    Loading them costs about half as much as a seed."""
+    plan = SIMULATED.changed({"workload": "kv", "faults": "none", "duration": 0.5})
+    with TemporaryDirectory(prefix="gauntlet-") as parent:
+        outcome_of(plan, Path(parent, "run"))
 
 
 async def _campaign(
@@ -55,8 +65,11 @@ async def _campaign(
             pace = f"{findings.runs / took:.1f} a second, {speed}"
             say(f"{findings.runs} seeds, {pace}; {len(findings.found)} findings")
 
+        def more() -> bool:
+            return not findings.hopeless and (keep_going or not findings.found)
+
         telling = asyncio.create_task(every(seconds, progress))
-        await search.seek((with_seed(plan, seed) for seed in seeds), lambda: keep_going or not findings.found)
+        await search.seek((with_seed(plan, seed) for seed in seeds), more)
         telling.cancel()
         if shrink and findings.found:
             say("making the findings small, which takes some dozen runs each")

@@ -63,11 +63,13 @@ class Finding:
 
 @dataclass(slots=True)
 class Findings:
-    """`seconds`: of virtual time."""
+    """`seconds`: of virtual time. `failed`: how often the harness could not carry a run out, by the reason;
+    `first_failed` has an example of each."""
 
     runs: int = 0
     nothing_proved: int = 0
     failed: Counter[str] = field(default_factory=Counter)
+    first_failed: dict[str, Outcome] = field(default_factory=dict)
     seconds: float = 0.0
     found: dict[Symptom, Finding] = field(default_factory=dict)
 
@@ -80,16 +82,21 @@ class Findings:
         return self.runs == self.failed.total() >= FAILING
 
     def check(self) -> None:
-        """AssertionError with every finding and the command that repeats it."""
-        if self.found:
+        """AssertionError with every finding or failure of the harness, and the command that repeats it."""
+        if self.found or self.failed:
             raise AssertionError("\n".join(self.describe()))
 
     def describe(self) -> list[str]:
-        """Two lines for each finding: an example, and the command that repeats it."""
+        """Two lines for each finding or failure: an example, and the command that repeats it."""
         lines = []
         for finding in self:
             more = f" (and {finding.times - 1} more)" if finding.times > 1 else ""
             lines += [f"{finding.example}{more}", f"  repeat with  {finding.example.plan.command()}"]
+        for reason, outcome in self.first_failed.items():
+            lines += [
+                f"the harness failed in {self.failed[reason]} of {self.runs} runs, first with {outcome}",
+                f"  repeat with  {outcome.plan.command()}",
+            ]
         return lines
 
     def new(self, strict: bool = False) -> list[Finding]:
@@ -102,6 +109,7 @@ class Findings:
         self.seconds += outcome.seconds
         if outcome.failed:
             self.failed[outcome.failed] += 1
+            self.first_failed.setdefault(outcome.failed, outcome)
             return []
         self.nothing_proved += outcome.verdict is not Verdict.VALID and not outcome.symptoms
         met = self._explaining(outcome.symptoms)

@@ -32,6 +32,7 @@ from gauntlet.harness.tasks import readable
 from gauntlet.harness.tools.launcher import end_with
 
 LONGEST: Final = 300.0  # seconds that a run may take beside its load
+YOUNG_OBJECTS: Final = 50_000  # between two collections; a run keeps most of what it does not free at once
 
 
 class Workers:
@@ -45,6 +46,9 @@ class Workers:
         self._context = (
             multiprocessing.get_context("fork") if alone else multiprocessing.get_context("forkserver")
         )
+        if not alone:
+            ours = [name for name in list(sys.modules) if name.startswith("gauntlet.")]
+            self._context.set_forkserver_preload(["__main__", *ours])
 
     async def __aenter__(self) -> Self:
         self._free = asyncio.Semaphore(self.size)
@@ -121,6 +125,7 @@ def _live(answer: Connection, function: Callable[..., object], arguments: tuple[
         signal.signal(number, signal.SIG_IGN)
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
     gc.freeze()  # what was inherited is not looked at again, and so not copied
+    gc.set_threshold(YOUNG_OBJECTS)
     answer.send(function(*arguments))
     sys.stdout.flush()
     os._exit(0)  # grpcio's threads have nothing left to do
