@@ -19,12 +19,13 @@ class Image:
     def __init__(self, data: bytes) -> None:
         self.data = data
         self.size = len(data)
+        self.released = False
 
     def pieces(self) -> Iterator[bytes]:
         yield self.data
 
     def release(self) -> None:
-        return
+        self.released = True
 
 
 def read(data: bytes) -> MemoryBackend:

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import copy
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
@@ -15,47 +14,16 @@ from gauntlet.reference.auth.tokens import NOBODY, AuthInfo
 from gauntlet.reference.driver import Driver
 from gauntlet.reference.mvcc.store import Store
 from gauntlet.reference.node import Node, NodeConfig
-from gauntlet.reference.ports import DatabaseCopy
 from gauntlet.reference.raft import encoding
 from gauntlet.reference.raft.config import Config
 from gauntlet.reference.raft.rawnode import RawNode
 from gauntlet.reference.raft.types import Entry, EntryType, HardState, Message, MessageType
 from gauntlet.reference.server.bootstrap import raft_storage
 from gauntlet.reference.server.ids import RequestIds
-from memory_disk import MemoryDisk, read
+from memory_disk import MemoryDisk
+from memory_network import Mail, MemoryNetwork
 
 TICK = 0.1
-
-
-class Links:
-    """The driver's network: messages go into the world's mail."""
-
-    def __init__(self, world: World) -> None:
-        self._world = world
-        self.known: dict[int, list[str]] = {}
-
-    def send(self, messages: list[Message]) -> None:
-        self._world.post(messages)
-
-    def send_snapshot(self, message: Message, database: DatabaseCopy, /) -> None:
-        assert message.snapshot is not None
-        message.snapshot.data = b"".join(database.pieces())
-        self._world.post([message])
-
-    def add_peer(self, member_id: int, urls: list[str]) -> None:
-        self.known[member_id] = list(urls)
-
-    def remove_peer(self, member_id: int) -> None:
-        self.known.pop(member_id, None)
-
-    def update_peer(self, member_id: int, urls: list[str]) -> None:
-        self.known[member_id] = list(urls)
-
-    def replace(self, urls_by_id: dict[int, list[str]]) -> None:
-        self.known = dict(urls_by_id)
-
-    def connected_since(self, member_id: int) -> float:
-        return 0.0
 
 
 class Calls:
@@ -117,9 +85,8 @@ class SimulatedMember(MemoryDisk):
             )
         )
         self.calls = Calls()
-        self.peers = Links(self.world)
         self.driver = Driver(self, self.calls, 0.0, on_tick=lambda: None, on_end=self.ended)
-        self.driver.network = self.peers
+        self.peers = self.driver.network = MemoryNetwork(self.world, self.id, self.driver)
         self.node = self.driver.node = Node(
             NodeConfig(member_id=self.id, cluster_id=7, **self.options),
             raft,
@@ -145,13 +112,9 @@ class SimulatedMember(MemoryDisk):
         return self.work(during_the_write) or bool(calls)
 
 
-class World:
+class World(Mail):
     def __init__(self, count: int, **options: Any) -> None:
-        self.now = 1000.0
-        self.mail: list[Message] = []
-        self.down: set[int] = set()
-        self.holds: Callable[[Message], bool] = lambda message: False
-        self.held: list[Message] = []
+        super().__init__()
         self._draw = 0
         founders = [
             membership.Member(100 + number, [f"http://127.0.0.1:{2000 + number}"])
@@ -165,9 +128,6 @@ class World:
         self._draw = (self._draw * 1103515245 + 12345) % (1 << 31)
         return (self._draw >> 8) % n
 
-    def post(self, messages: Iterable[Message]) -> None:
-        self.mail.extend(messages)
-
     def settle(self) -> None:
         """Runs until nobody has anything to do."""
         while self.turn():
@@ -179,21 +139,7 @@ class World:
         for member in self.members.values():
             if member.id not in self.down:
                 busy |= member.turn()
-        mail, self.mail = self.mail, []
-        self.held += filter(self.holds, mail)
-        for message in mail:
-            if self.holds(message):
-                continue
-            arrives = message.to in self.members and not {message.to, message.sender} & self.down
-            if arrives:
-                arrived = copy.deepcopy(message)
-                if arrived.snapshot is not None:
-                    arrived.snapshot.data = Store(read(arrived.snapshot.data))
-                self.members[message.to].driver.on_message(arrived)
-                busy = True
-            if message.type is MessageType.SNAP and message.sender not in self.down:
-                self.members[message.sender].driver.report_snapshot(message.to, arrives)
-        return busy
+        return self.deliver() or busy
 
     def message(self, kind: str, **fields: Any) -> Message:
         return Message(MessageType[kind], **fields)

@@ -105,6 +105,33 @@ def test_one_snapshot_is_enough_however_much_is_written_while_it_travels(world: 
     assert leader.node.raft.raft.log.first_index() > 150
 
 
+@pytest.mark.parametrize("comes_back", [False, True])
+def test_the_log_behind_a_snapshot_goes_when_the_connection_breaks(
+    world: MakeWorld, comes_back: bool
+) -> None:
+    cluster = world(3, snapshot_count=10, catch_up_entries=2)
+    leader = cluster.leader()
+    laggard = next(m for m in cluster.members.values() if m is not leader)
+
+    def kept_after_writes() -> int:
+        for _ in range(25):
+            cluster.put(leader, b"k", b"v")
+        log = leader.node.raft.raft.log
+        return int(log.last_index - log.first_index())
+
+    cluster.crash(laggard)
+    assert kept_after_writes() <= 12
+    cluster.holds = lambda message: message.snapshot is not None
+    cluster.restart(laggard)
+    cluster.tick(3)
+    assert kept_after_writes() >= 24
+    cluster.crash(laggard)
+    cluster.tick()
+    if comes_back:
+        cluster.restart(laggard)
+    assert kept_after_writes() <= 12
+
+
 def test_a_member_restarts_from_its_snapshot(world: MakeWorld) -> None:
     cluster = world(1, snapshot_count=10, catch_up_entries=2)
     member = cluster.leader()

@@ -220,12 +220,6 @@ def test_urls_that_nobody_can_dial_harm_nobody(world: MakeWorld) -> None:
     cluster = world(3)
     node = cluster.leader().node
     other = next(member for member in cluster.members if member != node.config.member_id)
-    for member in cluster.members.values():
-
-        def refuse(member_id: int, urls: list[str]) -> None:
-            raise ValueError(urls)
-
-        member.node.peers.update_peer = refuse
     for urls in ([], ["nonsense"]):
         request = pb.MemberUpdateRequest(ID=other, peerURLs=urls)
         assert call(cluster, service(node).member_update, request) == errors.MEMBER_BAD_URLS
@@ -289,7 +283,7 @@ def test_a_lost_member_may_always_be_removed(world: MakeWorld) -> None:
     node = cluster.leader().node
     name_all(cluster)
     lost = next(member for member in cluster.members if member != node.config.member_id)
-    node.peers.connected_since = lambda member: float("inf")
+    cluster.crash(cluster.members[lost])
     answer = call(cluster, service(node).member_remove, pb.MemberRemoveRequest(ID=lost))
     assert len(answer.members) == 2
 
@@ -298,7 +292,7 @@ def test_learners_are_promoted_by_the_leader_when_they_have_caught_up(world: Mak
     cluster = world(3)
     leader = cluster.leader()
     name_all(cluster)
-    leader.node.peers.connected_since = lambda member: 0.0
+    cluster.tick(60)
     add = pb.MemberAddRequest(peerURLs=[PEER], isLearner=True)
     added = call(cluster, service(leader.node).member_add, add)
     learner = added.member.ID
