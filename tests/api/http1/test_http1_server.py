@@ -256,6 +256,19 @@ def test_a_large_body_nobody_reads_ends_the_connection_after_the_answer(serve: A
     assert answer.endswith(b"refused")
 
 
+def test_too_many_chunks_that_nobody_reads_end_the_connection(serve: Any) -> None:
+    def handler(request: HttpRequest, responder: HttpResponder) -> None:
+        responder.send(412, b"refused")
+
+    async def go() -> bytes:
+        async with serve(handler, HttpLimits(discard_bytes=1000)) as server:
+            head = b"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n"
+            chunks = (b"1000\r\n" + b"x" * 0x1000 + b"\r\n") * 200
+            return await server.say(head + chunks + b"0\r\n\r\n" + get("/next", "Connection: close"))
+
+    assert run(go()).count(b"refused") == 1
+
+
 @pytest.mark.parametrize("chunked", [False, True])
 def test_a_body_over_the_limit_is_413(serve: Any, chunked: bool) -> None:
     def handler(request: HttpRequest, responder: HttpResponder) -> None:

@@ -461,6 +461,17 @@ def test_watchers_go_on_after_the_store_was_replaced(world: World) -> None:
     assert blocked.revisions == list(range(3, 10))
 
 
+def test_a_revision_that_is_compacted_while_it_is_read_is_not_delivered_in_part(world: World) -> None:
+    first = world.put(*(b"k%04d" % number for number in range(1100)))
+    last = world.put(b"k1099")
+    client = Client()
+    world.hub.watch(b"k", b"l", first, client)
+    assert world.hub.sync(10)
+    world.compact(last)
+    world.catch_up()
+    assert (len(client.seen), client.compacted) == (0, last)
+
+
 def test_an_idle_watcher_is_not_lost_to_a_compaction_it_had_passed(world: World) -> None:
     leader = World()
     for each in (world, leader):

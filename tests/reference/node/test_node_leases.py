@@ -119,8 +119,7 @@ def test_a_renewal_whose_remainder_could_not_be_cleared_is_none(world: MakeWorld
     service = LeaseService(leader.node, Guard(leader.node), Quota(leader.node, 1 << 30), Elsewhere())
     cluster.holds = lambda message: True
     service.local_renew(7, answers.append)
-    while not answers:
-        cluster.tick()
+    cluster.tick(200)
     assert isinstance(answers[0], RpcError)
 
 
@@ -288,3 +287,14 @@ def test_a_leader_that_stood_still_says_nothing_of_leases_on_its_own(world: Make
     cluster.down.clear()
     cluster.tick(10)
     assert answers == [errors.NOT_LEADER] * 2
+
+
+def test_no_lease_expires_in_the_first_tick_after_a_stall(world: MakeWorld) -> None:
+    cluster = world(1)
+    leader = cluster.leader()
+    assert cluster.ask(leader, lease_grant=pb.LeaseGrantRequest(ID=1, TTL=3)).error is None
+    cluster.now += 10
+    cluster.tick()
+    assert leader.node.machine.lessor.ids() == [1]
+    cluster.tick(10)
+    assert leader.node.machine.lessor.ids() == []

@@ -54,6 +54,25 @@ def test_what_was_answered_as_timed_out_is_never_proposed_later(world: MakeWorld
     assert member.node.machine.store.range(b"\0", b"\0").count == 1
 
 
+def test_a_long_entry_that_timed_out_is_never_proposed_later(
+    world: MakeWorld, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("gauntlet.reference.apply.APPLIED_AT_ONCE", 1)
+    cluster = world(3)
+    for key in (b"a", b"b"):
+        cluster.put(cluster.leader(), key, b"v")
+    member = without_a_leader(cluster)
+    assert (
+        cluster.ask(member, delete_range=pb.DeleteRangeRequest(key=b"a", range_end=b"c")).error
+        == errors.TIMEOUT
+    )
+    for each in others(cluster, member):
+        cluster.restart(each)
+    cluster.leader()
+    cluster.tick(5)
+    assert cluster.read(member, b"a") == b"v"
+
+
 def test_what_waits_for_a_leader_is_proposed_when_there_is_one(world: MakeWorld) -> None:
     cluster = world(3)
     member = without_a_leader(cluster)
@@ -96,6 +115,47 @@ def test_a_linearizable_read_waits_until_its_index_is_applied(world: MakeWorld) 
     cluster.tick(3)
     assert released == [None]
     assert follower.node.machine.store.range(b"k", b"").count == 1
+
+
+def unanswered_read(cluster: Any) -> tuple[Any, list[Any]]:
+    """A follower and what its read hears; the leader's answers are held."""
+    follower = others(cluster, cluster.leader())[0]
+    cluster.holds = lambda message: message.type.name == "READ_INDEX_RESP"
+    released: list[Any] = []
+    follower.node.read(released.append)
+    cluster.settle()
+    assert (released, len(cluster.held)) == ([], 1)
+    return follower, released
+
+
+def test_a_read_whose_answer_is_lost_asks_again(world: MakeWorld) -> None:
+    cluster = world(3)
+    _, released = unanswered_read(cluster)
+    cluster.holds = lambda message: False
+    cluster.tick(6)
+    assert released == [None]
+
+
+def test_a_read_without_any_answer_times_out(world: MakeWorld) -> None:
+    cluster = world(3)
+    _, released = unanswered_read(cluster)
+    cluster.tick(100)
+    assert released == [errors.TIMEOUT]
+
+
+def test_the_answer_to_an_earlier_read_releases_no_later_one(world: MakeWorld) -> None:
+    cluster = world(3)
+    follower, _ = unanswered_read(cluster)
+    (earlier,) = cluster.held
+    cluster.let_go()
+    cluster.holds = lambda message: message.to == follower.id and message is not earlier
+    assert cluster.put(cluster.leader(), b"k", b"v").error is None
+    found: list[int] = []
+    follower.node.read(lambda _: found.append(follower.node.machine.store.range(b"k", b"").count))
+    cluster.post([earlier])
+    cluster.settle()
+    cluster.let_go()
+    assert found == [1]
 
 
 @pytest.mark.parametrize("asked", [False, True])

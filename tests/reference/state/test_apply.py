@@ -10,8 +10,10 @@ import pytest
 from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.reference.auth.tokens import AuthInfo
 from gauntlet.reference.formats.varint import encode
 from gauntlet.reference.mvcc.checks import check_txn
+from gauntlet.reference.request import Request
 from gauntlet.reference.steps import finished
 from gauntlet.workloads.requests import Requests, World
 from gauntlet.workloads.workload import Swarm
@@ -135,6 +137,13 @@ def test_what_an_alarm_refuses_until_it_is_lowered(replica: MakeReplica, name: s
     assert state.put(b"k2").error is None
 
 
+def test_a_nested_put_needs_space_too(replica: MakeReplica) -> None:
+    state = replica()
+    alarm(state, pb.NOSPACE)
+    assert state.apply(txn=nested(2)).error == errors.NO_SPACE
+    assert state.keys() == []
+
+
 # ---- users
 
 
@@ -163,6 +172,28 @@ def test_a_key_is_put_under_a_lease_only_by_who_may_write_all_its_keys(replica: 
     refused = state.apply("ann", lease_revoke=pb.LeaseRevokeRequest(ID=1))
     assert refused.error == errors.PERMISSION_DENIED
     assert state.keys() == [b"a1", b"secret"]
+
+
+def test_a_lease_is_judged_again_when_rights_change(replica: MakeReplica) -> None:
+    state = with_users(replica)
+    grant(state, 1)
+    granted = pb.AuthRoleGrantPermissionRequest(name="ann", perm={"permType": 2, "key": b"x"})
+    assert state.apply("root", auth_role_grant_permission=granted).error is None
+    for key in (b"a1", b"x", b"a2"):
+        assert state.put(key, user="ann", lease=1).error is None
+    revoked = pb.AuthRoleRevokePermissionRequest(role="ann", key=b"x")
+    assert state.apply("root", auth_role_revoke_permission=revoked).error is None
+    assert state.apply("ann", lease_revoke=pb.LeaseRevokeRequest(ID=1)).error == errors.PERMISSION_DENIED
+
+
+def test_an_entry_applied_in_steps_needs_the_same_rights(replica: MakeReplica) -> None:
+    state = with_users(replica)
+    state.put(b"secret", user="root")
+    machine = state.machine
+    everything = pb.DeleteRangeRequest(key=b"\0", range_end=b"\0")
+    request = Request("delete_range", everything, AuthInfo("ann", machine.auth.revision))
+    applied = finished(machine.apply_in_steps(machine.applied_index + 1, 1, request))
+    assert (applied.error, state.keys()) == (errors.PERMISSION_DENIED, [b"secret"])
 
 
 @pytest.mark.parametrize("change", ["password", "deleted"])
