@@ -178,7 +178,7 @@ def run(tests: str, copy: Path) -> subprocess.CompletedProcess[str]:
         env={**os.environ, "PYTHONPATH": f"{copy / 'api'}{os.pathsep}{copy / 'reference'}"},
         capture_output=True,
         text=True,
-        timeout=600,
+        timeout=120,
     )
 
 

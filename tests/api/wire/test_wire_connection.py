@@ -358,11 +358,11 @@ def test_what_waits_for_answers_keeps_the_window_shut(make_pair: Callable[..., P
         )
         return sum(int.from_bytes(data, "big") for data in updates)
 
-    while sent + size <= allowed:
+    most = limits.under_way_bytes + limits.connection_window
+    while sent + size <= allowed and sent <= most:
         stream_id = 2 * len(pair.service.held) + 1
         allowed += opened(pair.send(client.request(stream_id, RANGE), client.message(stream_id, request)))
         sent += size
-    most = limits.under_way_bytes + limits.connection_window
     assert limits.under_way_bytes < sent <= most
     for reply in pair.service.held[:-1]:
         reply(pb.RangeResponse())
