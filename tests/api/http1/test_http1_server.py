@@ -256,7 +256,11 @@ def test_a_large_body_nobody_reads_ends_the_connection_after_the_answer(serve: A
     assert answer.endswith(b"refused")
 
 
-def test_too_many_chunks_that_nobody_reads_end_the_connection(serve: Any) -> None:
+def test_too_many_chunks_that_nobody_reads_end_the_connection(
+    serve: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("gauntlet.api.wire.http1.LINGER_SECONDS", 60)  # no reset, however slow the machine
+
     def handler(request: HttpRequest, responder: HttpResponder) -> None:
         responder.send(412, b"refused")
 
