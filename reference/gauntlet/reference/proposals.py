@@ -132,13 +132,12 @@ class Proposals:
 
     def _withdraw(self) -> None:
         """Ends what raft has not got yet, and nobody waits for any more."""
-        unanswered = self.unanswered
-        unwanted = [
-            data
-            for data in chain(self._queue, self._long)
-            if (proposal := unanswered.get(data)) and proposal.call and proposal.call.cancelled
-        ]
-        for proposal in self._take(unwanted):
+        unwanted = []
+        for data in chain(self._queue, self._long):
+            proposal = self.unanswered.get(data)
+            if proposal is not None and proposal.call is not None and proposal.call.cancelled:
+                unwanted.append(data)
+        for proposal in self._take(unwanted) if unwanted else ():
             proposal.on_applied(Applied(error=errors.CANCELED))
 
     def _take(self, keys: list[bytes]) -> list[Proposal]:

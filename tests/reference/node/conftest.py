@@ -19,7 +19,7 @@ from gauntlet.reference.raft.config import Config
 from gauntlet.reference.raft.rawnode import RawNode
 from gauntlet.reference.raft.types import Entry, EntryType, HardState, Message, MessageType
 from gauntlet.reference.server.bootstrap import raft_storage
-from gauntlet.reference.server.ids import RequestIds
+from gauntlet.reference.server.ids import request_ids
 from memory_disk import MemoryDisk
 from memory_network import Mail, MemoryNetwork
 
@@ -95,7 +95,7 @@ class SimulatedMember(MemoryDisk):
             self.peers,
             self,
             lambda: self.world.now,
-            RequestIds(self.id, int(self.world.now * 1000) + 1),
+            request_ids(self.id, int(self.world.now * 1000) + 1),
             self.driver.wake,
         )
         self.driver.wake()

@@ -265,7 +265,7 @@ class UnaryCall(Call):
 
     def message(self, data: bytes) -> None:
         self.deaf = True
-        if self.connection.behind:
+        if self.connection.sender.behind:
             self._wait(data)
         else:
             self._call(data)
@@ -294,7 +294,7 @@ class UnaryCall(Call):
         context.request_bytes = len(data)
         self.connection.begun(len(data))
         context.in_line = self._in_line
-        context.output = self.connection
+        context.output = self.connection.sender
         try:
             method.unary(context, self.decode(data), self.reply)
         except RpcError as error:

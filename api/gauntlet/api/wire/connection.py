@@ -263,14 +263,6 @@ class Connection:
 
     # For streams.
 
-    @property
-    def peer_window(self) -> int:
-        return self.sender.peer_window
-
-    @property
-    def behind(self) -> bool:
-        return self.sender.behind
-
     def _sent(self, stream: Stream) -> None:
         """Our last frame of the stream is out."""
         stream.over = True

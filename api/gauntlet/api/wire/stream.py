@@ -11,6 +11,7 @@ from gauntlet.api.wire.frames import ErrorCode
 from gauntlet.api.wire.hpack_cache import Head
 from gauntlet.api.wire.limits import Limits
 from gauntlet.api.wire.turns import Turns
+from gauntlet.api.wire.types import Output
 
 
 class Block:
@@ -37,6 +38,11 @@ class Answered(Protocol):
     def answered(self) -> bool: ...
 
 
+class Sending(Output, Protocol):
+    peer_window: int
+    """What the client lets a new stream send."""
+
+
 class Link(Protocol):
     """A connection, as its streams know it."""
 
@@ -56,12 +62,7 @@ class Link(Protocol):
         """It has its answer."""
 
     @property
-    def peer_window(self) -> int:
-        """What the client lets a new stream send."""
-
-    @property
-    def behind(self) -> bool:
-        """Whether so many answers wait for the client that work is to be put off."""
+    def sender(self) -> Sending: ...
 
     # The sending, see sender.py.
 
@@ -119,7 +120,7 @@ class Stream:
         self.held = False
         self.finishing = False
         self.content_left = head.content_length
-        self.send_window = connection.peer_window
+        self.send_window = connection.sender.peer_window
         self.recv_left = connection.stream_window
         self.pending: deque[bytes | memoryview] | None = None
         self.pending_bytes = 0

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from itertools import chain
 
-class RequestIds:
-    """Two bytes of the member's id, five of the start time in ms, one to count: etcd's layout."""
 
-    def __init__(self, member_id: int, wall_ms: int) -> None:
-        self._prefix = (member_id & 0xFFFF) << 48
-        self._suffix = (wall_ms & (1 << 40) - 1) << 8
-
-    def __call__(self) -> int:
-        self._suffix = (self._suffix + 1) & (1 << 48) - 1
-        return self._prefix | self._suffix
+def request_ids(member_id: int, wall_ms: int) -> Callable[[], int]:
+    """Gives the next one. Two bytes of the member's id, five of the start time in ms, one to count: etcd's
+    layout."""
+    low = (member_id & 0xFFFF) << 48
+    first = low + ((wall_ms & (1 << 40) - 1) << 8) + 1
+    return chain(range(first, low + (1 << 48)), range(low, first)).__next__

@@ -30,7 +30,7 @@ from gauntlet.reference.server.config import Config
 from gauntlet.reference.server.front import Front
 from gauntlet.reference.server.hashes import serve_hashes
 from gauntlet.reference.server.host import Host
-from gauntlet.reference.server.ids import RequestIds
+from gauntlet.reference.server.ids import request_ids
 from gauntlet.reference.server.leader import LeaderClient, serve_leases
 from gauntlet.reference.server.listeners import Listeners
 from gauntlet.reference.server.log import Logger
@@ -233,7 +233,7 @@ class Member:
             self._peers,
             self._disk,
             clock.monotonic,
-            RequestIds(self.member_id, int(clock.wall() * 1000)),
+            request_ids(self.member_id, int(clock.wall() * 1000)),
             self.driver.wake,
         )
 
