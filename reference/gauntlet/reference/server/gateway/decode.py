@@ -34,7 +34,7 @@ from google.protobuf.message import Message
 MAX_DEPTH = 10_000
 ITEMS_A_STEP = 64
 MOST_COMMAS = 200_000
-"""In one message. Whether a text is JSON is found out in one go, which takes 20 ms for so many values."""
+"""In one message. Whether a text is JSON is found out in one go, up to 0.1 s for so many values."""
 _SURROGATE = re.compile("[\\udc80-\\udcff]")
 _LONE = re.compile("[\\ud800-\\udfff]")
 _SPACE = re.compile(r"[ \t\n\r]*")
