@@ -22,6 +22,7 @@ from typing import Generic, Self, TypeVar, cast
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
+from gauntlet.api.wire.client_connection import ClientStream
 from gauntlet.harness.channel import ChannelStream, Dial, GrpcChannel
 from gauntlet.harness.tls import Tls
 from google.protobuf.message import DecodeError, Message
@@ -71,6 +72,13 @@ class Stream(Generic[Request, Response]):
 
         timeout: seconds; TimeoutError when they pass, and then nothing is lost: the next receive goes on.
         """
+        if timeout is None and self._reading is None and isinstance(self._call, ClientStream):
+            data = await self._call.receive()  # unlike grpcio's, it survives a cancellation without a task
+        else:
+            data = await self._receive_in_task(timeout)
+        return None if data is None else _parse(self._response, data)
+
+    async def _receive_in_task(self, timeout: float | None) -> bytes | None:
         if self._reading is None:
             self._reading = asyncio.ensure_future(self._call.receive())
             self._reading.add_done_callback(_look_at)
@@ -78,8 +86,7 @@ class Stream(Generic[Request, Response]):
         if not done:
             raise TimeoutError(f"no answer on {self._path} within {timeout} s")
         reading, self._reading = self._reading, None
-        data = reading.result()
-        return None if data is None else _parse(self._response, data)
+        return reading.result()
 
     async def close(self) -> None:
         """Cancel the call, if it is still going on. Safe to call twice."""

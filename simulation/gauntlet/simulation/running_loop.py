@@ -83,7 +83,7 @@ class VirtualTime:
         else:
             until = None if timeout is None else world.now + math.ceil(timeout * SECOND)
             ready = self._loop._ready
-            world.run(until, lambda: ready)
+            world.run(until, ready.__len__)
             if not ready and until is None:  # nothing will ever happen in the world
                 return list(self._selector.select(None))
         return []

@@ -13,6 +13,7 @@ and the hand-written reader can say what is wrong.
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import TypeVar
 
 from gauntlet.api.messages import raftpb as pb
@@ -171,12 +172,16 @@ def _snapshot(metadata: pb.SnapshotMetadata, data: bytes) -> Snapshot:
 # ---- messages
 
 
+@lru_cache(maxsize=256)
+def _message_head(kind: int, to: int, sender: int, term: int) -> bytes:
+    """The first four fields, which repeat for as long as a term lasts."""
+    members = field_uint(b"\x10", to) + field_uint(b"\x18", sender)
+    return b"\x08" + encode(kind) + members + field_uint(b"\x20", term)
+
+
 def encode_message(message: Message) -> bytes:
     parts = [
-        b"\x08" + encode(message.type),
-        field_uint(b"\x10", message.to),
-        field_uint(b"\x18", message.sender),
-        field_uint(b"\x20", message.term),
+        _message_head(message.type, message.to, message.sender, message.term),
         field_uint(b"\x28", message.log_term),
         field_uint(b"\x30", message.index),
     ]
@@ -209,6 +214,7 @@ def decode_message(buf: bytes) -> Message:
 def _message(read: pb.Message) -> Message:
     if not read.type and not read.HasField("type"):
         raise DecodeError("message of no known type")
+    entries, responses = read.entries, read.responses  # iterating over an empty one costs an exception
     return Message(
         _MESSAGE_TYPES[read.type],
         read.to,
@@ -216,14 +222,16 @@ def _message(read: pb.Message) -> Message:
         read.term,
         read.logTerm,
         read.index,
-        [Entry(entry.Term, entry.Index, _ENTRY_TYPES[entry.Type], entry.Data) for entry in read.entries],
+        [Entry(each.Term, each.Index, _ENTRY_TYPES[each.Type], each.Data) for each in entries]
+        if entries
+        else [],
         read.commit,
         read.vote,
         _snapshot(read.snapshot.metadata, read.snapshot.data) if read.HasField("snapshot") else None,
         read.reject,
         read.rejectHint,
         read.context,
-        [_message(response) for response in read.responses],
+        [_message(response) for response in responses] if responses else [],
     )
 
 

@@ -97,6 +97,7 @@ class Database:
         self._end = reader.meta.end  # with the pages of the commit that is made
         self._root = reader.root
         self._trees = reader.buckets
+        self._values: dict[bytes, bytes] = {}  # in the tree of buckets, of those that have not changed since
         self._wide = reader.wide
         self._free = FreePages()
         self._written: dict[int, int] = {}  # by page, while a state is pinned
@@ -132,6 +133,7 @@ class Database:
                 tree = self._trees[name] = Tree()
             if changes:
                 self._change(tree, changes)
+                self._values.pop(name.encode(), None)
         self._write_root()
         meta = self._meta = replace(self._meta, root=self._root.root, end=self._end)
         pages, self._new = self._new, {}
@@ -211,8 +213,10 @@ class Database:
             self._give_up_branches(page for level in self._root.levels[1:] for page in level.pages)
         pairs = []
         for name, tree in sorted((name.encode(), tree) for name, tree in self._trees.items()):
-            value = IN_VALUE.pack(tree.root, 0)
-            pairs.append((name, value if tree.levels else value + encode_leaf(tree.inline)))
+            if name not in self._values:
+                value = IN_VALUE.pack(tree.root, 0)
+                self._values[name] = value if tree.levels else value + encode_leaf(tree.inline)
+            pairs.append((name, self._values[name]))
         key, page = self._write_leaf(pairs, leaf_bytes(pairs), BUCKET)
         self._root = Tree([Level([key], [page])])
 
