@@ -11,6 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.hunt.attempt import Outcome, attempt
 from gauntlet.harness.hunt.draw import with_seed
 from gauntlet.harness.hunt.findings import Findings
@@ -105,6 +106,14 @@ def test_seeds_that_cannot_be_run_are_no_pass(tmp_path: Path) -> None:
     assert done.returncode == 3, done.stdout + done.stderr
     assert "division by zero" in done.stdout
     assert "--seed 5" in done.stdout
+
+
+@pytest.mark.parametrize(("wrong", "said"), [({"flags": ["--nope"]}, "-nope"), ({"only": "f99"}, "are f1")])
+def test_a_wrong_option_is_an_error_and_no_finding(
+    wrong: dict[str, object], said: str, tmp_path: Path
+) -> None:
+    with pytest.raises(HarnessError, match=said):
+        attempt(with_seed(SIMULATED.changed(wrong), 1), tmp_path / "run")
 
 
 def test_a_failure_of_the_harness_fails_the_mark() -> None:

@@ -50,7 +50,8 @@ def simulate(
         print(f"{found.nothing_proved} runs prove nothing")
     print("\n".join(found.describe()) or "nothing found")
     for finding in found:
-        print(f"kept in {keep(finding.example.plan, out).directory}")
+        if directory := keep(finding.example.plan, out).directory:
+            print(f"kept in {directory}")
     if found.failed and not found.found:
         raise HarnessError(f"{found.failed.total()} of {found.runs} seeds could not be run")
     return FOUND if found.found else 0

@@ -27,7 +27,7 @@ from gauntlet.harness.faults import FaultContext, FaultPlan, LeaderObserver, Sch
 from gauntlet.harness.known import known_to
 from gauntlet.harness.machine import machine
 from gauntlet.harness.observer import LOAD, Observer, Stop, Stopped, View
-from gauntlet.harness.plan import Plan
+from gauntlet.harness.plan import SIMULATED, Plan
 from gauntlet.harness.recorder import Pace, Recorder, RunClock
 from gauntlet.harness.rundir import LineWriter, RunDirectory
 from gauntlet.harness.store_watch import StoreWatch
@@ -45,6 +45,7 @@ HEALTHY_SECONDS = 30.0  # until every member serves after faults
 WATCH_SECONDS = 3.0  # until a member lets the store be read, so that it can be watched
 DRAIN_SECONDS = 5.0  # until every member has told of the last change
 LOST_SECONDS = 1.0  # the same where a member ended by itself: the others may have no quorum
+EXPIRY_SECONDS = 14.0  # a short TTL, and the delays that the lease check allows
 _LOOK_AGAIN = 0.2
 
 
@@ -112,6 +113,7 @@ class Play:
             try:
                 await self._load(workloads, context, watch)
                 await self._recover()
+                await self._let_leases_expire(workloads)
                 self._phase("reading every key on every member")
                 there = [name for name, member in self.target.members.items() if member.running]
                 through = {name: clients.connect(name) for name in there}
@@ -252,6 +254,13 @@ class Play:
                 self.members["unhealthy"] = unhealthy
                 self.observer.say(str(error))
         self.members["recovery_seconds"] = round(self.clock.seconds() - begin, 3)
+
+    async def _let_leases_expire(self, workloads: Sequence[Workload]) -> None:
+        """Every fault may extend a lease, so only a quiet time shows one that never ends. A simulated run is
+        too short to have any, and waiting costs it little."""
+        of_leases = any(workload.checks[:1] == ("lease",) for workload in workloads)
+        if of_leases and self.plan.target == SIMULATED.target and not self._found_down:
+            await self.stop.unless(asyncio.sleep(EXPIRY_SECONDS))
 
     async def _tidy(self, direct: Mapping[str, EtcdClient]) -> None:
         """Takes our keys out of somebody else's cluster, if one member lets us."""

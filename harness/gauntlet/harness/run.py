@@ -286,7 +286,11 @@ async def play(
 ) -> None:
     """Runs the plan on a target that is started already, and leaves it standing, healed."""
     observer, stop = observer or Observer(), stop or Stop()
-    faults = planned_faults(plan, target).only(plan.only)
+    planned = planned_faults(plan, target)
+    ids = [fault.id for fault in planned.faults]
+    if plan.only and not set(plan.only.split(",")) <= set(ids):
+        raise PlanError(f"--only {plan.only}: the faults of this schedule are {','.join(ids) or 'none'}")
+    faults = planned.only(plan.only)
     directory.update_plan(
         schedule=faults.as_json(), versions={**versions(), "members": dict(target.versions)}
     )

@@ -10,6 +10,8 @@ Rules:
 3. A process that dies loses its open files and locks, and nothing else.
 4. Every change is an effect: a process can be made to die before any of them (`effects_left`), or before a
    sync (`syncs_left`), when there is most to lose. A disk can refuse them (`failing`).
+5. Most syncs are of one short write, which is kept or lost as a whole. So the count of syncs can wait for
+   something rarer (`trigger`).
 """
 
 from __future__ import annotations
@@ -18,8 +20,10 @@ import errno
 import os
 from collections import Counter
 from collections.abc import Callable
+from enum import Enum, auto
 from pathlib import PurePath
 from random import Random
+from zlib import crc32
 
 from gauntlet.harness.targets.unsynced import File
 from gauntlet.simulation.loop import Killed
@@ -27,6 +31,13 @@ from gauntlet.simulation.loop import Killed
 
 def _error(number: int, path: PurePath | None = None) -> OSError:
     return OSError(number, os.strerror(number), None if path is None else str(path))
+
+
+class Trigger(Enum):
+    """What has to happen before syncs count towards a loss of power."""
+
+    LONG_WRITE = auto()  # one that can tear; the power fails at its own sync
+    RENAME = auto()
 
 
 class Directory:
@@ -74,6 +85,7 @@ class FileSystem:
         self.note = note
         self.effects_left: int | None = None  # until the process dies
         self.syncs_left: int | None = None  # until it does so before the next one
+        self.trigger: Trigger | None = None
         self.failing: int | None = None  # the errno of every write and sync
         self.refused = 0
         self._flipped: tuple[PurePath, File, int, int] | None = None
@@ -174,7 +186,7 @@ class ProcessFiles:
     def pwrite(self, fd: int, data: bytes | memoryview, offset: int, /) -> int:
         self._change(b"pwrite")
         data = bytes(data)
-        self._system.note(data)
+        self._system.note(b"%d %d %d" % (offset, len(data), crc32(data)))  # hashing every page is slow
         self._file(fd).write(offset, data)
         return len(data)
 
@@ -192,12 +204,16 @@ class ProcessFiles:
         self.fsync(fd)
 
     def fsync(self, fd: int, /) -> None:
-        if self._system.syncs_left is not None:
-            if self._system.syncs_left == 0:
-                self._system.effects_left = 0
-            self._system.syncs_left -= 1
+        system, node = self._system, self._open.get(fd)
+        if system.syncs_left is not None:
+            if system.trigger is Trigger.LONG_WRITE and isinstance(node, File) and node.can_tear:
+                system.effects_left = 0
+            elif system.trigger is None:
+                if system.syncs_left == 0:
+                    system.effects_left = 0
+                system.syncs_left -= 1
         self._change(b"sync")
-        self._system.syncs += 1
+        system.syncs += 1
         self._node(fd).sync()
 
     def lock(self, fd: int, /) -> None:
@@ -215,6 +231,8 @@ class ProcessFiles:
 
     def rename(self, path: PurePath, target: PurePath, /) -> None:
         self._effect(b"rename", path)
+        if self._system.trigger is Trigger.RENAME:
+            self._system.trigger = None
         node = self._find(path)
         directory, name = self._parent(path)
         into, new = self._parent(target)

@@ -23,7 +23,7 @@ from gauntlet.reference.server.life import live_in
 from gauntlet.reference.server.log import Logger
 from gauntlet.reference.server.member import Member
 from gauntlet.simulation.clock import MachineClock
-from gauntlet.simulation.files import Directory, FileSystem, ProcessFiles
+from gauntlet.simulation.files import Directory, FileSystem, ProcessFiles, Trigger
 from gauntlet.simulation.loop import Killed, Loop
 from gauntlet.simulation.net import Network
 from gauntlet.simulation.story import Story
@@ -251,9 +251,10 @@ class Process:
         self._end()
         self.files.lose_power()
 
-    def lose_power_after(self, syncs: int) -> None:
-        """The machine goes off when the member is to sync its files once more than so often."""
-        self.files.syncs_left = syncs
+    def lose_power_after(self, syncs: int, trigger: Trigger | None = None) -> None:
+        """The machine goes off when the member is to sync its files once more than so often, counted from the
+        trigger."""
+        self.files.syncs_left, self.files.trigger = syncs, trigger
 
     def pause(self) -> None:
         if self._life is not None:
@@ -313,5 +314,6 @@ class Process:
         life, self._life = self._life, None
         if life is not None:
             life.end()
+            self.files.syncs_left = None  # the next life is not to lose its power for this one
             self.machine.process_ended()
             self._graves.append(life)

@@ -29,12 +29,14 @@ from gauntlet.harness.targets.base import (
     Target,
     TargetError,
     TargetOptions,
+    TargetSpecError,
 )
 from gauntlet.harness.targets.unsynced import in_words
 from gauntlet.reference.mutants import mutated
 from gauntlet.reference.server.flags import UsageError
 from gauntlet.reference.server.release import VERSION
 from gauntlet.simulation.cluster import CLIENT_PORT, LINK_PORT, Cluster, address, peer_url
+from gauntlet.simulation.files import Trigger
 from gauntlet.simulation.links import SimulatedLinks
 from gauntlet.simulation.options import Options
 from gauntlet.simulation.process import Process
@@ -56,6 +58,13 @@ class SimulatedMember(Member):
         held = process.config.snapshot_count + process.config.catch_up_entries
         self.log_entries = held if held <= MOST_MISSED else None
         self.excused = False  # from ending by itself, while its disk is broken
+        self._random = process.world.random(f"{process.name} power")
+        self._ended_before: str | None = None
+
+    @property
+    def ended(self) -> str | None:
+        """Why it first ended by itself without an excuse. A fault that restarts it does not hide that."""
+        return self._ended_before or (None if self.excused else self.process.ended)
 
     @property
     def pid(self) -> int | None:
@@ -81,6 +90,7 @@ class SimulatedMember(Member):
     async def restart(self) -> None:
         if self.process.running:
             raise TargetError(f"{self.name} is running")
+        self._ended_before = self.ended
         self.process.start()
 
     async def pause(self) -> None:
@@ -111,7 +121,10 @@ class SimulatedMember(Member):
     async def lose_power(self, syncs: int) -> str:
         process = self._living()
         before = Counter(process.files.fates)
-        process.lose_power_after(syncs)
+        # A member that is just starting will catch up, and then its writes to the log are longest.
+        weights = (1, 1, 4 if process.member is None else 1)
+        [trigger] = self._random.choices((None, Trigger.RENAME, Trigger.LONG_WRITE), weights)
+        process.lose_power_after(syncs, trigger)
         for _ in range(POWER_TRIES):
             if not process.running:
                 break
@@ -130,7 +143,8 @@ class SimulatedMember(Member):
 
     async def mend_disk(self) -> bool:
         self.process.files.failing = None
-        self.excused = False
+        if self.excused:
+            self.excused, self.process.ended = False, None
         if not self.process.running:
             self.process.files.flip_back()
         return True
@@ -218,7 +232,7 @@ class SimulatedTarget(Target):
                 options.spares,
             )
         except UsageError as error:
-            raise TargetError(f"{self.name}: {error}") from error
+            raise TargetSpecError(f"{self.name}: {error}") from error
         if options.story:
             cluster.tell(Story(world, options.say))
         return cluster
@@ -258,8 +272,8 @@ class SimulatedTarget(Target):
     def check(self) -> None:
         for name, member in self._simulated.items():
             process = member.process
-            if process.ended is not None and not member.excused and name in self.members:
-                what = f"ended by itself: {process.ended}"
+            if member.ended is not None and name in self.members:
+                what = f"ended by itself: {member.ended}"
             elif process.errors:
                 what = f"met an error that it did not handle: {process.errors[0]}"
             else:

@@ -23,7 +23,7 @@ from gauntlet.harness.plan import SIMULATED, Plan
 from gauntlet.harness.run import RunResult, record
 from gauntlet.harness.rundir import read_lines
 from gauntlet.harness.runs import RunSummary, summary
-from gauntlet.harness.targets import TargetError
+from gauntlet.harness.targets.base import TargetError, TargetSpecError
 from gauntlet.harness.tools.launcher import end_with
 from porcupine.search import Verdict
 
@@ -87,7 +87,7 @@ def attempt(plan: Plan, path: Path, observer: Observer | None = None) -> Outcome
     try:
         directory = asyncio.run(record(plan, path, observer))
     except HarnessError as error:
-        if simulated and isinstance(error, TargetError):
+        if simulated and isinstance(error, TargetError) and not isinstance(error, TargetSpecError):
             return Outcome(plan, symptoms=(Symptom(START, alike(str(error))),), reasons=(f"start: {error}",))
         raise
     result = RunResult(directory, judge(directory, strict=False))

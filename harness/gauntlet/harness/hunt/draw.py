@@ -26,7 +26,7 @@ from gauntlet.harness.tools.find import find_etcd
 from gauntlet.workloads.registry import BUILT_IN
 
 # In simulated time: few kinds at a time, so that some runs have much of each.
-GROUPS: Final = ("all", "all", "peer,process", "machine", "power,kill")
+GROUPS: Final = ("all", "all", "peer,process", "machine", "power,kill", "power")
 
 # Each line is one thing to change, with the ways to do it. A flag that is still experimental in some version
 # has another name there.

@@ -221,10 +221,14 @@ class Member:
         return tail(self.log, lines) if self.log is not None else []
 
     async def is_healthy(self, timeout: float = 3.0, through_link: bool = False) -> bool:
-        """Answers /health with true: it has a leader and completes a linearizable read."""
+        """Answers /health with true: it has a leader and completes a linearizable read. A member whose
+        quota a workload has used up still serves."""
         host, _, port = (self.endpoint if through_link else self.direct).rpartition(":")
         try:
-            answer = await http.get(host.strip("[]"), int(port), "/health", timeout, tls=self.tls)
+            for path in ("/health", "/health?exclude=NOSPACE"):
+                answer = await http.get(host.strip("[]"), int(port), path, timeout, tls=self.tls)
+                if b"NOSPACE" not in answer.body:
+                    break
             body = json.loads(answer.body)
         except (OSError, ValueError):
             return False

@@ -48,6 +48,11 @@ class File:
             self._keep(*change)
         del self._unsynced[: max(0, safe)]
 
+    @property
+    def can_tear(self) -> bool:
+        """Whether a write that is not synced spans several sectors."""
+        return any(data and offset % SECTOR + len(data) > SECTOR for offset, data in self._unsynced)
+
     def lose_power(self, random: Random, fates: Counter[str]) -> None:
         """The system's cache has one copy of a sector: it is stored as it was after some of its writes."""
         pieces = [piece for change in self._unsynced for piece in _by_sector(*change)]

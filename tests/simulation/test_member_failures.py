@@ -1,0 +1,55 @@
+"""What counts as a failure of a simulated member, and what does not."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.harness.targets.base import MemberDied, TargetOptions
+from gauntlet.reference.driver import Driver
+from gauntlet.simulation.target import SimulatedTarget
+from gauntlet.simulation.testing import simulated_cluster
+
+
+def one_member() -> SimulatedTarget:
+    return SimulatedTarget("simulated", TargetOptions(Path(), nodes=1, seed=1), keep=False)
+
+
+def test_a_storm_is_ended_and_is_a_finding(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def main() -> None:
+        monkeypatch.setattr("gauntlet.simulation.loop.CALLBACKS", 2000)
+        async with one_member() as target:
+            monkeypatch.setattr(Driver, "_cycle", Driver.wake)
+            await asyncio.sleep(1)
+            with pytest.raises(MemberDied, match="a storm"):
+                target.check()
+
+    asyncio.run(main())
+
+
+def test_a_restart_does_not_hide_a_crash(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def main() -> None:
+        async with one_member() as target:
+            with monkeypatch.context() as patch:
+                patch.setattr(Driver, "_cycle", lambda self: 1 / 0)
+                await asyncio.sleep(10)
+            await target.members["m1"].restart()
+            with pytest.raises(MemberDied, match="division by zero"):
+                target.check()
+
+    asyncio.run(main())
+
+
+def test_a_member_without_space_still_serves() -> None:
+    """Seed 28 ended its load with the quota used up."""
+
+    async def main() -> None:
+        async with simulated_cluster(members=1) as cluster:
+            alarm = pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, memberID=1, alarm=pb.NOSPACE)
+            raised = await cluster.client().call("/etcdserverpb.Maintenance/Alarm", alarm)
+            assert raised.alarms
+            await cluster.healthy(timeout=1)
+
+    asyncio.run(main())
