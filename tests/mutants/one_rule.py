@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import Any
 from zlib import crc32
 
+from gauntlet.api import errors
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import v3electionpb
 from gauntlet.reference.apply import Applied, StateMachine
@@ -217,7 +218,9 @@ def lease_never_ends() -> None:
 def lease_leaves_keys() -> None:
     """A lease ends, and its keys stay."""
 
-    def leave(self: StateMachine, request: pb.LeaseRevokeRequest) -> Steps[Applied]:
+    def leave(self: StateMachine, request: pb.LeaseRevokeRequest, late: object) -> Steps[Applied]:
+        if self.lessor.lookup(request.ID) is None:
+            raise errors.LEASE_NOT_FOUND.fresh()
         self.lessor.revoke(request.ID)
         return Applied()
         yield

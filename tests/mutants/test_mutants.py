@@ -10,7 +10,10 @@ five seeds of each mutant, on real processes, and twenty of the control.
 
 from __future__ import annotations
 
+import inspect
 import json
+import re
+import runpy
 import shutil
 import stat
 import subprocess
@@ -62,9 +65,33 @@ RULES = {
     "queue": {"sort_ignored": "queue", "compares_ignored": "queue", "write_lost": "queue"},
 }
 # What only a loss of power shows, which no real cluster has.
-DURABILITY = ("missing-sync", "unsynced-database", "unsynced-directory", "state-before-entries")
-# Of one_rule.py, what only a member or a watcher shows that was away.
-CATCHING_UP = ("snapshot_without_leases", "catch_up_misses_one")
+DURABILITY = (
+    "missing-sync",
+    "unsynced-database",
+    "unsynced-directory",
+    "rename-before-sync",
+    "state-before-entries",
+)
+# What the simulator's first finding must say. Locks and elections are built on the store, and show its bugs.
+WRONG_DATA = r"(etcd|lock|election): [^;]*; broken: |members hold different data"
+LOST_DATA = rf"CorruptDataError|{WRONG_DATA}"
+REASONS = {
+    **{name: rf"{check}: [^;]*; broken: " for check in RULES for name in RULES[check]},
+    **{name: WRONG_DATA for check in ("etcd", "txn", "set", "queue") for name in RULES[check]},
+    **dict.fromkeys(("short-log-vote", "lost-apply", "reused-revisions"), WRONG_DATA),
+    **dict.fromkeys(("early-acknowledgement", "missing-sync", "rename-before-sync"), LOST_DATA),
+    "stale-reads": "broken: [^;]*real_time",
+    "unsynced-database": "CorruptDataError: [^;]*database",
+    "unsynced-directory": "CorruptDataError|has already been bootstrapped",
+    "state-before-entries": "are committed, and the log ends at",
+    "snapshot_without_leases": rf"key outlived its lease|{WRONG_DATA}",
+    "catch_up_misses_one": "lost watch event",
+    "event_sent_twice": "watch: [^;]*; broken: |observation went back",
+    "lease_ends_early": "lease ended early|two holders at once",
+    "lease_never_ends": "lease outlived its TTL",
+    "lease_leaves_keys": "key outlived its lease",
+}
+STALE_PATCH = re.compile("TypeError|AttributeError|NameError")
 SEEDS = [11, 12, 13, 14, 15]
 CONTROL_SEEDS = list(range(101, 121))
 
@@ -119,6 +146,7 @@ def is_found(check: str, name: str, command: list[str | Path], out: Path) -> boo
     done = subprocess.run(command, capture_output=True, text=True, timeout=180, check=False)
     print(done.stdout[-4000:], done.stderr[-2000:], sep="\n")
     assert done.returncode in (0, 1, 2)
+    assert not STALE_PATCH.search(done.stdout + done.stderr)
     checks = json.loads((out / "results.json").read_text())["checks"]
     shutil.rmtree(out)
     return any(each["name"] == check and each["verdict"] == "invalid" for each in checks)
@@ -132,6 +160,25 @@ def check_control(faults: str, seconds: int, seed: int, directory: Path) -> None
 
 def test_the_harness_offers_every_mutant_and_each_is_tested() -> None:
     assert plan.MUTANTS == tuple(mutants.MUTANTS) == (*MUTANTS, *DURABILITY)
+
+
+def test_every_rule_has_a_reason_and_fits_what_it_replaces() -> None:
+    """A patch with an outdated signature crashes the member, which would pass for being found."""
+    module = runpy.run_path(str(HERE / "one_rule.py"))
+    assert REASONS.keys() == {*plan.MUTANTS, *module["NAMES"]}
+    owners = [each for each in module.values() if inspect.isclass(each) or inspect.ismodule(each)]
+    before = [(owner, *item) for owner in owners for item in vars(owner).items()]
+    for name, patch in module["NAMES"].items():
+        patch()
+        changed = [
+            (owner, key, old, new) for owner, key, old in before if (new := vars(owner)[key]) is not old
+        ]
+        for owner, key, old, _ in changed:
+            setattr(owner, key, old)
+        assert changed, f"{name} replaces nothing"
+        for _, _, old, new in changed:
+            if inspect.isfunction(old):
+                inspect.signature(new).bind(*range(old.__code__.co_argcount))
 
 
 def test_a_mutant_has_a_known_name_and_needs_our_node() -> None:
@@ -180,7 +227,7 @@ def test_the_control_passes(tmp_path: Path) -> None:
     "name",
     [
         *(pytest.param(name, marks=pytest.mark.chaos) for name in MUTANTS),
-        *(pytest.param(name, marks=pytest.mark.campaign) for name in (*DURABILITY, *CATCHING_UP)),
+        *(pytest.param(name, marks=pytest.mark.campaign) for name in REASONS if name not in MUTANTS),
     ],
 )
 def test_the_simulator_finds_a_mutant(name: str, tmp_path: Path) -> None:
@@ -193,6 +240,8 @@ def test_the_simulator_finds_a_mutant(name: str, tmp_path: Path) -> None:
     ]
     done = subprocess.run(command, capture_output=True, text=True, timeout=1800, check=False)
     assert done.returncode == 1, f"{name} was not found\n{done.stdout}\n{done.stderr[-2000:]}"
+    assert re.search(REASONS[name], done.stdout), done.stdout
+    assert not STALE_PATCH.search(done.stdout), done.stdout
 
 
 @pytest.mark.campaign

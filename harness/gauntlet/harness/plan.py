@@ -18,7 +18,13 @@ LEAST_DURATION = 0.5  # seconds
 # The names in gauntlet.reference.mutants, which the harness does not import.
 MUTANTS = (
     *("stale-reads", "early-acknowledgement", "short-log-vote", "lost-apply", "reused-revisions"),
-    *("missing-sync", "unsynced-database", "unsynced-directory", "state-before-entries"),
+    *(
+        "missing-sync",
+        "unsynced-database",
+        "unsynced-directory",
+        "rename-before-sync",
+        "state-before-entries",
+    ),
 )
 
 

@@ -26,7 +26,7 @@ from gauntlet.reference.raft.log import Log
 from gauntlet.reference.raft.types import Entry, HardState
 from gauntlet.reference.reads import Done
 from gauntlet.reference.server.bootstrap import Bootstrap
-from gauntlet.reference.server.database import File
+from gauntlet.reference.server.database import File, MemberDatabase
 from gauntlet.reference.server.disk import FileDisk
 from gauntlet.reference.server.host import Files
 from gauntlet.reference.server.main import main
@@ -198,6 +198,42 @@ class _UnsyncedDirectories:
     def close(self, fd: int) -> None:
         self._directories.discard(fd)
         self._files.close(fd)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._files, name)
+
+
+@mutant
+def rename_before_sync() -> Patches:
+    """New snapshots, log segments and databases get their final names before their content is synced."""
+
+    def without_sync(init: Callable[..., None]) -> Callable[..., None]:
+        return lambda self, files, *args, **options: init(self, _UnsyncedNewFiles(files), *args, **options)
+
+    yield FileDisk, "__init__", without_sync(FileDisk.__init__)
+    yield MemberDatabase, "__init__", without_sync(MemberDatabase.__init__)
+
+
+class _UnsyncedNewFiles:
+    """Files that are not synced between their creation and the next rename."""
+
+    def __init__(self, files: Files) -> None:
+        self._files = files
+        self._new: set[int] = set()
+
+    def open(self, path: PurePath, *, create: bool = False) -> int:
+        fd = self._files.open(path, create=create)
+        if create:
+            self._new.add(fd)
+        return fd
+
+    def fsync(self, fd: int) -> None:
+        if fd not in self._new:
+            self._files.fsync(fd)
+
+    def rename(self, path: PurePath, target: PurePath) -> None:
+        self._files.rename(path, target)
+        self._new.clear()
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._files, name)
