@@ -29,7 +29,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "tests" / "mutan
 RULES = import_module("one_rule").NAMES
 TESTS = import_module("test_mutants")
 WORKLOADS = [each.name() for each in BUILT_IN]
-MOST_SEEDS = 60
+MOST_SEEDS = 200
 
 
 def measured(plan: Plan, seed: int) -> tuple[Outcome, float, int]:
