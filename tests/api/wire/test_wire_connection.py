@@ -99,7 +99,7 @@ def test_the_opening(make_pair: Callable[..., Pair]) -> None:
     pair = make_pair(Limits(max_concurrent_streams=7))
     seen = pair.take()
     assert [kind for kind, *_ in seen] == [frames.SETTINGS, frames.WINDOW_UPDATE]
-    assert (3, 7) in frames.parse_settings(seen[0][3])
+    assert frames.parse_settings(seen[0][3])[3] == 7
     assert pair.send(pair.client.opening()) == [(frames.SETTINGS, frames.ACK, 0, b"")]
 
 

@@ -64,6 +64,6 @@ def test_settings_out_of_range(name: int, value: int, code: ErrorCode) -> None:
 
 def test_settings_are_read_and_unknown_ones_left_out() -> None:
     payload = bytes.fromhex("0001 00001000 0099 00000001 0005 00004000")
-    assert frames.parse_settings(payload) == [(1, 4096), (5, 16384)]
+    assert frames.parse_settings(payload) == {1: 4096, 5: 16384}
     with pytest.raises(ConnectionFault):
         frames.parse_settings(payload[:-1])

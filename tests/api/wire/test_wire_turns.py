@@ -279,6 +279,19 @@ def test_thousands_of_windows_that_open_by_a_byte_take_turns(frame_clients: Call
         connection.send_data(stream, b"x")
     connection.receive(frames.settings([(4, 1)]), 0.0)
     assert connection.sender.backlog > 800
-    for _ in range(10):
+    for _ in range(20):
         connection.sender.refill()
     assert connection.sender.backlog == 0
+
+
+def test_a_piece_gets_no_longer_by_the_work_that_it_starts() -> None:
+    loop = Loop()
+
+    def outer() -> Iterator[None]:
+        for _ in range(100):
+            loop.now += SLICE / 10
+            loop.turns.run(iter(()))
+            yield
+
+    loop.turns.run(outer())
+    assert loop.now < 1.2 * SLICE

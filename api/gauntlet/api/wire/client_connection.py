@@ -639,7 +639,7 @@ class ClientConnection:
         return fields
 
     def _settings(self, payload: bytes) -> None:
-        for name, value in frames.parse_settings(payload):
+        for name, value in frames.parse_settings(payload).items():
             if name == Setting.INITIAL_WINDOW_SIZE:
                 change, self._first_window = value - self._first_window, value
                 for stream in self._streams.values():

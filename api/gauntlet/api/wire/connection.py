@@ -570,8 +570,8 @@ class Connection:
             return
         values = frames.parse_settings(payload)
         self._settings_seen = True
-        self._pay(1.0 + len(values) / 16)
-        for name, value in dict(values).items():  # of one that is there twice the last counts
+        self._pay(1.0 + len(payload) / 100)
+        for name, value in values.items():
             if name == Setting.INITIAL_WINDOW_SIZE:
                 self._pay(len(self.streams) / WINDOWS_A_FRAME)
                 if not self.sender.change_peer_window(value):

@@ -161,18 +161,19 @@ def u32(payload: bytes) -> int:
     return value
 
 
-def parse_settings(payload: bytes) -> list[tuple[int, int]]:
-    """The settings of a SETTINGS payload, checked value by value; unknown names are left out."""
+def parse_settings(payload: bytes) -> dict[int, int]:
+    """The settings of a SETTINGS payload: the last of each known name, though all are checked."""
     if len(payload) % 6:
         raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "SETTINGS length is no multiple of 6")
-    values = []
+    values = {}
+    push, window, frame_size = Setting.ENABLE_PUSH, Setting.INITIAL_WINDOW_SIZE, Setting.MAX_FRAME_SIZE
     for name, value in _SETTING.iter_unpack(payload):
-        if name == Setting.ENABLE_PUSH and value > 1:
+        if name == push and value > 1:
             raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "ENABLE_PUSH is neither 0 nor 1")
-        if name == Setting.INITIAL_WINDOW_SIZE and value > LARGEST_WINDOW:
+        if name == window and value > LARGEST_WINDOW:
             raise ConnectionFault(ErrorCode.FLOW_CONTROL_ERROR, "INITIAL_WINDOW_SIZE above 2^31-1")
-        if name == Setting.MAX_FRAME_SIZE and not DEFAULT_FRAME_SIZE <= value <= LARGEST_FRAME_SIZE:
+        if name == frame_size and not DEFAULT_FRAME_SIZE <= value <= LARGEST_FRAME_SIZE:
             raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "MAX_FRAME_SIZE out of range")
         if 1 <= name <= 6:
-            values.append((name, value))
+            values[name] = value
     return values

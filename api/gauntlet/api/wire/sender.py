@@ -34,7 +34,7 @@ from gauntlet.api.wire.types import LOW_WATER
 BUDGET = 256 << 10
 """DATA bytes put out between two refills, so that one connection cannot fill the memory with its backlog."""
 
-FRAME_COST = 2048
+FRAME_COST = 4096
 """What a frame that has waited takes of the budget at least: thousands of windows may open by a byte each."""
 
 ANSWERS = 4 << 20

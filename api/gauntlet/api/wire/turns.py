@@ -93,8 +93,10 @@ class Turns:
 
     def run(self, steps: Iterator[object]) -> None:
         """Goes through `steps`: at once as far as there is time, and then in later turns."""
+        until = self._until
         if self.begin():
             self._advance(steps)
+            self._until = min(until, self._until)  # a piece that this is part of gets no longer by it
         else:
             self.later(partial(self._advance, steps))
 

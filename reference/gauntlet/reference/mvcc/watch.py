@@ -39,6 +39,7 @@ from collections.abc import Callable, Iterable
 from enum import Enum
 from functools import cached_property
 from itertools import islice
+from typing import NamedTuple
 
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb
@@ -126,6 +127,8 @@ class Watcher:
         self.compact_revision = 0  # not zero: ended, or about to, because of this compaction
 
     def wants(self, event: mvccpb.Event) -> bool:
+        if not (self.no_put or self.no_delete):
+            return True
         return not (self.no_put if event.type == _PUT else self.no_delete)
 
 
@@ -170,8 +173,8 @@ class _Batches:
     """Events for watchers out of one list of changes. Those who get the same are given the same object."""
 
     def __init__(self, store: Store, events: list[mvccpb.Event]) -> None:
-        self._store = store
-        self._events = events
+        self.store = store
+        self.events = events
         self._with_previous: dict[int, mvccpb.Event] = {}
         self._made: dict[tuple[tuple[int, ...], bool], Events] = {}
 
@@ -179,29 +182,37 @@ class _Batches:
         chosen = (tuple(places), watcher.prev_kv)
         made = self._made.get(chosen)
         if made is None:
-            pick = self._previous if watcher.prev_kv else self._events.__getitem__
+            pick = self._previous if watcher.prev_kv else self.events.__getitem__
             made = self._made[chosen] = Events(pick(place) for place in places)
         return made
 
     def _previous(self, place: int) -> mvccpb.Event:
         event = self._with_previous.get(place)
         if event is None:
-            event = self._with_previous[place] = self._add_previous(self._events[place])
+            event = self._with_previous[place] = self._add_previous(self.events[place])
         return event
 
     def _add_previous(self, event: mvccpb.Event) -> mvccpb.Event:
         kv = event.kv
         before = kv.mod_revision - 1
         created = event.type == _PUT and kv.create_revision == kv.mod_revision
-        if created or before < self._store.compact_revision:
+        if created or before < self.store.compact_revision:
             return event
-        encoded = self._store.range(kv.key, b"", before).encoded
+        encoded = self.store.range(kv.key, b"", before).encoded
         if not encoded:
             return event
         full = mvccpb.Event()
         full.CopyFrom(event)
         full.prev_kv.MergeFromString(encoded[0])
         return full
+
+
+class _Read(NamedTuple):
+    """The changes that watchers last caught up with. Thousands may need the same, a hundred a turn."""
+
+    asked: tuple[int, int, int]  # from which revision, how many, and behind which compaction
+    batches: _Batches
+    following: int
 
 
 class WatchHub:
@@ -214,6 +225,7 @@ class WatchHub:
         self._blocked: dict[Watcher, None] = {}
         self._notified = store.current_revision
         self._catching_up: Steps[None] | None = None
+        self._read: _Read | None = None
 
     def __len__(self) -> int:
         return len(self._synced.watchers) + self.slow
@@ -310,6 +322,8 @@ class WatchHub:
             self._catching_up = self._catch_up(limit)
         if self._catching_up is not None and next(self._catching_up, True):
             self._catching_up = None
+        if not self._unsynced:
+            self._read = None
         return bool(self._catching_up or self._unsynced or (room and self._blocked))
 
     def _retry(self) -> bool:
@@ -352,12 +366,16 @@ class WatchHub:
         store = self._store
         revision = store.current_revision
         fair = max(1, EVENTS_PER_TURN // max(1, len(chosen.watchers)))
-        events, following = yield from store.changes(first, min(limit, fair))
+        asked = (first, min(limit, fair), store.compact_revision)
+        if self._read is None or self._read.asked != asked or self._read.batches.store is not store:
+            events, following = yield from store.changes(*asked[:2])
+            self._read = _Read(asked, _Batches(store, events), following)
+        _, batches, following = self._read
         if first < store.compact_revision:
             return  # some of it may be missing
         hits: dict[Watcher, list[int]] = {}
         compared = given = 0
-        for place, event in enumerate(events):
+        for place, event in enumerate(batches.events):
             watching = chosen.watching(event.kv.key)
             for watcher in watching:
                 if watcher.next_revision <= event.kv.mod_revision and watcher.wants(event):
@@ -366,7 +384,6 @@ class WatchHub:
             if compared > EVENTS_PER_TURN:
                 compared = 0
                 yield
-        batches = _Batches(store, events)
         for watcher in chosen.watchers:
             if given > EVENTS_PER_TURN:
                 given = 0
@@ -428,8 +445,8 @@ class WatchHub:
             del self._blocked[watcher]
 
     def _outrun(self, watcher: Watcher, revision: int) -> None:
-        """It is behind from this revision on."""
-        self._leave(watcher)
+        """A synced one is behind from this revision on."""
+        self._synced.remove(watcher)
         watcher.next_revision = revision
         self._to_unsynced(watcher)
 
