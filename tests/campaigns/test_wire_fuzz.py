@@ -239,9 +239,9 @@ async def fuzz(folder: Path, seconds: float, seed: str, kinds: list[str], p99: f
             printed, _ = await hostile.communicate()
             assert hostile.returncode == 0
             shares, phases = json.loads(printed).values()
-            await until(
-                lambda: not left_open(gauge, shares), lambda: f"{left_open(gauge, shares)} to be closed"
-            )
+            with contextlib.suppress(AssertionError):  # said below, behind the figures
+                await until(lambda: not left_open(gauge, shares), str)
+            lingering = left_open(gauge, shares)
             after = [len(good.waits) for good in goods]
             await rounds(goods, ALONE)
             stop.set()
@@ -255,6 +255,7 @@ async def fuzz(folder: Path, seconds: float, seed: str, kinds: list[str], p99: f
         served = await requests_served(node)
         print(f"{served:,} requests")
         report(shares, alone, beside, gauge, p99)
+        assert not lingering, "hostile connections outlived their clients by a minute"
         assert kinds or served >= REQUESTS * seconds / 600
         assert [each.process.returncode for each in nodes] == [None] * len(nodes)
         assert await leading(nodes) == (node, term), "the leader was deposed"

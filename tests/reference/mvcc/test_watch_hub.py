@@ -608,7 +608,7 @@ def test_a_commit_tells_only_so_many_watchers_at_once(world: World) -> None:
         world.catch_up(10)
     world.store.compact(4)
     world.put(b"a", b"b")
-    assert sum(client.revisions[-1] == 5 for client in clients) == WATCHERS_PER_TURN
+    assert sum(client.revisions[-1] == 5 for client in clients) <= WATCHERS_PER_TURN
     world.put(b"c")
     world.catch_up(10)
     assert all(client.revisions == [2, 3, 4, 5, 5, 6] for client in clients)

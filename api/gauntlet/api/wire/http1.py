@@ -28,7 +28,7 @@ import asyncio
 import re
 from collections.abc import Callable
 from enum import Enum, auto
-from typing import Any
+from typing import Any, cast
 
 import httptools
 from gauntlet.api.wire.body import Body
@@ -140,7 +140,7 @@ class HttpServerProtocol(asyncio.Protocol):
     # What asyncio calls.
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        assert isinstance(transport, asyncio.Transport)
+        transport = cast(asyncio.Transport, transport)  # other loops have classes of their own
         self.transport = transport
         self._loop = asyncio.get_running_loop()
         self.peer = peer_name(transport.get_extra_info("peername"))

@@ -15,7 +15,7 @@ import ssl
 from collections import deque
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Protocol, cast
 
 import httptools
 from gauntlet.api.wire.origin import Origin
@@ -285,7 +285,7 @@ class HttpClientConnection(asyncio.Protocol):
     # What asyncio calls.
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        assert isinstance(transport, asyncio.Transport)
+        transport = cast(asyncio.Transport, transport)  # other loops have classes of their own
         self._transport = transport
 
     def data_received(self, data: bytes) -> None:

@@ -12,6 +12,9 @@ _SIZE = re.compile(rb"([0-9a-fA-F]{1,15})[ \t]*(?:;[^\r\n]*)?\r\n")
 LONGEST_SIZE_LINE = 4096
 PARTS_A_LOOK = 300
 """Chunks take three parts each: a size, data, a line break."""
+CHUNK_BYTES, SPARE_CHUNKS = 8, 20_000
+"""A body may have a chunk for every so many bytes, and so many more. Else a client leaves seconds of work in
+the socket's buffer within a moment, and comes again."""
 BAD, TOO_LONG = "400 Bad Request", "431 Request Header Fields Too Large"
 
 
@@ -45,11 +48,12 @@ class Length:
 class Chunks:
     """Each with its size in front; after the last one come trailers, which nobody reads."""
 
-    __slots__ = ("_left", "_trailer_bytes", "_trailers", "busy", "done")
+    __slots__ = ("_credit", "_left", "_trailer_bytes", "_trailers", "busy", "done")
 
     def __init__(self, trailer_bytes: int) -> None:
         """`trailer_bytes`: how long the trailers may be together."""
         self._left = 0  # of the chunk under way, with the line break behind it
+        self._credit = CHUNK_BYTES * SPARE_CHUNKS
         self._trailers = False
         self._trailer_bytes = trailer_bytes
         self.busy = self.done = False
@@ -90,6 +94,9 @@ class Chunks:
                     break
                 at = found.end()
                 size = int(found[1], 16)
+                self._credit += size - CHUNK_BYTES
+                if self._credit < 0:
+                    raise ContentError(BAD)
                 self._left = size + 2 if size else 0
                 self._trailers = not size
         del buffer[:at]

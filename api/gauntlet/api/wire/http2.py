@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Any
+from typing import Any, cast
 
 from gauntlet.api.wire.connection import Connection
 from gauntlet.api.wire.frames import ErrorCode
@@ -52,7 +52,7 @@ class Http2Protocol(asyncio.Protocol):
     # What asyncio calls.
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        assert isinstance(transport, asyncio.Transport)
+        transport = cast(asyncio.Transport, transport)  # other loops have classes of their own
         self.transport = transport
         transport.set_write_buffer_limits(WRITE_HIGH, WRITE_LOW)
         self.connection.peer = peer_name(transport.get_extra_info("peername"))

@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Mapping
 from enum import Enum
 from ssl import SSLContext
-from typing import Any
+from typing import Any, cast
 from urllib.parse import urlsplit
 
 from gauntlet.api.wire.connection import Connection
@@ -294,7 +294,7 @@ class _Sniffer(asyncio.Protocol):
         self._timer: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        assert isinstance(transport, asyncio.Transport)
+        transport = cast(asyncio.Transport, transport)  # other loops have classes of their own
         self.transport = transport
         self._server.sniffing(self, True)
         tls: Any = transport.get_extra_info("ssl_object")

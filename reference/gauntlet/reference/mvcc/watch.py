@@ -14,8 +14,8 @@ Rules (etcd's watchable store):
 - A watcher that needs a revision below the compaction revision is told so, once, and ends. Reading again may
   meet a compaction that came meanwhile: the same holds.
 - A slow watcher never holds up the others, nor a commit. It goes on from where it stopped.
-- A commit tells at most WATCHERS_PER_TURN watchers at once, fewer if it has many changes, and none if it has
-  very many; the others of its keys are behind from then on.
+- A commit tells its watchers at once if they are at most WATCHERS_PER_TURN, fewer if it has many changes, and
+  never if it has very many. Else they are behind from then on, and get many commits in one message.
 - Unsynced watchers take turns. One turn reads a bounded number of changes and serves all watchers whose next
   revision lies in that piece, so watchers near each other are served by one read.
 - Progress is known only of watchers that are synced and whose start has come (upstream once sent it to others
@@ -299,6 +299,7 @@ class WatchHub:
         most = min(WATCHERS_PER_TURN, EVENTS_PER_TURN // len(events))
         batches = _Batches(self._store, events)
         hits: dict[Watcher, list[int]] = {}
+        crowded = False
         for place, event in enumerate(events):
             for watcher in self._synced.watching(event.kv.key):
                 if watcher.next_revision > revision or not watcher.wants(event):
@@ -309,8 +310,11 @@ class WatchHub:
                     hits[watcher] = [place]
                 else:
                     self._outrun(watcher, revision)
+                    crowded = True
         for watcher, places in hits.items():
-            if watcher.state is State.SYNCED:  # no earlier sink of this commit cancelled it
+            if crowded:
+                self._outrun(watcher, revision)
+            elif watcher.state is State.SYNCED:  # no earlier sink of this commit cancelled it
                 watcher.next_revision = revision + 1
                 self._offer(watcher, revision, batches.of(watcher, places))
 
@@ -350,7 +354,8 @@ class WatchHub:
 
     def _catch_up(self, limit: int) -> Steps[None]:
         """Takes several turns for a revision that has very many changes."""
-        chosen = _Group()
+        chosen: dict[Watcher, Watcher] = {}  # each with the first that wants the same
+        alike: dict[object, Watcher] = {}
         first = None
         for watcher in list(islice(self._unsynced, WATCHERS_PER_TURN)):
             if watcher.state is not State.UNSYNCED:
@@ -360,12 +365,13 @@ class WatchHub:
                 continue
             first = watcher.next_revision if first is None else first
             if watcher.next_revision >= first:
-                chosen.add(watcher)
+                wish = (watcher.key, watcher.end, watcher.next_revision, watcher.no_put, watcher.no_delete)
+                chosen[watcher] = alike.setdefault(wish, watcher)
         if first is None:
             return
         store = self._store
         revision = store.current_revision
-        fair = max(1, EVENTS_PER_TURN // max(1, len(chosen.watchers)))
+        fair = max(1, EVENTS_PER_TURN // len(chosen))
         asked = (first, min(limit, fair), store.compact_revision)
         if self._read is None or self._read.asked != asked or self._read.batches.store is not store:
             events, following = yield from store.changes(*asked[:2])
@@ -375,8 +381,11 @@ class WatchHub:
             return  # some of it may be missing
         hits: dict[Watcher, list[int]] = {}
         compared = given = 0
+        distinct = _Group()
+        for watcher in alike.values():
+            distinct.add(watcher)
         for place, event in enumerate(batches.events):
-            watching = chosen.watching(event.kv.key)
+            watching = distinct.watching(event.kv.key)
             for watcher in watching:
                 if watcher.next_revision <= event.kv.mod_revision and watcher.wants(event):
                     hits.setdefault(watcher, []).append(place)
@@ -384,7 +393,7 @@ class WatchHub:
             if compared > EVENTS_PER_TURN:
                 compared = 0
                 yield
-        for watcher in chosen.watchers:
+        for watcher, like in chosen.items():
             if given > EVENTS_PER_TURN:
                 given = 0
                 yield
@@ -393,7 +402,7 @@ class WatchHub:
             self._leave(watcher)
             watcher.next_revision = max(watcher.next_revision, following)
             self._rejoin(watcher)
-            places = hits.get(watcher)
+            places = hits.get(like)
             if places is None:
                 continue
             self._offer(watcher, revision, batches.of(watcher, places))

@@ -143,6 +143,9 @@ class LeaseService(Service):
 
     def renew(self, context: Context, lease_id: int, then: Renewed) -> None:
         """Renews here if this member leads, else through the leader; for who may write the lease's keys."""
+        if not self.guard.store.enabled:
+            self._renew(lease_id, then)
+            return
         check = self.guard.permissions.check_lease_writes
         self.guard.allow(
             context,
@@ -153,7 +156,7 @@ class LeaseService(Service):
 
     def _renew(self, lease_id: int, then: Renewed) -> None:
         def renewed(result: int | RpcError) -> None:
-            if result == errors.NOT_LEADER:
+            if not isinstance(result, int) and result == errors.NOT_LEADER:
                 # Or elected, but without an entry of its own term applied.
                 self._leader.renew(lease_id, then)
             else:
@@ -237,7 +240,9 @@ class KeepAliveStream:
         turns = self._service.turns
         while self._queue and not (self._waiting or self._ended):
             lease_id = self._queue.popleft()
-            response = pb.LeaseKeepAliveResponse(ID=lease_id, header=self._service.header())
+            header = self._service.only_a_header(self._service.node.machine.store.current_revision)
+            response = pb.LeaseKeepAliveResponse.FromString(header)
+            response.ID = lease_id
             self._waiting = True
             self._service.renew(self._stream.context, lease_id, partial(self._renewed, response))
             if self._queue and turns.spent():
