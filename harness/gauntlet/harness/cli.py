@@ -607,6 +607,7 @@ def _sizes(
     default=_BENCH.rates,
     help="Requests a second that leave whatever the server does: auto (up to saturation), none, or a list.",
 )
+@load("--rates-for", metavar="NAME,...", default=_BENCH.rates_for, help="The loads that --rates is for.")
 @load("--connections", metavar="N", default=_BENCH.connections, help="Of all callers together.")
 @load("--to", metavar="WHOM", default=_BENCH.to, help="Clients ask the leader, or all members (spread).")
 @_sizes(load, "--keys", "Keys there are.")

@@ -7,7 +7,6 @@ own is built by Go.
 from __future__ import annotations
 
 import asyncio
-import os
 import re
 import shutil
 import subprocess
@@ -15,6 +14,7 @@ from collections.abc import Callable
 from pathlib import Path
 from statistics import median
 
+import psutil
 import pytest
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.bench.generator import Job
@@ -74,8 +74,8 @@ def etcds(_folder: Path) -> Tool:
 
 @pytest.mark.parametrize(("find", "callers"), [(h2load, 10), (h2load, 1000), (etcds, 10)])
 def test_it_agrees(find: Callable[[Path], Tool], callers: int, tmp_path: Path) -> None:
-    if os.getloadavg()[0] > 0.5:
-        pytest.skip(f"this machine has other work to do: its load is {os.getloadavg()[0]:.1f}")
+    if (busy := psutil.cpu_percent(interval=1.0)) > 20:  # the load average would remember the last case
+        pytest.skip(f"this machine has other work to do: it is {busy:.0f} % busy")
     tool = find(tmp_path)
     theirs, ours = [], []
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from gauntlet.harness import cli
-from gauntlet.harness.bench.cells import Cell, climb
+from gauntlet.harness.bench.cells import Cell, climb, in_order
 from gauntlet.harness.bench.generator import encoded
 from gauntlet.harness.bench.page import as_html
 from gauntlet.harness.bench.plan import BenchPlan, split_target
@@ -196,3 +196,24 @@ def test_a_comparison_from_the_command_line(tmp_path: Path, capsys: pytest.Captu
         assert sample.cell.once or sample.figures["cpu"] > 0
     assert page.exists()
     assert not [path for path in tmp_path.iterdir() if path.is_dir()]
+
+
+def test_the_first_target_is_held_against_the_fastest_other_of_each_cell() -> None:
+    figures = {"a": (1000, 1.0), "b": (2000, 8.0), "c": (500, 4.0)}
+    found = results(
+        {name: rates(rate) | {ONCE: {"seconds": [took]}} for name, (rate, took) in figures.items()}
+    )
+    assert "| put, 100 in flight | 1 | b | 0.50 (0.50-0.50) |\n| restart | 1 | c | 4.00 " in as_markdown(
+        found
+    )
+
+
+def test_no_load_meets_the_keys_of_a_larger_one() -> None:
+    order = [(load, sizes.keys) for load, sizes in in_order(BenchPlan(keys=(1000, 10)))]
+    assert order == [("put", 10), ("range", 10), ("put", 1000), ("range", 1000)]
+
+
+def test_rates_can_be_for_some_loads_only() -> None:
+    assert [BenchPlan(rates_for="put").has_rates(load) for load in ("put", "range")] == [True, False]
+    with pytest.raises(ValueError, match="--rates-for names 'watch'"):
+        BenchPlan(rates_for="put,watch")

@@ -18,6 +18,7 @@ MOST_UNITS: Final = 100_000
 SERIES: Final = (1.0, 1.5, 2.0, 3.0, 5.0, 7.0)
 """Rates of open loops are these times powers of ten: so the same for every target, and for every run."""
 
+KEEPS_UP: Final = 0.95  # of the planned rate
 
 SIZES: Final = ("keys", "value_size", "watchers", "leases")
 
@@ -82,6 +83,12 @@ def sizes_of(load: str, plan: BenchPlan) -> Iterator[Sizes]:
     names = size_names(load)
     for values in itertools.product(*(sorted(getattr(plan, name)) for name in names)):
         yield Sizes(**dict(zip(names, values, strict=True)), seed=plan.seed)
+
+
+def in_order(plan: BenchPlan) -> list[tuple[str, Sizes]]:
+    """All loads with few keys before any with more: keys that were written stay."""
+    every = [(load, sizes) for load in plan.loads for sizes in sizes_of(load, plan)]
+    return sorted(every, key=lambda each: each[1].keys if "keys" in size_names(each[0]) else min(plan.keys))
 
 
 def cell_of(load: str, nodes: int, sizes: Sizes, callers: int = 0, rate: float = 0.0) -> Cell:

@@ -17,10 +17,12 @@ from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.wire.http2_client import Http2Channel
 from gauntlet.harness.bench.cells import (
+    KEEPS_UP,
     Cell,
     callers_of,
     cell_of,
     climb,
+    in_order,
     members,
     size_names,
     sizes_of,
@@ -43,7 +45,6 @@ from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
 from gauntlet.harness.versions import commit, versions
 from hdrh.histogram import HdrHistogram
 
-KEEPS_UP: Final = 0.95  # of the planned rate
 STATUS: Final = "/etcdserverpb.Maintenance/Status"
 FILL: Final = 100  # keys written in one transaction
 FILL_BYTES: Final = 1 << 20
@@ -134,9 +135,8 @@ class _Visit:
                     slow = [Toxic("latency", way, {"latency": plan.delay}) for way in (UPSTREAM, DOWNSTREAM)]
                     await target.links.poison("delay", target.links.all(), slow)
                 self.version = ", ".join(dict.fromkeys(target.versions.values()))
-                for load in plan.loads:
-                    for sizes in sizes_of(load, plan):
-                        await (self._once if load in TIMED else self._load)(target, load, sizes)
+                for load, sizes in in_order(plan):
+                    await (self._once if load in TIMED else self._load)(target, load, sizes)
         finally:
             shutil.rmtree(directory, ignore_errors=True)
 
@@ -148,7 +148,8 @@ class _Visit:
         for callers in callers_of(load, plan, sizes):
             cell = cell_of(load, self._nodes, sizes, callers=callers)
             peak = max(peak, (await self._measure(target, cell, sizes)).rate)
-        for rate in plan.given_rates or (climb(peak) if plan.rates == AUTO else ()):
+        rates = plan.given_rates or (climb(peak) if plan.rates == AUTO else ())
+        for rate in rates if plan.has_rates(load) else ():
             found = await self._measure(target, cell_of(load, self._nodes, sizes, rate=rate), sizes)
             if plan.rates == AUTO and found.rate < KEEPS_UP * rate:
                 break
@@ -241,7 +242,9 @@ def minutes(plan: BenchPlan) -> float:
     for load in plan.loads:
         open_loops = len(plan.given_rates) or (USUAL_RATES if plan.rates == AUTO else 0)
         for sizes in sizes_of(load, plan):
-            cells += 1 if load in TIMED else len(callers_of(load, plan, sizes)) + open_loops
+            cells += (
+                1 if load in TIMED else len(callers_of(load, plan, sizes)) + open_loops * plan.has_rates(load)
+            )
     visits = len(plan.targets) * len(plan.nodes) * plan.rounds
     return visits * (START_SECONDS + cells * (plan.seconds * (1 + WARM_UP) + CELL_SECONDS)) / 60
 

@@ -53,7 +53,9 @@ def as_html(results: Results) -> str:
         if not table.once:
             body += _curves(results, table.nodes)
         body.append(_table(table, COLUMNS))
-    body += _growth(results)
+    if panels := growth(results):
+        body.append("<h2>As it grows</h2>")
+        body += (draw(panels[first : first + 2]) for first in range(0, len(panels), 2))
     body += [
         "<h2>How to read it</h2><ul>",
         *(f"<li>{html.escape(each)}</li>" for each in how_to_read(results)),
@@ -95,7 +97,7 @@ def _curves(results: Results, nodes: int) -> Iterator[str]:
             yield draw(panels)
 
 
-def _growth(results: Results) -> Iterator[str]:
+def growth(results: Results) -> list[Panel]:
     """What a request costs the members as one thing grows and all others stay."""
     panels = []
     for size in ("nodes", *SIZES):
@@ -117,9 +119,7 @@ def _growth(results: Results) -> Iterator[str]:
             if curves:
                 words = next(iter(grown.values())).words()
                 panels.append(Panel(words, size.replace("_", " "), "us of server CPU", curves))
-    if panels:
-        yield "<h2>As it grows</h2>"
-        yield from (draw(panels[first : first + 2]) for first in range(0, len(panels), 2))
+    return panels
 
 
 def _table(table: Table, wanted: Sequence[str]) -> str:

@@ -11,7 +11,7 @@ from typing import Any
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.target_spec import without_proxy
 
-AUTO, NONE = "auto", "none"
+AUTO, NONE, ALL = "auto", "none", "all"
 LEADER, SPREAD = "leader", "spread"
 
 
@@ -28,6 +28,7 @@ class BenchPlan:
     nodes: tuple[int, ...] = (1,)  # members of the cluster
     in_flight: tuple[int, ...] = (1, 100, 1000)
     rates: str = AUTO  # of open loops: up to saturation, none, or a list
+    rates_for: str = ALL  # the loads that have open loops, with commas
     connections: int = 10
     keys: tuple[int, ...] = (10_000,)
     value_size: tuple[int, ...] = (256,)
@@ -53,7 +54,12 @@ class BenchPlan:
                 raise BenchPlanError(f"{option(field.name)} must be at least {least:g}, not {min(numbers):g}")
         if self.to not in (LEADER, SPREAD):
             raise BenchPlanError(f"--to takes leader or spread, not {self.to!r}")
+        if unknown := sorted(set(self.rates_for.split(",")) - {ALL, *self.loads}):
+            raise BenchPlanError(f"--rates-for names {unknown[0]!r}, which --load does not")
         _ = self.given_rates
+
+    def has_rates(self, load: str) -> bool:
+        return bool({ALL, load} & set(self.rates_for.split(",")))
 
     @property
     def given_rates(self) -> tuple[float, ...]:

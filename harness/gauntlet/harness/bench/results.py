@@ -93,6 +93,12 @@ class Spread(NamedTuple):
         found = sorted(values)
         return cls(median(found), found[0], found[-1])
 
+    def inverse(self) -> Spread:
+        return Spread(1 / self.middle, 1 / self.high, 1 / self.low)
+
+    def __str__(self) -> str:
+        return f"{self.middle:.2f} ({self.low:.2f}-{self.high:.2f})"
+
 
 @dataclass(frozen=True, slots=True)
 class Results:
@@ -132,6 +138,14 @@ class Results:
             if name in sample.figures and (base := first.get(sample.round))
         ]
         return Spread.of(ratios) if ratios else None
+
+    def speed(self, cell: Cell, target: str) -> Spread | None:
+        """How many times as fast as the first target: by rate, by p99 in an open loop, else by time."""
+        name = "seconds" if cell.once else "p99" if cell.rate else "rate"
+        ratio = self.ratio(cell, target, name)
+        if ratio is None or not ratio.low:
+            return None
+        return ratio.inverse() if FIGURES[name].lower else ratio
 
     def save(self, path: Path) -> None:
         lines = ",\n".join(json.dumps(sample.to_json()) for sample in self.samples)

@@ -6,7 +6,8 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby
 from typing import Final, NamedTuple
 
-from gauntlet.harness.bench.cells import Cell, members
+from gauntlet.harness.bench.cells import KEEPS_UP, Cell, members, units_of
+from gauntlet.harness.bench.loads import Sizes
 from gauntlet.harness.bench.results import FIGURES, Results
 
 COLUMNS: Final = ("rate", "seconds", "speed", "p50", "p99", "p99.9", "max", "cpu", "memory", "errors")
@@ -21,6 +22,7 @@ BUSY: Final = ". The machine had other work to do: only CPU can be compared"
 class Row(NamedTuple):
     """A cell on a target. `first`: is it the first target's, with which a cell begins?"""
 
+    cell: Cell
     name: str
     target: str
     first: bool
@@ -51,8 +53,8 @@ def how_to_read(results: Results) -> list[str]:
     said = [
         f"Each figure is the median of {rounds} rounds, in each of which every target was started fresh."
         f" Speed is compared with {first}, within a round: 2 is twice as many requests a second, or half the"
-        " time. Behind it stand the least and the most of the rounds: where 1 lies between them, the rounds"
-        " show no difference.",
+        " time (at a fixed rate: half the p99). Behind it stand the least and the most of the rounds: where"
+        " 1 lies between them, the rounds show no difference.",
         '"In flight": so many callers, each of which asks again when it has its answer. "At N a second":'
         " requests leave at an even pace, whatever the server does, and latency counts from the plan.",
         "CPU is the processor time of all members for one request. Where clients and members share a"
@@ -84,7 +86,7 @@ def machine_of(results: Results) -> str:
 
 
 def tables(results: Results) -> Iterator[Table]:
-    """Of open loops they have one that keeps every target half busy."""
+    """Of open loops they have one that keeps the fastest target half busy."""
     for nodes, of_size in groupby(results.cells, lambda cell: cell.nodes):
         requests: list[Cell] = []
         once: list[Cell] = []
@@ -101,10 +103,19 @@ def tables(results: Results) -> Iterator[Table]:
 
 
 def _half(results: Results, cells: Sequence[Cell]) -> Cell:
-    """The highest rate up to half of the last one that the slowest target was asked for."""
-    last = [[cell.rate for cell in cells if results.of(cell, target)] for target in results.targets]
-    top = min(max(rates) for rates in last if rates)
-    return max((cell for cell in cells if cell.rate <= top / 2), default=cells[0], key=lambda cell: cell.rate)
+    """Of the rates that most targets were asked for, the nearest to half of the most that any has kept up
+    with."""
+
+    def kept_up(cell: Cell) -> bool:
+        units = units_of(cell.load, Sizes(watchers=dict(cell.sizes).get("watchers", 1)))
+        rates = (results.figure(cell, target, "rate") for target in results.targets)
+        return any(rate and rate.middle >= KEEPS_UP * cell.rate * units for rate in rates)
+
+    half = max((cell.rate for cell in cells if kept_up(cell)), default=0) / 2
+    return min(
+        cells,
+        key=lambda cell: (sum(not results.of(cell, each) for each in results.targets), abs(cell.rate - half)),
+    )
 
 
 def rows(results: Results, cells: Sequence[Cell]) -> list[Row]:
@@ -114,7 +125,7 @@ def rows(results: Results, cells: Sequence[Cell]) -> list[Row]:
         first = True
         for target in results.targets:
             if results.of(cell, target):
-                found.append(Row(cell.words(names), target, first, _figures(results, cell, target)))
+                found.append(Row(cell, cell.words(names), target, first, _figures(results, cell, target)))
                 first = False
     return found
 
@@ -125,13 +136,8 @@ def _figures(results: Results, cell: Cell, target: str) -> dict[str, str]:
         for name in FIGURES
         if (spread := results.figure(cell, target, name)) is not None
     }
-    main = "seconds" if cell.once else "p99" if cell.rate else "rate"
-    ratio = results.ratio(cell, target, main)
-    if target != results.targets[0] and ratio is not None and ratio.low:
-        middle, low, high = ratio
-        if FIGURES[main].lower:
-            middle, low, high = 1 / middle, 1 / high, 1 / low
-        found[SPEED] = f"{middle:.2f} ({low:.2f}-{high:.2f})"
+    if target != results.targets[0] and (speed := results.speed(cell, target)):
+        found[SPEED] = str(speed)
     return found
 
 
@@ -172,6 +178,11 @@ def as_markdown(results: Results) -> str:
         f"Made by `{results.about['command']} --markdown FILE`.",
         machine_of(results) + ".",
     ]
+    if len(results.targets) > 2:
+        parts += [
+            f"## {results.targets[0]} against the fastest of the others",
+            "\n".join(_against_the_fastest(results)),
+        ]
     for table in tables(results):
         columns = table.columns((*COLUMNS, *MORE))
         lines = [
@@ -186,6 +197,19 @@ def as_markdown(results: Results) -> str:
         parts += [f"## {table.title}", "\n".join(lines)]
     parts += ["## How to read it", "\n".join(f"- {sentence}" for sentence in how_to_read(results))]
     return "\n\n".join(parts) + "\n"
+
+
+def _against_the_fastest(results: Results) -> Iterator[str]:
+    yield f"| | members | fastest other | speed of {results.targets[0]} |"
+    yield "|---|---:|---|---:|"
+    for table in tables(results):
+        for cell, name in {row.cell: row.name for row in table.rows}.items():
+            speeds = [
+                (speed, other) for other in results.targets[1:] if (speed := results.speed(cell, other))
+            ]
+            if speeds:
+                speed, other = max(speeds)
+                yield f"| {name}{': p99' if cell.rate else ''} | {cell.nodes} | {other} | {speed.inverse()} |"
 
 
 def head(name: str) -> str:
