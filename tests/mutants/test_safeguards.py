@@ -58,7 +58,12 @@ SAFEGUARDS: dict[str, list[tuple[str, str, str, str]]] = {
         ("no delete behind a nested put", "mvcc/checks.py", "later.add_all(inner_deleted)", "pass"),
     ],
     "test_watch_hub": [
-        ("no catching up across a compaction", "mvcc/watch.py", "first < store.compact_revision", "False"),
+        (
+            "no catching up across a compaction",
+            "mvcc/watch.py",
+            "first < (spared or store).compact_revision",
+            "False",
+        ),
         ("no progress ahead of events", "mvcc/watch.py", "self._notified != revision", "False"),
         ("no progress before the start", "mvcc/watch.py", " or watcher.start_revision > revision", ""),
         (

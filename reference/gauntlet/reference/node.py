@@ -79,7 +79,7 @@ MAX_PRIORITY_GAP = 2 * MAX_APPLY_GAP
 TOO_MANY_REQUESTS = RpcError(errors.Code.UNKNOWN, errors.REQUEST_TOO_MANY_REQUESTS.message, definite=True)
 LONG_LOG = 128 << 20
 KEPT_FOR_RECOVERY = 200_000  # entries at most, for a follower that is sent a snapshot
-CUT_EVERY = 1000  # entries: freeing many more at once would be felt
+CUT_EVERY = 100  # entries, as in etcd: freeing many more at once would be felt
 SHORTEST_PIECE = 0.001  # seconds, of an entry that is applied in steps
 
 Observe = Callable[[str, Any, Applied, float], None]

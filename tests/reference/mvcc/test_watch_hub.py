@@ -614,6 +614,29 @@ def test_a_commit_tells_only_so_many_watchers_at_once(world: World) -> None:
     assert all(client.revisions == [2, 3, 4, 5, 5, 6] for client in clients)
 
 
+def test_a_compaction_waits_for_a_crowd_that_was_not_told_at_once(world: World) -> None:
+    clients = [Client() for _ in range(3 * WATCHERS_PER_TURN)]
+    for client in clients:
+        watch_all(world, client)
+    for _ in range(3):
+        world.put(b"a")
+    job = world.store.compact(4)
+    assert not job.step()
+    world.catch_up(10)
+    assert all(client.revisions == [2, 3, 4] for client in clients)
+    assert job.step()
+
+
+def test_a_crowd_catches_up_in_one_lap_while_other_keys_change(world: World) -> None:
+    for _ in range(10 * WATCHERS_PER_TURN):
+        world.hub.watch(b"hot", b"", 0, lambda *_: True)
+    world.put(b"hot")
+    for _ in range(10):
+        world.put(b"other")
+        world.hub.sync()
+    assert not world.hub.slow
+
+
 def test_those_who_take_nothing_are_asked_a_few_at_a_time(world: World) -> None:
     clients = [Client() for _ in range(3 * WATCHERS_PER_TURN)]
     for client in clients:

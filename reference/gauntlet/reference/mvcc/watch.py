@@ -16,6 +16,7 @@ Rules (etcd's watchable store):
 - A slow watcher never holds up the others, nor a commit. It goes on from where it stopped.
 - A commit tells its watchers at once if they are at most WATCHERS_PER_TURN, fewer if it has many changes, and
   never if it has very many. Else they are behind from then on, and get many commits in one message.
+  That is not their fault, so a compaction waits for them, unless a second one comes.
 - Unsynced watchers take turns. One turn reads a bounded number of changes and serves all watchers whose next
   revision lies in that piece, so watchers near each other are served by one read.
 - Progress is known only of watchers that are synced and whose start has come (upstream once sent it to others
@@ -39,12 +40,11 @@ from collections.abc import Callable, Iterable
 from enum import Enum
 from functools import cached_property
 from itertools import islice
-from typing import NamedTuple
 
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb
 from gauntlet.reference.mvcc.intervals import IntervalMap
-from gauntlet.reference.mvcc.store import Change, Store, events_of
+from gauntlet.reference.mvcc.store import Change, Past, Store, events_of
 from gauntlet.reference.steps import Steps
 
 
@@ -64,6 +64,7 @@ class Events(list[mvccpb.Event]):
 
 
 Sink = Callable[["Watcher", int, Events], bool]
+_Made = dict[tuple[tuple[int, ...], bool], Events]  # by the places of the changes, and prev_kv
 
 _FROM_KEY = b"\x00"
 _PUT = mvccpb.Event.PUT
@@ -109,6 +110,7 @@ class Watcher:
         "pending",
         "prev_kv",
         "sink",
+        "spared",
         "start_revision",
         "state",
     )
@@ -124,6 +126,7 @@ class Watcher:
         self.next_revision = start_revision  # the first it has not been given
         self.state = State.ENDED
         self.pending: tuple[int, Events] | None = None  # what a full sink refused
+        self.spared: Past | None = None  # while it is behind by the hub's choice: keeps what it needs
         self.compact_revision = 0  # not zero: ended, or about to, because of this compaction
 
     def wants(self, event: mvccpb.Event) -> bool:
@@ -173,46 +176,38 @@ class _Batches:
     """Events for watchers out of one list of changes. Those who get the same are given the same object."""
 
     def __init__(self, store: Store, events: list[mvccpb.Event]) -> None:
-        self.store = store
-        self.events = events
+        self._store = store
+        self._events = events
         self._with_previous: dict[int, mvccpb.Event] = {}
-        self._made: dict[tuple[tuple[int, ...], bool], Events] = {}
+        self.made: _Made = {}
 
     def of(self, watcher: Watcher, places: list[int]) -> Events:
         chosen = (tuple(places), watcher.prev_kv)
-        made = self._made.get(chosen)
+        made = self.made.get(chosen)
         if made is None:
-            pick = self._previous if watcher.prev_kv else self.events.__getitem__
-            made = self._made[chosen] = Events(pick(place) for place in places)
+            pick = self._previous if watcher.prev_kv else self._events.__getitem__
+            made = self.made[chosen] = Events(pick(place) for place in places)
         return made
 
     def _previous(self, place: int) -> mvccpb.Event:
         event = self._with_previous.get(place)
         if event is None:
-            event = self._with_previous[place] = self._add_previous(self.events[place])
+            event = self._with_previous[place] = self._add_previous(self._events[place])
         return event
 
     def _add_previous(self, event: mvccpb.Event) -> mvccpb.Event:
         kv = event.kv
         before = kv.mod_revision - 1
         created = event.type == _PUT and kv.create_revision == kv.mod_revision
-        if created or before < self.store.compact_revision:
+        if created or before < self._store.compact_revision:
             return event
-        encoded = self.store.range(kv.key, b"", before).encoded
+        encoded = self._store.range(kv.key, b"", before).encoded
         if not encoded:
             return event
         full = mvccpb.Event()
         full.CopyFrom(event)
         full.prev_kv.MergeFromString(encoded[0])
         return full
-
-
-class _Read(NamedTuple):
-    """The changes that watchers last caught up with. Thousands may need the same, a hundred a turn."""
-
-    asked: tuple[int, int, int]  # from which revision, how many, and behind which compaction
-    batches: _Batches
-    following: int
 
 
 class WatchHub:
@@ -225,7 +220,8 @@ class WatchHub:
         self._blocked: dict[Watcher, None] = {}
         self._notified = store.current_revision
         self._catching_up: Steps[None] | None = None
-        self._read: _Read | None = None
+        self._made: tuple[object, _Made] | None = None
+        """What watchers last caught up with, and from where. Thousands may need the same."""
 
     def __len__(self) -> int:
         return len(self._synced.watchers) + self.slow
@@ -273,17 +269,18 @@ class WatchHub:
         """Ends a watcher; no sink is called. One that has ended already stays so."""
         self._leave(watcher)
         watcher.state = State.ENDED
-        watcher.pending = None
+        watcher.pending = watcher.spared = None
 
     def notify_in_steps(self, revision: int, changes: list[Change]) -> Steps[None]:
         """`notify` for a commit of any size. Nobody is told at once of one with very many changes: who wants
         any of them is behind."""
         if len(changes) > EVENTS_AT_ONCE and self._synced.watchers:
+            now = Past(self._store)
             for start in range(0, len(changes), EVENTS_AT_ONCE):
                 for event in events_of(changes[start : start + EVENTS_AT_ONCE]):
                     for watcher in self._synced.watching(event.kv.key):
                         if watcher.next_revision <= revision and watcher.wants(event):
-                            self._outrun(watcher, revision)
+                            self._outrun(watcher, revision, now)
                 yield
             changes = []
         self.notify(revision, changes)
@@ -299,7 +296,7 @@ class WatchHub:
         most = min(WATCHERS_PER_TURN, EVENTS_PER_TURN // len(events))
         batches = _Batches(self._store, events)
         hits: dict[Watcher, list[int]] = {}
-        crowded = False
+        crowded: Past | None = None
         for place, event in enumerate(events):
             for watcher in self._synced.watching(event.kv.key):
                 if watcher.next_revision > revision or not watcher.wants(event):
@@ -309,11 +306,11 @@ class WatchHub:
                 elif len(hits) < most:
                     hits[watcher] = [place]
                 else:
-                    self._outrun(watcher, revision)
-                    crowded = True
+                    crowded = crowded or Past(self._store)
+                    self._outrun(watcher, revision, crowded)
         for watcher, places in hits.items():
             if crowded:
-                self._outrun(watcher, revision)
+                self._outrun(watcher, revision, crowded)
             elif watcher.state is State.SYNCED:  # no earlier sink of this commit cancelled it
                 watcher.next_revision = revision + 1
                 self._offer(watcher, revision, batches.of(watcher, places))
@@ -327,7 +324,7 @@ class WatchHub:
         if self._catching_up is not None and next(self._catching_up, True):
             self._catching_up = None
         if not self._unsynced:
-            self._read = None
+            self._made = None
         return bool(self._catching_up or self._unsynced or (room and self._blocked))
 
     def _retry(self) -> bool:
@@ -356,35 +353,38 @@ class WatchHub:
         """Takes several turns for a revision that has very many changes."""
         chosen: dict[Watcher, Watcher] = {}  # each with the first that wants the same
         alike: dict[object, Watcher] = {}
-        first = None
+        first = spared = None
+        store = self._store
         for watcher in list(islice(self._unsynced, WATCHERS_PER_TURN)):
             if watcher.state is not State.UNSYNCED:
                 continue  # the sink of one that ended here cancelled it
-            if watcher.next_revision < self._store.compact_revision:
+            self._review_spared(watcher)
+            if watcher.next_revision < (watcher.spared or store).compact_revision:
                 self._end_compacted(watcher)
                 continue
-            first = watcher.next_revision if first is None else first
+            if first is None:
+                first, spared = watcher.next_revision, watcher.spared
             if watcher.next_revision >= first:
                 wish = (watcher.key, watcher.end, watcher.next_revision, watcher.no_put, watcher.no_delete)
                 chosen[watcher] = alike.setdefault(wish, watcher)
         if first is None:
             return
-        store = self._store
         revision = store.current_revision
         fair = max(1, EVENTS_PER_TURN // len(chosen))
-        asked = (first, min(limit, fair), store.compact_revision)
-        if self._read is None or self._read.asked != asked or self._read.batches.store is not store:
-            events, following = yield from store.changes(*asked[:2])
-            self._read = _Read(asked, _Batches(store, events), following)
-        _, batches, following = self._read
-        if first < store.compact_revision:
+        events, following = yield from store.changes(first, min(limit, fair))
+        if first < (spared or store).compact_revision:
             return  # some of it may be missing
+        batches = _Batches(store, events)
+        origin = (store, first, store.compact_revision)
+        if self._made is not None and self._made[0] == origin:
+            batches.made = self._made[1]
+        self._made = (origin, batches.made)
         hits: dict[Watcher, list[int]] = {}
         compared = given = 0
         distinct = _Group()
         for watcher in alike.values():
             distinct.add(watcher)
-        for place, event in enumerate(batches.events):
+        for place, event in enumerate(events):
             watching = distinct.watching(event.kv.key)
             for watcher in watching:
                 if watcher.next_revision <= event.kv.mod_revision and watcher.wants(event):
@@ -407,6 +407,18 @@ class WatchHub:
                 continue
             self._offer(watcher, revision, batches.of(watcher, places))
             given += len(places)
+
+    def _review_spared(self, watcher: Watcher) -> None:
+        spared, store = watcher.spared, self._store
+        if spared is None or (spared.store is store and not store.compactions):
+            return
+        if (
+            spared.store is not store
+            or sum(job.revision > watcher.next_revision for job in store.compactions) > 1
+        ):
+            watcher.spared = None
+        elif spared.compact_revision < store.compact_revision <= watcher.next_revision:
+            watcher.spared = Past(store)
 
     def _end_compacted(self, watcher: Watcher) -> None:
         revision = self._store.compact_revision
@@ -453,14 +465,14 @@ class WatchHub:
         elif watcher.state is State.BLOCKED:
             del self._blocked[watcher]
 
-    def _outrun(self, watcher: Watcher, revision: int) -> None:
+    def _outrun(self, watcher: Watcher, revision: int, now: Past) -> None:
         """A synced one is behind from this revision on."""
         self._synced.remove(watcher)
-        watcher.next_revision = revision
+        watcher.next_revision, watcher.spared = revision, now
         self._to_unsynced(watcher)
 
     def _to_synced(self, watcher: Watcher) -> None:
-        watcher.state = State.SYNCED
+        watcher.state, watcher.spared = State.SYNCED, None
         self._synced.add(watcher)
 
     def _to_unsynced(self, watcher: Watcher) -> None:
@@ -475,6 +487,6 @@ class WatchHub:
 
     def _block(self, watcher: Watcher, revision: int, events: Events) -> None:
         self._leave(watcher)
-        watcher.state = State.BLOCKED
+        watcher.state, watcher.spared = State.BLOCKED, None
         watcher.pending = (revision, events)
         self._blocked[watcher] = None

@@ -77,7 +77,11 @@ class SystemFiles:
 
     def read(self, path: PurePath, /) -> bytes:
         with open(path, "rb") as file:
-            return file.read()
+            data = file.read()
+            # Reading ahead fills the cache in units of megabytes, and an append would dirty a whole one.
+            if hasattr(os, "posix_fadvise"):
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+            return data
 
     def allocate(self, fd: int, size: int, /) -> None:
         try:
