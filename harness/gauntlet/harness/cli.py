@@ -594,6 +594,7 @@ def _sizes(
 @cluster("--toxiproxy", metavar="SERVER", default=_BENCH.toxiproxy, help=f"For --delay: {TOXIPROXIES}")
 @load(
     "--load",
+    "--workload",
     "loads",
     metavar="NAME,...",
     default=",".join(_BENCH.loads),

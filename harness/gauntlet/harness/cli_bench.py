@@ -13,7 +13,7 @@ from gauntlet.harness.bench.compare import Comparison
 from gauntlet.harness.bench.loads import LOADS
 from gauntlet.harness.bench.page import as_html
 from gauntlet.harness.bench.plan import BenchPlan
-from gauntlet.harness.bench.results import FIGURES, Regression, Results, regressions
+from gauntlet.harness.bench.results import FIGURES, Regression, Results, judged_targets, regressions
 from gauntlet.harness.bench.text import as_markdown, as_text
 from gauntlet.harness.bench.timed import TIMED
 from gauntlet.harness.cli_lists import Entry, show
@@ -72,8 +72,14 @@ def _measured(plan: BenchPlan, place: Path) -> Results:
 
 
 def _judge(before: Results, now: Results, threshold: float) -> int:
-    if not set(before.cells) & set(now.cells):
-        raise HarnessError("nothing that was measured is in the baseline")
+    judged = judged_targets(before, now)
+    for target in judged:
+        if not any(before.of(cell, target) for cell in now.cells):
+            raise HarnessError(
+                f"nothing that was measured is in the baseline: it lacks these loads on {target}"
+            )
+    if now.targets[0] not in judged:
+        print(f"{now.targets[0]} is the yardstick, and is not judged: name what you test behind it")
     worse = regressions(before, now, threshold)
     for each in worse:
         print(f"worse than the baseline: {_words(each)}")

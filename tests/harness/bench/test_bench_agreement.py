@@ -1,4 +1,4 @@
-"""The load generator beside others that people trust, in turns on one member of our node.
+"""The load generator beside others that people trust, in turns on one member.
 
 It wants a machine that does nothing else; the tool `h2load` is in Debian's package nghttp2-client, and etcd's
 own is built by Go.
@@ -26,8 +26,8 @@ from gauntlet.harness.tools.find import find_benchmark
 
 pytestmark = [pytest.mark.upstream, pytest.mark.slow]
 
-TURNS = 5
-SECONDS = 2.0  # of a turn
+TURNS = 7
+SECONDS = 1.0  # of a turn
 AGREEMENT = 0.1
 CONNECTIONS = 10
 SIZES = Sizes(keys=1)
@@ -72,8 +72,9 @@ def etcds(_folder: Path) -> Tool:
     return load
 
 
+@pytest.mark.parametrize("store", ["reference", "etcd:3.7.4"])
 @pytest.mark.parametrize(("find", "callers"), [(h2load, 10), (h2load, 1000), (etcds, 10)])
-def test_it_agrees(find: Callable[[Path], Tool], callers: int, tmp_path: Path) -> None:
+def test_it_agrees(find: Callable[[Path], Tool], callers: int, store: str, tmp_path: Path) -> None:
     if (busy := psutil.cpu_percent(interval=1.0)) > 20:  # the load average would remember the last case
         pytest.skip(f"this machine has other work to do: it is {busy:.0f} % busy")
     tool = find(tmp_path)
@@ -84,7 +85,7 @@ def test_it_agrees(find: Callable[[Path], Tool], callers: int, tmp_path: Path) -
 
     async def run() -> None:
         options = TargetOptions(tmp_path / "members", nodes=1, proxied=False)
-        async with create_target("reference", options) as target, Generators(1, tmp_path) as generators:
+        async with create_target(store, options) as target, Generators(1, tmp_path) as generators:
             address = target.members["m1"].direct
             job = Job("put", SIZES, (address,), None, CONNECTIONS, callers)
             for _ in range(TURNS):

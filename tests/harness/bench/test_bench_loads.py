@@ -101,9 +101,6 @@ def test_every_load_is_served(tmp_path: Path) -> None:
     pages = [len(answer.kvs) for answer in ranges["pages"]]
     assert pages[:6] == [500, 500, 200, 500, 500, 200]  # one whole list after the other
     swaps = [pb.TxnResponse.FromString(answer) for path, _, answer in said["txn"] if path == TXN]
-    keys = [pb.TxnRequest.FromString(request).compare[0].key for _, request, _ in said["txn"]]
-    for number, swap in enumerate(swaps):
-        known = keys[number] in keys[:number]
-        assert swap.succeeded is known, "a client that knows the revision of a key changes it"
+    assert [swap.succeeded for swap in swaps] == [True] * OPERATIONS
     assert len(said["lock"]) == 2 * OPERATIONS
     assert len(said["watch"]) == OPERATIONS

@@ -181,7 +181,7 @@ def test_a_comparison_from_the_command_line(tmp_path: Path, capsys: pytest.Captu
     first, second = "reference", "reference --snapshot-count=50"
     cell = Cell("put", 1, (("keys", 100), ("value_size", 256)), callers=10)
     results({first: {cell: {"cpu": [100.0]}}, second: {cell: {"cpu": [1.0]}}}).save(past)
-    load = ["--load", "put,snapshot", "--keys", "100", "--in-flight", "10", "--rates", "100"]
+    load = ["--load", "put,snapshot,restore", "--keys", "100", "--in-flight", "10", "--rates", "100"]
     files = ["--save", str(saved), "--html", str(page), "--baseline", str(past), "--directory", str(tmp_path)]
     short = ["--rounds", "1", "--seconds", "0.3"]
     assert cli.call(["bench", "--target", first, "--target", second, *load, *files, *short]) == 1
@@ -189,11 +189,11 @@ def test_a_comparison_from_the_command_line(tmp_path: Path, capsys: pytest.Captu
     assert f"worse than the baseline: {second}, put, 10 in flight: CPU" in capsys.readouterr().out
     found = Results.load(saved)
     assert {(sample.target, sample.cell.load) for sample in found.samples} == {
-        (target, name) for target in (first, second) for name in ("put", "snapshot")
+        (target, name) for target in (first, second) for name in ("put", "snapshot", "restore")
     }
     for sample in found.samples:
         assert not sample.errors
-        assert sample.cell.once or sample.figures["cpu"] > 0
+        assert sample.figures["cpu"] > 0
     assert page.exists()
     assert not [path for path in tmp_path.iterdir() if path.is_dir()]
 
@@ -217,3 +217,23 @@ def test_rates_can_be_for_some_loads_only() -> None:
     assert [BenchPlan(rates_for="put").has_rates(load) for load in ("put", "range")] == [True, False]
     with pytest.raises(ValueError, match="--rates-for names 'watch'"):
         BenchPlan(rates_for="put,watch")
+
+
+def test_errors_where_there_were_none_are_worse() -> None:
+    before, now = (
+        results({"a": {opened(100): {"p99": [p99], "errors": [errors]}}}) for p99, errors in ((5, 0), (0, 9))
+    )
+    assert [each.figure for each in regressions(before, now, 0.1)] == ["errors"]
+
+
+def test_a_target_that_the_baseline_lacks_does_not_pass(tmp_path: Path) -> None:
+    for name in "ab":
+        results({name: rates(100)}).save(tmp_path / name)
+    assert cli.call(["bench", "--show", str(tmp_path / "a"), "--baseline", str(tmp_path / "b")]) == 3
+
+
+def test_the_table_has_saturation_and_the_latency_at_half_of_it() -> None:
+    found = results(
+        {"a": {opened(rate): {"rate": [min(rate, 1100)]} for rate in (300, 500, 700, 1000, 1500)}}
+    )
+    assert "| put at 500 a second | a | 500 | 1,000 |" in as_markdown(found)

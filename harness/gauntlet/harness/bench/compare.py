@@ -32,13 +32,13 @@ from gauntlet.harness.bench.cells import (
 from gauntlet.harness.bench.generator import Job, channel, send_all
 from gauntlet.harness.bench.generators import WARM_UP, BenchError, Generators, Load
 from gauntlet.harness.bench.loads import LOADS, SETUP_SECONDS, TXN, Sizes
-from gauntlet.harness.bench.meter import Cost, cost, fdatasync_ms
+from gauntlet.harness.bench.meter import Cost, cost, fdatasync_ms, forget_peak, process_cost
 from gauntlet.harness.bench.plan import AUTO, LEADER, BenchPlan, split_target
 from gauntlet.harness.bench.results import PERCENTILES, Results, Sample
 from gauntlet.harness.bench.timed import TIMED
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.machine import machine
-from gauntlet.harness.targets import PROCESS, Member, Target, TargetOptions, TargetSpecError, create_target
+from gauntlet.harness.targets import Member, Target, TargetOptions, TargetSpecError, create_target
 from gauntlet.harness.targets.foreign import not_offered
 from gauntlet.harness.targets.links import Toxic
 from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
@@ -74,7 +74,8 @@ class Comparison:
         async with Generators(plan.processes, self._directory) as generators:
             for nodes in plan.nodes:
                 for number in range(plan.rounds):
-                    for target in plan.targets[:: -1 if number % 2 else 1]:
+                    first = number % len(plan.targets)
+                    for target in (*plan.targets[first:], *plan.targets[:first]):
                         self._say(f"round {number + 1} of {plan.rounds}: {target}, {members(nodes)}")
                         visit = _Visit(plan, nodes, target, number + 1, generators, self._say)
                         try:
@@ -205,15 +206,21 @@ class _Visit:
         """Where the target lets us, and is large enough."""
         kind = TIMED[load]
         enough = len(target.members) >= kind.members and len(target.spares) >= kind.spares
-        if not enough or (kind.processes and not target.can(PROCESS)):
+        if not enough or not kind.possible(target):
             self._say(f"  {load}: not on this target")
             return
         await self._fill(target, sizes)  # also where there is nothing to read: so it is not an empty member
         leader = await _leader(list(target.members.values()))
+        began = _processes(target)
+        for pid in began:
+            forget_peak(pid)
         try:
             figures = await kind().measure(target, leader, sizes)
         except (RpcError, TimeoutError) as error:
             raise BenchError(f"{load}: {error or 'no connection'}") from error
+        if ended := _processes(target):
+            figures["cpu"] = sum(cpu - began.get(pid, (0, 0))[0] for pid, (cpu, _) in ended.items()) * 1e6
+            figures["memory"] = sum(memory for _, memory in ended.values()) / 1e6
         cell = cell_of(load, self._nodes, sizes)
         self.samples.append(Sample(cell, self._name, self._round, figures))
         self._say(f"  {cell.words(self._varied)}: {figures['seconds']:.2f} s")
@@ -234,6 +241,12 @@ class _Visit:
         finally:
             await to.close()
         self._filled = wanted
+
+
+def _processes(target: Target) -> dict[int | None, tuple[float, int]]:
+    """Seconds of CPU and the most bytes of the members that run here, by process id."""
+    costs = {member.pid: process_cost(member.pid) for member in target.members.values()}
+    return {pid: (each.cpu or 0.0, each.memory or 0) for pid, each in costs.items() if each}
 
 
 def minutes(plan: BenchPlan) -> float:

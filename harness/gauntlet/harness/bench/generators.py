@@ -87,7 +87,8 @@ class Generators:
 
 
 def shares(job: Job, processes: int) -> list[Job]:
-    """What each process does; fewer than there are where there is not enough to share."""
+    """What each process does; fewer than there are where there is not enough to share. Watchers are not
+    shared: each process writes a key of its own, which has them all."""
     count = min(processes, job.connections, job.callers)
 
     def share(whole: int, number: int) -> int:
@@ -102,7 +103,6 @@ def shares(job: Job, processes: int) -> list[Job]:
             sizes=replace(
                 job.sizes,
                 part=number,
-                watchers=share(job.sizes.watchers, number),
                 leases=max(1, share(job.sizes.leases, number)),
             ),
         )

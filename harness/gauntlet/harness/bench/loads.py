@@ -150,6 +150,18 @@ class Txn(Load):
         super().__init__(sizes)
         self.known: dict[bytes, int] = {}  # key -> the revision that we know of it
 
+    async def begin(self, channels: Sequence[Http2Channel]) -> Sequence[Calls]:
+        """Lists the keys, or the first comparison of each would fail and write nothing."""
+        request = pb.RangeRequest(key=self.of.prefix, range_end=self.of.end, limit=PAGE)
+        while True:
+            page = pb.RangeResponse.FromString(
+                await channels[0].unary(RANGE, request.SerializeToString(), SETUP_SECONDS)
+            )
+            self.known.update((pair.key, pair.mod_revision) for pair in page.kvs)
+            if not page.more:
+                return channels
+            request.key = page.kvs[-1].key + b"\0"
+
     def operation(self) -> Operation:
         key = self.a_key()
         yield from self.swap(key, pb.RequestOp(request_put=pb.PutRequest(key=key, value=self.value)))
@@ -177,7 +189,7 @@ class Kubernetes(Txn):
         create = pb.WatchCreateRequest(key=self.of.prefix, range_end=self.of.end)
         self._watches = [await _watch(channel, [create]) for channel in channels]
         self._readers = [asyncio.create_task(_pass_over(stream)) for stream in self._watches]
-        return channels
+        return await super().begin(channels)
 
     def operation(self) -> Operation:
         drawn, key = self.random.randrange(20), self.a_key()

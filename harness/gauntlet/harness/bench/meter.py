@@ -11,6 +11,7 @@ import os
 import re
 import time
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import dataclass, fields
 from pathlib import Path
 from statistics import median
@@ -19,10 +20,8 @@ from typing import Final, Self
 from gauntlet.harness.targets import Member, http
 
 _FAMILY: Final = re.compile(rb"^(\w+)(?:\{[^}]*\})? (\S+)$", re.MULTILINE)
-_SYNCS: Final = (
-    b"etcd_disk_wal_fsync_duration_seconds_count",
-    b"etcd_disk_backend_commit_duration_seconds_count",
-)
+_LOG_SYNCS: Final = b"etcd_disk_wal_fsync_duration_seconds_count"
+_COMMITS: Final = b"etcd_disk_backend_commit_duration_seconds_count"  # each syncs twice
 _METRICS_SECONDS: Final = 10.0
 
 DISK_TRIES, DISK_SECONDS, DISK_BYTES = 200, 1.0, 4096
@@ -47,6 +46,8 @@ class Cost:
 async def cost(members: Iterable[Member], *, before: bool) -> Cost:
     """`before` a load or after it: a page of /metrics costs a member some ms, which no load is to pay for."""
     there = list(members)
+    for member in there if before else ():
+        forget_peak(member.pid)
     processes = [] if before else [process_cost(member.pid) for member in there]
     pages = await asyncio.gather(*(_metrics(member) for member in there))
     processes = processes or [process_cost(member.pid) for member in there]
@@ -54,11 +55,17 @@ async def cost(members: Iterable[Member], *, before: bool) -> Cost:
 
 
 def _one(process: Cost | None, page: dict[bytes, float]) -> Cost:
-    syncs = int(sum(page.get(name, 0.0) for name in _SYNCS)) if _SYNCS[0] in page else None
+    syncs = int(page[_LOG_SYNCS] + 2 * page.get(_COMMITS, 0.0)) if _LOG_SYNCS in page else None
     if process is not None:
         return Cost(process.cpu, process.memory, process.written, syncs)
     memory = page.get(b"process_resident_memory_bytes")
     return Cost(page.get(b"process_cpu_seconds_total"), None if memory is None else int(memory), None, syncs)
+
+
+def forget_peak(pid: int | None) -> None:
+    """The most memory counts from now, where the system lets us."""
+    with suppress(OSError):
+        Path(f"/proc/{pid}/clear_refs").write_text("5", encoding="ascii")
 
 
 def process_cost(pid: int | None) -> Cost | None:

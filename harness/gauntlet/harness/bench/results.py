@@ -65,6 +65,7 @@ class Figure(NamedTuple):
 
 FIGURES: Final = {
     "rate": Figure("per second", "", lower=False, judged=True),
+    "saturation": Figure("keeps up with", "", lower=False, judged=False),
     "p50": Figure("p50", "ms", lower=True, judged=False),
     "p99": Figure("p99", "ms", lower=True, judged=True),
     "p99.9": Figure("p99.9", "ms", lower=True, judged=False),
@@ -177,21 +178,31 @@ class Regression(NamedTuple):
     @property
     def worse(self) -> float:
         """By how much: 0.25 is a quarter of what it was."""
-        more = self.now.middle / self.before.middle - 1
+        more = self.now.middle / self.before.middle - 1 if self.before.middle else 1.0
         return more if FIGURES[self.figure].lower else -more
+
+
+def judged_targets(before: Results, now: Results) -> Sequence[str]:
+    """All, or all but the first where both have the same one and others beside it."""
+    together = len(now.targets) > 1 and now.targets[0] == before.targets[0]
+    return now.targets[together:]
 
 
 def regressions(before: Results, now: Results, threshold: float) -> list[Regression]:
     """What is worse than it was by more than the threshold, and in every round worse than in any before: else
-    it may be chance.
+    it may be chance. So are errors in every round where there were none.
 
     Where there are several targets in both, ratios to the first are compared, which hold on another machine
     too, and the first is not judged. One target alone is held against its own figures.
     """
-    together = len(now.targets) > 1 and now.targets[0] == before.targets[0]
+    judged = judged_targets(before, now)
+    together = now.targets[0] not in judged
     found = []
     for cell in now.cells:
-        for target in now.targets[together:]:
+        for target in judged:
+            old, new = before.figure(cell, target, "errors"), now.figure(cell, target, "errors")
+            if old and new and not old.high and new.low:
+                found.append(Regression(cell, target, "errors", old, new))
             for name, figure in FIGURES.items():
                 if not figure.judged or (name == "rate" and cell.rate) or (name == "p99" and not cell.rate):
                     continue

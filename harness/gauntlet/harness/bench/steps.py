@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Mapping
 from contextlib import AsyncExitStack
 from multiprocessing.connection import Connection
 from typing import Any
@@ -31,6 +31,7 @@ class _Errors:
 
     def __init__(self) -> None:
         self.tally: Tally | None = None
+        self.failed: set[object] = set()  # tasks, in their present step
         self._numbers = itertools.count()
 
     def now(self) -> int:
@@ -42,6 +43,7 @@ class _Errors:
     def write(self, line: Mapping[str, Any]) -> None:
         if self.tally is not None and (error := line.get("error")):
             self.tally.errors[f"{error['code']}: {error['message']}"] += 1
+            self.failed.add(asyncio.current_task())
 
 
 async def measure_steps(job: Job, pipe: Connection) -> Measured:
@@ -68,12 +70,14 @@ async def measure_steps(job: Job, pipe: Connection) -> Measured:
         window: Window = pipe.recv()
         tally = history.tally = Tally(window, bool(job.rate))
         cpu = time.process_time()
-        turns = _Turns(tally, job.rate)
-        living = [asyncio.create_task(client.live(turns.of_a_client())) for client in clients]
+        turns = _Turns(tally, job.rate, history.failed)
+        living = [asyncio.create_task(client.live(turns.turn)) for client in clients]
         await asyncio.wait(living, timeout=window.end + GRACE - asyncio.get_running_loop().time())
         for task in living:
             if not task.cancel():
                 task.result()  # a workload that raises is no measurement
+        for planned in turns.under_way.values():
+            tally.unanswered(planned, asyncio.get_running_loop().time())
         await asyncio.gather(*living, return_exceptions=True)
         return measured(tally, time.process_time() - cpu)
 
@@ -81,26 +85,23 @@ async def measure_steps(job: Job, pipe: Connection) -> Measured:
 class _Turns:
     """Says when a client takes its next step, which is also when its last one has ended."""
 
-    def __init__(self, tally: Tally, rate: float) -> None:
+    def __init__(self, tally: Tally, rate: float, failed: set[object]) -> None:
+        self.under_way: dict[object, float] = {}  # by task: when its step was planned
+        self._failed = failed
         self._tally = tally
         self._rate = rate
         self._planned = itertools.count()
 
-    def of_a_client(self) -> Callable[[], Awaitable[bool]]:
-        loop, window, planned = asyncio.get_running_loop(), self._tally.window, 0.0
-
-        async def turn() -> bool:
-            nonlocal planned
-            now = loop.time()
-            if planned:
-                self._tally.ended(planned, now)
-            planned = max(now, window.start)
-            if self._rate:
-                planned = window.start + next(self._planned) / self._rate
-            if planned >= window.end:
-                return False
-            if planned > now:
-                await asyncio.sleep(planned - now)
-            return True
-
-        return turn
+    async def turn(self) -> bool:
+        now, window, task = asyncio.get_running_loop().time(), self._tally.window, asyncio.current_task()
+        last = self.under_way.pop(task, None)
+        if last is not None and task not in self._failed:  # else its errors are counted
+            self._tally.ended(last, now)
+        self._failed.discard(task)
+        planned = window.start + next(self._planned) / self._rate if self._rate else max(now, window.start)
+        if planned >= window.end:
+            return False
+        if planned > now:
+            await asyncio.sleep(planned - now)
+        self.under_way[task] = planned
+        return True

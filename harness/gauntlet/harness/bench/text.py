@@ -2,18 +2,36 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from itertools import groupby
+from statistics import median_low
 from typing import Final, NamedTuple
 
 from gauntlet.harness.bench.cells import KEEPS_UP, Cell, members, units_of
 from gauntlet.harness.bench.loads import Sizes
 from gauntlet.harness.bench.results import FIGURES, Results
 
-COLUMNS: Final = ("rate", "seconds", "speed", "p50", "p99", "p99.9", "max", "cpu", "memory", "errors")
+COLUMNS: Final = (
+    "rate",
+    "seconds",
+    "speed",
+    "p50",
+    "p99",
+    "p99.9",
+    "max",
+    "cpu",
+    "memory",
+    "errors",
+    "saturation",
+)
 MORE: Final = ("busy", "client", "written", "syncs")
-DISPENSABLE: Final = ("p50", "errors", "memory", "p99.9", "max", *MORE)
+DISPENSABLE: Final = ("p50", "errors", "memory", "p99.9", "max", "saturation", *MORE)
 """What goes where there is no room, from the last one on."""
+
+WORST: Final = ("max", "errors")  # of these the worst round is shown
+BOUND: Final = 85  # per cent of a client's time
 
 SPEED: Final = "speed"
 BUSY: Final = ". The machine had other work to do: only CPU can be compared"
@@ -52,11 +70,16 @@ def how_to_read(results: Results) -> list[str]:
     first, rounds = results.targets[0], results.about["rounds"]
     said = [
         f"Each figure is the median of {rounds} rounds, in each of which every target was started fresh."
+        " Max and errors are those of the worst round."
         f" Speed is compared with {first}, within a round: 2 is twice as many requests a second, or half the"
         " time (at a fixed rate: half the p99). Behind it stand the least and the most of the rounds: where"
         " 1 lies between them, the rounds show no difference.",
         '"In flight": so many callers, each of which asks again when it has its answer. "At N a second":'
-        " requests leave at an even pace, whatever the server does, and latency counts from the plan.",
+        " requests leave at an even pace, whatever the server does, and latency counts from the plan."
+        ' "Keeps up with" is the highest such rate of which 95 % were answered in time; the row shows the one'
+        " nearest to half of the best target's.",
+        "The loads of a round follow each other on one store, which is not compacted: a target that writes"
+        " faster carries more revisions into the later ones.",
         "CPU is the processor time of all members for one request. Where clients and members share a"
         " machine it says more than requests per second, for it does not depend on what was left for whom.",
         "Memory is the most that the members had. Written and syncs are what went to their disks for one"
@@ -68,7 +91,7 @@ def how_to_read(results: Results) -> list[str]:
             "Every target writes and syncs its log before it answers, and keeps its store in a database."
             " The reference node has it in memory besides."
         )
-    return said
+    return [*(f"Not measured: {failure}" for failure in results.about["failures"]), *said]
 
 
 def machine_of(results: Results) -> str:
@@ -103,19 +126,21 @@ def tables(results: Results) -> Iterator[Table]:
 
 
 def _half(results: Results, cells: Sequence[Cell]) -> Cell:
-    """Of the rates that most targets were asked for, the nearest to half of the most that any has kept up
-    with."""
+    """Of the rates that were measured most often, the nearest to half of the highest saturation."""
+    half = max(_saturation(results, cells[0], target) for target in results.targets) / 2
+    measured = Counter(sample.cell for sample in results.samples)
+    return min(cells, key=lambda cell: (-measured[cell], abs(cell.rate - half)))
 
-    def kept_up(cell: Cell) -> bool:
-        units = units_of(cell.load, Sizes(watchers=dict(cell.sizes).get("watchers", 1)))
-        rates = (results.figure(cell, target, "rate") for target in results.targets)
-        return any(rate and rate.middle >= KEEPS_UP * cell.rate * units for rate in rates)
 
-    half = max((cell.rate for cell in cells if kept_up(cell)), default=0) / 2
-    return min(
-        cells,
-        key=lambda cell: (sum(not results.of(cell, each) for each in results.targets), abs(cell.rate - half)),
-    )
+def _saturation(results: Results, like: Cell, target: str) -> float:
+    """The highest planned rate of this load that the target kept up with: the median of the rounds."""
+    units = units_of(like.load, Sizes(watchers=dict(like.sizes).get("watchers", 1)))
+    highest: dict[int, float] = {}
+    for sample in results.samples:
+        if sample.target == target and (rate := sample.cell.rate) and sample.cell == replace(like, rate=rate):
+            kept_up = sample.figures["rate"] >= KEEPS_UP * rate * units
+            highest[sample.round] = max(highest.get(sample.round, 0.0), rate * kept_up)
+    return median_low(highest.values() or [0.0])
 
 
 def rows(results: Results, cells: Sequence[Cell]) -> list[Row]:
@@ -132,10 +157,12 @@ def rows(results: Results, cells: Sequence[Cell]) -> list[Row]:
 
 def _figures(results: Results, cell: Cell, target: str) -> dict[str, str]:
     found = {
-        name: _figure(name, spread.middle)
+        name: _figure(name, spread.high if name in WORST else spread.middle)
         for name in FIGURES
         if (spread := results.figure(cell, target, name)) is not None
     }
+    if cell.rate:
+        found["saturation"] = _figure("rate", _saturation(results, cell, target))
     if target != results.targets[0] and (speed := results.speed(cell, target)):
         found[SPEED] = str(speed)
     return found
@@ -209,7 +236,10 @@ def _against_the_fastest(results: Results) -> Iterator[str]:
             ]
             if speeds:
                 speed, other = max(speeds)
-                yield f"| {name}{': p99' if cell.rate else ''} | {cell.nodes} | {other} | {speed.inverse()} |"
+                clients = (results.figure(cell, each, "busy") for each in (results.targets[0], other))
+                bound = ", client at its limit" * any(each.middle > BOUND for each in clients if each)
+                what = f"{name}: p99" if cell.rate else name
+                yield f"| {what} | {cell.nodes} | {other} | {speed.inverse()}{bound} |"
 
 
 def head(name: str) -> str:

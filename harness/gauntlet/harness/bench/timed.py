@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
+import sys
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack
+from pathlib import Path
 from random import Random
 from typing import ClassVar, Final
 
@@ -16,8 +19,11 @@ from gauntlet.api.wire.http2_client import Http2Channel
 from gauntlet.harness.bench.generator import channel, send_all
 from gauntlet.harness.bench.loads import PUT, RANGE, Described, Sizes
 from gauntlet.harness.bench.meter import process_cost
-from gauntlet.harness.targets import Member, Target, TargetError
+from gauntlet.harness.targets import PROCESS, Member, Target, TargetError
+from gauntlet.harness.targets.cluster import LocalMember
+from gauntlet.harness.targets.programs import Reference
 from gauntlet.harness.tasks import ended
+from gauntlet.harness.tools.spawn import spawn, tail
 from gauntlet.workloads.membership import cluster
 from google.protobuf.message import Message
 
@@ -26,6 +32,13 @@ HASH_KV: Final = "/etcdserverpb.Maintenance/HashKV"
 MEMBER_ADD: Final = "/etcdserverpb.Cluster/MemberAdd"
 MEMBER_PROMOTE: Final = "/etcdserverpb.Cluster/MemberPromote"
 MEMBER_REMOVE: Final = "/etcdserverpb.Cluster/MemberRemove"
+RESTORE_FLAGS: Final = (
+    "--name",
+    "--data-dir",
+    "--initial-cluster",
+    "--initial-cluster-token",
+    "--initial-advertise-peer-urls",
+)
 LONGEST: Final = 120.0  # seconds
 PUTS: Final = 12_000
 BYSTANDER_PAUSE: Final = 0.002  # seconds
@@ -38,6 +51,10 @@ class Timed(Described, ABC):
     members: ClassVar[int] = 1  # that it takes
     spares: ClassVar[int] = 0
     processes: ClassVar[bool] = True  # does it start and end members?
+
+    @classmethod
+    def possible(cls, target: Target) -> bool:
+        return not cls.processes or target.can(PROCESS)
 
     @abstractmethod
     async def measure(self, target: Target, leader: Member, sizes: Sizes) -> dict[str, float]:
@@ -52,12 +69,36 @@ class Restart(Timed):
         begin = time.monotonic()
         await leader.restart()
         await _until(leader.is_healthy)
-        found = {"seconds": time.monotonic() - begin}
-        if (process := process_cost(leader.pid)) is not None and process.cpu is not None:
-            found["cpu"] = process.cpu * 1e6
-            if process.memory is not None:
-                found["memory"] = process.memory / 1e6
-        return found
+        return {"seconds": time.monotonic() - begin}
+
+
+class Restore(Timed):
+    """All members lose their disks; from then until their own tool has restored a snapshot for each, and they
+    complete linearizable reads."""
+
+    @classmethod
+    def possible(cls, target: Target) -> bool:
+        return all(isinstance(each, LocalMember) and _offline_tool(each) for each in target.members.values())
+
+    async def measure(self, target: Target, leader: Member, sizes: Sizes) -> dict[str, float]:
+        members = [each for each in target.members.values() if isinstance(each, LocalMember)]
+        saved = members[0].plan.data.with_name("snapshot")
+        async with AsyncExitStack() as stack:
+            file = stack.enter_context(saved.open("wb"))
+            async for message in _snapshot(await _to(stack, leader)):
+                file.write(pb.SnapshotResponse.FromString(message).blob)
+        for member in members:
+            await member.kill()
+            shutil.rmtree(member.plan.data)
+        begin, log = time.monotonic(), saved.with_name("restore.log")
+        for member in members:
+            flags = [flag for flag in member.plan.etcd_flags() if flag.partition("=")[0] in RESTORE_FLAGS]
+            if await spawn([*_offline_tool(member), "snapshot", "restore", str(saved), *flags], log).ended:
+                raise TargetError(f"the snapshot cannot be restored: {' '.join(tail(log, 2))}")
+            await member.restart()
+        for member in members:
+            await _until(member.is_healthy)
+        return {"seconds": time.monotonic() - begin}
 
 
 class Failover(Timed):
@@ -112,10 +153,7 @@ class Snapshot(Disturbing):
     """A client fetches the whole store, as `etcdctl snapshot save` does. Latencies are a bystander's."""
 
     async def work(self, to: Http2Channel, sizes: Sizes) -> int:
-        stream = await to.stream(SNAPSHOT, LONGEST)
-        await stream.send(b"")
-        await stream.half_close()
-        while await stream.receive() is not None:
+        async for _ in _snapshot(to):
             pass
         return 1
 
@@ -164,8 +202,24 @@ class Join(Timed):
 
 
 TIMED: Final[dict[str, type[Timed]]] = {
-    each.name(): each for each in (Restart, Failover, Snapshot, Hash, Commit, Join)
+    each.name(): each for each in (Restart, Failover, Snapshot, Restore, Hash, Commit, Join)
 }
+
+
+def _offline_tool(member: LocalMember) -> list[str]:
+    """What does etcdutl's work for its program; empty where there is none."""
+    if isinstance(member.runs, Reference):
+        return [sys.executable, "-m", "gauntlet.harness", "utl"]
+    beside = [Path(program).with_name("etcdutl") for program in member.runs.executable[:1]]
+    return [str(tool) for tool in beside if tool.exists()]
+
+
+async def _snapshot(to: Http2Channel) -> AsyncIterator[bytes]:
+    stream = await to.stream(SNAPSHOT, LONGEST)
+    await stream.send(b"")
+    await stream.half_close()
+    while (message := await stream.receive()) is not None:
+        yield message
 
 
 async def _to(stack: AsyncExitStack, member: Member) -> Http2Channel:

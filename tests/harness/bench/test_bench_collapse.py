@@ -1,0 +1,56 @@
+"""The node beside upstream's etcd in one short run: no cell may fall under half of its recorded speed.
+
+The yardstick is Debian's etcd 3.4, which CI has without a build. When the node has become faster, copy the
+speeds that the test prints into RECORDED.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+from gauntlet.harness.bench.compare import Comparison
+from gauntlet.harness.bench.plan import NONE, BenchPlan
+from gauntlet.harness.bench.text import as_text
+from v2_servers import witness
+
+pytestmark = pytest.mark.campaign  # tox -e speed, with nothing beside it
+
+RECORDED = {  # by members, load and callers; one caller's rate is the inverse of its latency
+    (1, "put", 1): 0.7,
+    (1, "put", 100): 1.0,
+    (1, "range", 1): 2.2,
+    (1, "range", 100): 3.1,
+    (1, "watch", 1): 0.7,
+    (1, "watch", 100): 0.9,
+    (1, "lease", 1): 1.3,
+    (1, "lease", 100): 1.4,
+    (3, "put", 1): 0.8,
+    (3, "put", 100): 1.4,
+}
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_nothing_has_collapsed(nodes: int, tmp_path: Path) -> None:
+    plan = BenchPlan(
+        targets=(f"etcd:{witness()[0]}", "reference"),
+        loads=("put", "range", "watch", "lease") if nodes == 1 else ("put",),
+        nodes=(nodes,),
+        in_flight=(1, 100),
+        rates=NONE,
+        keys=(100,),
+        watchers=(10,),
+        leases=(100,),
+        rounds=3,
+        seconds=0.25,
+    )
+    results = asyncio.run(Comparison(plan, tmp_path, lambda _: None).run())
+    print(as_text(results, None))
+    assert not results.about["failures"]
+    assert results.cells
+    for cell in results.cells:
+        speed = results.speed(cell, "reference")
+        assert speed is not None, f"{cell.words()}: nothing was answered"
+        # The best round: a collapse shows in all of them, a hiccup of the machine in one.
+        assert speed.high >= RECORDED[nodes, cell.load, cell.callers] / 2, cell.words()
