@@ -30,6 +30,7 @@ ERRORS: dict[str, RpcError] = {
 }
 
 BY_TESTS = {
+    "CANCELED": "reference/node/test_node_ended_calls.py",
     "INVALID_CLIENT_API_VERSION": "reference/node/test_node_recipes.py",
     "NOT_SUPPORTED_FOR_LEARNER": "reference/node/test_node_recipes.py",
     "NO_LEADER": "reference/node/test_node_recipes.py",
@@ -48,7 +49,6 @@ BY_TESTS = {
 
 UNREACHED = {
     "WATCH_CANCELED": "ends a watch stream whose client has gone, so nobody can read it",
-    "CANCELED": "answers a call whose client has gone, so nobody can read it",
     "DEADLINE_EXCEEDED": "answers a call whose deadline has passed: the client's library says its own words",
     "CLUSTER_ID_MISMATCH": "no server sends it; members tell each other so over HTTP, in other words",
     "NOT_CAPABLE": "only a cluster of version 2 cannot do what clients ask",

@@ -104,7 +104,8 @@ def test_runs_that_failed_say_nothing_of_the_cluster() -> None:
     findings = Findings()
     assert findings.add(Outcome(Plan(), failed="no port left")) == []
     assert (findings.failed["no port left"], findings.nothing_proved) == (1, 0)
-    findings.check()
+    with pytest.raises(AssertionError, match="the harness failed in 1 of 1 runs"):
+        findings.check()
     findings.add(run(STALE))
     with pytest.raises(AssertionError, match="gauntlet run"):
         findings.check()

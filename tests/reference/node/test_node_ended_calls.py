@@ -6,6 +6,7 @@ import weakref
 from collections.abc import Callable
 from typing import Any
 
+from gauntlet.api import errors
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.wire.types import Context
 from gauntlet.reference.services.base import Quota
@@ -22,11 +23,12 @@ def kv_of(cluster: Any) -> KvService:
 def test_a_put_whose_call_has_ended_is_never_proposed(world: Callable[..., Any]) -> None:
     cluster = world(3)
     kv, calls = kv_of(cluster), {b"early": Context(), b"wanted": Context(), b"late": Context()}
+    answers: list[object] = []
     for key in (b"early", b"wanted"):
-        kv.put(calls[key], pb.PutRequest(key=key), lambda _: None)
+        kv.put(calls[key], pb.PutRequest(key=key), answers.append)
     calls[b"early"].cancel()
     cluster.tick()
-    assert (kv.node.leader, len(kv.node.proposals)) == (0, 1)
+    assert (kv.node.leader, len(kv.node.proposals), answers) == (0, 1, [errors.CANCELED])
     cluster.leader()
     kv.put(calls[b"late"], pb.PutRequest(key=b"late"), lambda _: None)
     calls[b"late"].cancel()
