@@ -121,6 +121,7 @@ nav:
       - Architecture: architecture.md
       - Upstream's tests on the node: upstream-tests.md
       - Speed of the node: performance.md
+      - Benchmarks: benchmarks.md
       - Speed of the checkers: checkers-benchmark.md
 
   - Findings: findings.md

@@ -3,7 +3,7 @@
 
 python scripts/draw_growth.py [NAME ...]
 
-All pictures take ten minutes on two cores that do nothing else.
+All pictures take seven minutes on two cores that do nothing else.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """One process that puts load on a cluster. Started by generators.py, which tells it what to do.
 
-It speaks through api.wire, which costs it 10 us a small request. What it is told comes over a pipe:
+It speaks through api.wire. What it is told comes over a pipe:
 
     we get a Job; we connect, prepare, and say None; we get a Window; we give a Measured; and so on, until
     the pipe ends. What goes wrong is said in a sentence, in place of None or of the Measured.

@@ -30,7 +30,7 @@ _STYLE = """
 :root { color-scheme: light dark; --line: #d8dde3; --dim: #5b6675; --page: #fff; --text: #1c2024 }
 @media (prefers-color-scheme: dark) {
   :root { --line: #343a42; --dim: #9aa4b0; --page: #16191d; --text: #e4e7eb } }
-body { font: 15px/1.55 system-ui, sans-serif; margin: 2rem auto; max-width: 72rem; padding: 0 1.2rem;
+body { font: 15px/1.55 system-ui, sans-serif; margin: 2rem auto; max-width: 78rem; padding: 0 1.2rem;
   background: var(--page); color: var(--text) }
 h1 { font-size: 1.7rem; line-height: 1.25; margin: 0 0 .3rem; overflow-wrap: anywhere }
 h2 { font-size: 1.25rem; margin: 2.2rem 0 .4rem } h3 { font-size: 1rem; margin: 1.4rem 0 .2rem }
@@ -75,7 +75,7 @@ def as_html(results: Results) -> str:
 
 
 def _curves(results: Results, nodes: int) -> Iterator[str]:
-    """Latency over what was answered, of open loops."""
+    """Latency over what was answered, of open loops. Rates that few rounds climbed to are left out."""
     there = [cell for cell in results.cells if cell.rate and cell.nodes == nodes]
     for (load, _), group in groupby(there, lambda cell: (cell.load, cell.sizes)):
         cells = list(group)
@@ -85,7 +85,8 @@ def _curves(results: Results, nodes: int) -> Iterator[str]:
                 target: [
                     (rate.middle, latency.middle)
                     for cell in cells
-                    if (rate := results.figure(cell, target, "rate"))
+                    if 2 * len(results.of(cell, target)) >= results.about["rounds"]
+                    and (rate := results.figure(cell, target, "rate"))
                     and rate.middle
                     and (latency := results.figure(cell, target, figure))
                 ]
