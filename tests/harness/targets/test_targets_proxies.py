@@ -6,6 +6,7 @@ import asyncio
 from contextlib import closing
 from pathlib import Path
 
+import psutil
 import pytest
 import support
 from gauntlet.api.errors import RpcError
@@ -85,3 +86,17 @@ def test_a_workload_judges_the_proxy(tmp_path: Path, monkeypatch: pytest.MonkeyP
     monkeypatch.chdir(tmp_path)
     run = "run --target proxy:reference --workload register --nodes 1 --faults none --duration 2 --rate 30"
     assert cli.call([*run.split(), "--clients=3", "--seed=1", "--toxiproxy=embedded"]) == 0
+
+
+@pytest.mark.chaos
+def test_flags_of_the_proxy_go_to_the_proxy(tmp_path: Path) -> None:
+    flags = ("--max-concurrent-streams=77", "--experimental-serializable-ordering")
+
+    async def run() -> None:
+        async with create_target(
+            "proxy:reference", TargetOptions(tmp_path, nodes=1, proxied=False, flags=flags)
+        ):
+            lines = [child.info["cmdline"] or [] for child in psutil.process_iter(["cmdline"])]
+            assert any({"grpc-proxy", *flags} <= set(line) for line in lines)
+
+    asyncio.run(run())

@@ -137,12 +137,13 @@ async def test_a_writer_waits_for_the_lease_of_a_dead_owner(stage: Stage) -> Non
 @case()
 async def test_claims_end_when_the_proxy_is_full_and_when_it_stops(stage: Stage) -> None:
     direct = await stage.connect(stage.member)
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(leasing, "MAX_KEYS", 1)
-        patch.setattr(leasing, "TRUSTED_SHARE", 0.05)  # renewals every second
-        client = await proxy(stage)
-        assert await own(client, b"first") != await own(client, b"second")
-        assert await read(direct, b"app/owners/first") == []
+    for limit in ("MAX_KEYS", "MAX_BYTES"):
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(leasing, limit, 1)
+            patch.setattr(leasing, "TRUSTED_SHARE", 0.05)  # renewals every second
+            client, key = await proxy(stage), limit.encode()
+            assert await own(client, key) != await own(client, key + b" again")
+            assert await read(direct, b"app/owners/" + key) == []
     async with AsyncExitStack() as stack:
         await own(await proxy(stage, stack), b"third")
     assert await read(direct, b"app/owners/third") == []
