@@ -72,6 +72,10 @@ INSTEAD: dict[str, tuple[str, str]] = {
     "pytest tests/reference": ("pytest -q tests/reference/formats", "tox runs the rest"),
     "gauntlet tools install etcd@3.7.4": ("", NEEDS_GO),
     "gauntlet tools install toxiproxy": ("", NEEDS_GO),
+    "gauntlet bench --target reference --target etcd:3.7.4": (
+        "gauntlet bench --target reference --load put --in-flight 1 --rates none --rounds 1",
+        f"{NEEDS_GO}; tox -e upstream runs the README's benchmark as it is",
+    ),
     "gauntlet recheck DIR": (f"gauntlet recheck {NEWEST}", "DIR is any run"),
     "gauntlet check FILE --model NAME": (
         f"gauntlet check {NEWEST}/history.jsonl --model etcd",
