@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from copy import copy
 
 from bolt_files import MemoryFile, new_file
@@ -20,9 +20,10 @@ class Image:
         self.data = data
         self.size = len(data)
         self.released = False
+        self._pieces = (data[start : start + (1 << 18)] for start in range(0, len(data), 1 << 18))
 
-    def pieces(self) -> Iterator[bytes]:
-        yield self.data
+    def read(self, then: Callable[[bytes | OSError], None], /) -> None:
+        then(next(self._pieces, b""))
 
     def release(self) -> None:
         self.released = True

@@ -16,6 +16,7 @@ from gauntlet.api.wire.origin import Origin
 from gauntlet.reference.ports import DatabaseCopy
 from gauntlet.reference.raft.types import Message
 from gauntlet.reference.server.peers.transport import RaftHandler
+from memory_disk import Image
 
 
 class Mail:
@@ -92,7 +93,8 @@ class MemoryNetwork:
 
     def send_snapshot(self, message: Message, database: DatabaseCopy, /) -> None:
         assert message.snapshot is not None
-        snapshot = replace(message.snapshot, data=b"".join(database.pieces()))
+        assert isinstance(database, Image)
+        snapshot = replace(message.snapshot, data=database.data)
         database.release()
         self._mail.post([replace(message, snapshot=snapshot)])
 

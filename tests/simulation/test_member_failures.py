@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
+from typing import Any
 
 import pytest
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.targets.base import MemberDied, TargetOptions
 from gauntlet.reference.driver import Driver
+from gauntlet.reference.node import Node
 from gauntlet.simulation.target import SimulatedTarget
 from gauntlet.simulation.testing import simulated_cluster
 
@@ -53,3 +55,27 @@ def test_a_member_without_space_still_serves() -> None:
             await cluster.healthy(timeout=1)
 
     asyncio.run(main())
+
+
+def test_a_member_that_starts_far_behind_takes_time_to_catch_up(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It refuses its own first proposal at once, and once tried again for ever without doing anything
+    else."""
+    asked: list[float] = []
+    propose = Node.propose
+
+    def behind_at_first(node: Node, name: str, *arguments: Any, **options: Any) -> None:
+        with monkeypatch.context() as patch:
+            if name == "cluster_member_attr_set":
+                asked.append(node.now())
+                assert len(asked) < 1000, "no time passes"
+                if asked[-1] < asked[0] + 1:
+                    patch.setattr("gauntlet.reference.node.MAX_APPLY_GAP", -1)
+            propose(node, name, *arguments, **options)
+
+    async def main() -> None:
+        async with one_member() as target:
+            target.check()
+
+    monkeypatch.setattr(Node, "propose", behind_at_first)
+    asyncio.run(main())
+    assert len(asked) > 1

@@ -3,7 +3,7 @@ them."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
@@ -44,8 +44,9 @@ class DatabaseCopy(Protocol):
     size: int
     """Bytes of all pieces together."""
 
-    def pieces(self) -> Iterator[bytes]:
-        """The file, from its beginning."""
+    def read(self, then: Callable[[bytes | OSError], None], /) -> None:
+        """Gives `then` the next piece of the file, an empty one at its end, or why there is none. One at a
+        time; the caller does not wait for the disk."""
 
     def release(self) -> None:
         """It is not read any more. Whoever gets a copy calls this at last, once or more often."""

@@ -7,7 +7,7 @@ import datetime
 import ipaddress
 import socket
 import ssl
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -266,7 +266,7 @@ def test_an_upload_goes_out_in_pieces(serve: Any) -> None:
         request.on_data(lambda data: sizes.append(len(data)))
         request.on_end(lambda: responder.send(200, b"%d" % sum(sizes)))
 
-    def pieces() -> Iterator[bytes]:
+    async def pieces() -> AsyncGenerator[bytes, None]:
         for _ in range(40):
             yield bytes(100_000)
 
@@ -286,7 +286,7 @@ def test_an_upload_stops_when_the_server_has_answered(serve: Any) -> None:
     def refuse(request: HttpRequest, responder: HttpResponder) -> None:
         responder.send(412, b"cluster ID mismatch\n")
 
-    def pieces() -> Iterator[bytes]:
+    async def pieces() -> AsyncGenerator[bytes, None]:
         for i in range(100_000):
             sent.append(i)
             yield bytes(10_000)
@@ -309,7 +309,7 @@ def test_an_upload_that_breaks_off_never_looks_whole(serve: Any, until: Any) -> 
         request.on_end(lambda: events.append("end"))
         responder.on_close(lambda: events.append("lost"))
 
-    def pieces() -> Iterator[bytes]:
+    async def pieces() -> AsyncGenerator[bytes, None]:
         yield b"part"
         raise OSError("the disk failed")
 
@@ -329,7 +329,7 @@ def test_an_upload_nobody_takes_stalls(serve: Any) -> None:
         request.on_data(lambda data: None)
         request.pause()
 
-    def pieces() -> Iterator[bytes]:
+    async def pieces() -> AsyncGenerator[bytes, None]:
         while True:
             yield bytes(1 << 20)
 

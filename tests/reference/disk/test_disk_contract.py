@@ -380,7 +380,17 @@ def test_a_copy_is_the_state_of_its_moment(new_place: MakePlace) -> None:
         disk.commit(changes(index), lambda: told.append(1))
     disk.defragment(lambda problem: told.append(problem is None))
     place.run(lambda: copies and len(told) == 43)
-    data = b"".join(copies[0].pieces())
+    pieces: list[bytes] = []
+
+    def take(piece: bytes | OSError) -> None:
+        assert isinstance(piece, bytes)
+        pieces.append(piece)
+        if piece:
+            copies[0].read(take)
+
+    copies[0].read(take)
+    place.run(lambda: b"" in pieces)
+    data = b"".join(pieces)
     assert len(data) == copies[0].size
     assert read(data).position() == (7, 1)
     copies[0].release()

@@ -38,7 +38,7 @@ def at(index: KeyIndex, main: int) -> tuple[int, int, int] | None:
 
 def stored(index: KeyIndex) -> list[int]:
     """The revisions that the index still knows."""
-    return [revision.main_of(rev) for rev, *_ in index.histories.get(b"k", ())]
+    return [revision.main_of(rev) for rev, *_ in index.history(b"k")]
 
 
 @pytest.mark.parametrize(
@@ -102,7 +102,7 @@ def test_a_key_without_generations_leaves_the_index() -> None:
     index.compact(b"k", 3)
     assert stored(index) == [3]  # a watch from 3 on still has to see the delete
     index.compact(b"k", 4)
-    assert not index.histories
+    assert not index.history(b"k")
     change(index, 9)
     assert at(index, 9) == (9, 9, 1)
     assert len(index) == 1

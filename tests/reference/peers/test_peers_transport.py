@@ -6,7 +6,7 @@ import asyncio
 import json
 import math
 import time
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager
 from typing import Any
 
@@ -438,11 +438,14 @@ class Database:
     size = 0
 
     def __init__(self, pieces: Iterable[bytes]) -> None:
-        self._pieces = pieces
+        self._pieces = iter(pieces)
         self.released = False
 
-    def pieces(self) -> Iterator[bytes]:
-        return iter(self._pieces)
+    def read(self, then: Callable[[bytes | OSError], None], /) -> None:
+        try:
+            then(next(self._pieces, b""))
+        except OSError as error:
+            then(error)
 
     def release(self) -> None:
         self.released = True
@@ -453,7 +456,7 @@ def test_a_snapshot_arrives_whole(pair: Any, until: Any) -> None:
 
     async def go() -> None:
         async with pair() as (a, b):
-            copy = Database([database[:7], b"", database[7:]])
+            copy = Database([database[:7], database[7:]])
             a.transport.send_snapshot(snap(), copy)
             await until(lambda: a.handler.snapshot_reports)
             assert copy.released

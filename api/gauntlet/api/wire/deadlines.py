@@ -20,7 +20,7 @@ class Deadlines:
 
     __slots__ = ("_arm", "_heap", "_next", "_serial", "_sweep")
 
-    SWEEP = 4096
+    SWEEP = 256  # calls: freeing thousands at once would hold up the loop for milliseconds
 
     def __init__(self, arm: Callable[[float], None]) -> None:
         self._arm = arm

@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 from collections import deque
-from collections.abc import Iterable, Mapping
+from collections.abc import AsyncGenerator, Mapping
 from dataclasses import dataclass
 from typing import Protocol, cast
 
@@ -209,7 +209,7 @@ class HttpClientConnection(asyncio.Protocol):
         method: str,
         target: str,
         headers: Mapping[str, str],
-        pieces: Iterable[bytes],
+        pieces: AsyncGenerator[bytes, None],
         *,
         stall_timeout: float = 5.0,
         answer_timeout: float = 5.0,
@@ -222,7 +222,7 @@ class HttpClientConnection(asyncio.Protocol):
         self.begin(method, target, headers, None, collector, chunked=True)
         whole = True
         try:
-            for piece in pieces:
+            async for piece in pieces:
                 if not await self._push(piece, collector, stall_timeout):
                     whole = False
                     break
@@ -231,6 +231,8 @@ class HttpClientConnection(asyncio.Protocol):
             collector.done.cancel()
             self.abort()
             raise
+        finally:
+            await pieces.aclose()
         if whole:
             self.end_pieces()
             return await self._wait(collector, answer_timeout)

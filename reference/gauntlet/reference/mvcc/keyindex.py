@@ -42,6 +42,15 @@ PAIR: Final = 3
 History = Sequence[Entry]
 """Oldest first, and never empty."""
 _SHORT = 16  # entries of a history that is copied for each new one
+_TABLES = 251  # a prime, since a dictionary goes by the low bits of the same hash
+
+
+class _Table(dict[bytes, History]):
+    """The histories of some keys. One dictionary of all would stop everything whenever it grows, for a fifth
+    of a second at a million keys. A class of its own, since the garbage collector forgets a plain dictionary
+    of tuples, and goes through all of it as through a new one after the next write."""
+
+    __slots__ = ()
 
 
 class KeyIndex:
@@ -50,17 +59,20 @@ class KeyIndex:
 
     def __init__(self, changes: Iterable[tuple[bytes, Entry]] = ()) -> None:
         """`changes`: each with its key, in revision order."""
-        histories: dict[bytes, History] = {}
+        tables = self._tables = [_Table() for _ in range(_TABLES)]
+        keys: list[bytes] = []
         deleted: dict[bytes, None] = {}
         for key, entry in changes:
-            history = histories.get(key)
-            histories[key] = (entry,) if history is None else _with(history, entry)
+            table = tables[hash(key) % _TABLES]
+            history = table.get(key)
+            if history is None:
+                keys.append(key)
+            table[key] = (entry,) if history is None else _with(history, entry)
             if not entry[VERSION]:
                 deleted[key] = None
             elif deleted:
                 deleted.pop(key, None)
-        self.histories = histories
-        self._live: SortedList = SortedList([key for key in histories if key not in deleted])
+        self._live: SortedList = SortedList([key for key in keys if key not in deleted])
         self._dead: SortedList = SortedList(deleted)
 
     def __len__(self) -> int:
@@ -69,9 +81,10 @@ class KeyIndex:
 
     def add(self, key: bytes, entry: Entry) -> None:
         """Records a put, or the delete of a key that exists."""
-        history = self.histories.get(key)
+        table = self._tables[hash(key) % _TABLES]
+        history = table.get(key)
         if history is None:
-            self.histories[key] = (entry,)
+            table[key] = (entry,)
             self._live.add(key)
             return
         if not entry[VERSION]:
@@ -80,12 +93,16 @@ class KeyIndex:
         elif not history[-1][VERSION]:
             self._dead.remove(key)
             self._live.add(key)
-        self.histories[key] = _with(history, entry)
+        table[key] = _with(history, entry)
+
+    def history(self, key: bytes) -> Sequence[Entry]:
+        """Empty for a key that the index does not have."""
+        return self._tables[hash(key) % _TABLES].get(key, ())
 
     def current(self, key: bytes) -> Entry | None:
         """The last put of a key that exists."""
-        history = self.histories.get(key)
-        return history[-1] if history is not None and history[-1][VERSION] else None
+        history = self.history(key)
+        return history[-1] if history and history[-1][VERSION] else None
 
     def live_keys(self, key: bytes, end: bytes, limit: int = 0) -> list[bytes]:
         """The keys of a range that exist now, at most `limit` when positive."""
@@ -110,8 +127,8 @@ class KeyIndex:
         """The same without the count, and without a look at the keys behind the limit."""
         if bound:
             return list(islice(self._at(key, end, bound), limit if limit > 0 else None))
-        histories = self.histories
-        return [histories[name][-1] for name in self.live_keys(key, end, limit)]
+        tables = self._tables
+        return [tables[hash(name) % _TABLES][name][-1] for name in self.live_keys(key, end, limit)]
 
     def count(self, key: bytes, end: bytes) -> int:
         """The number of keys of a range that exist now."""
@@ -141,22 +158,23 @@ class KeyIndex:
     def compact(self, key: bytes, main: int) -> bytes | None:
         """Forgets of one key what a compaction at `main` removes. Returns the oldest revision that is left,
         None if there is none."""
-        history = self.histories.get(key)
+        table = self._tables[hash(key) % _TABLES]
+        history = table.get(key)
         if history is None:
             return None
         place = _oldest_kept(history, main)
         if place == len(history):
-            del self.histories[key]
+            del table[key]
             self._dead.remove(key)
             return None
         if place:
             rest = history[place:]
-            self.histories[key] = rest if len(rest) > _SHORT else tuple(rest)
+            table[key] = rest if len(rest) > _SHORT else tuple(rest)
         return history[place][REVISION]
 
     def kept_for_hash(self, key: bytes, main: int) -> bytes | None:
         """The revision at or before `main` that a hash at `main` counts for this key."""
-        history = self.histories.get(key, ())
+        history = self.history(key)
         place = _oldest_kept(history, main)
         if place == len(history):
             return None
@@ -164,10 +182,10 @@ class KeyIndex:
         return rev if version and rev < revision.bound_after(main) else None
 
     def _at(self, key: bytes, end: bytes, bound: bytes) -> Iterator[Entry]:
-        histories = self.histories
+        tables = self._tables
         names: Iterable[bytes]
         if not end:
-            names = (key,) if key in histories else ()
+            names = (key,) if self.history(key) else ()
         else:
             high = None if end == b"\x00" else end
             if high is not None and high <= key:
@@ -175,7 +193,7 @@ class KeyIndex:
             span = {"minimum": key, "maximum": high, "inclusive": (True, False)}
             names = merge(self._live.irange(**span), self._dead.irange(**span))
         for name in names:
-            history = histories[name]
+            history = tables[hash(name) % _TABLES][name]
             entry = history[-1]
             if entry[REVISION] >= bound:
                 before = bisect_left(history, (bound,))

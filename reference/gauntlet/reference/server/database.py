@@ -9,14 +9,13 @@ Rules:
    place of the database. A member that ends between the two does that when it starts.
 4. Who reads a copy reads the file that was the database then, until it lets go.
 
-One thread calls everything but `sizes`, `received_file` and what a copy has.
+One thread calls everything but `sizes` and `received_file`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from functools import partial
 from pathlib import PurePath
 
 from gauntlet.reference.backend import BUCKETS, CONSISTENT_INDEX, META, Changes, MemoryBackend, Sizes, load
@@ -28,7 +27,6 @@ from gauntlet.reference.server.disk import CorruptDataError, DataDirLockedError
 from gauntlet.reference.server.host import Files
 from gauntlet.reference.server.metrics.tally import DiskTally
 
-PIECE_BYTES = 128 * 1024
 _PAIRS_A_COMMIT = 10_000
 
 
@@ -62,29 +60,6 @@ class File:
         self._readers -= 1
         if not self._readers:
             self.files.close(self._fd)
-
-
-class Copy:
-    """Implements ports.DatabaseCopy. `let_go` is called once, by whichever thread releases it."""
-
-    def __init__(self, pin: Pin, let_go: Callable[[], None]) -> None:
-        self.size = pin.size
-        self._pin = pin
-        self._let_go: Callable[[], None] | None = let_go
-
-    def pieces(self) -> Iterator[bytes]:
-        offset = 0
-        while offset < self.size:
-            piece = self._pin.read(offset, PIECE_BYTES)
-            if not piece:
-                raise DiskFailedError("the database is shorter than it was")
-            yield piece
-            offset += len(piece)
-
-    def release(self) -> None:
-        let_go, self._let_go = self._let_go, None
-        if let_go is not None:
-            let_go()
 
 
 class MemberDatabase:
@@ -145,8 +120,8 @@ class MemberDatabase:
         self.tally.commit.observe(self.clock() - began)
         self._measure()
 
-    def copy(self, release: Callable[[Callable[[], None]], None]) -> Copy:
-        """The present state; `release` is how a copy has something done in this thread."""
+    def pin(self) -> tuple[Pin, Callable[[], None]]:
+        """The present state, which any thread may read, and what lets go of it."""
         file, database = self._opened()
         file.keep()
         pin = database.pin()
@@ -155,7 +130,7 @@ class MemberDatabase:
             pin.release()
             file.retire()
 
-        return Copy(pin, partial(release, let_go))
+        return pin, let_go
 
     def replace(self, path: PurePath) -> None:
         """Another file becomes the database."""

@@ -14,9 +14,10 @@ from __future__ import annotations
 
 import gc
 from collections.abc import Callable
+from contextlib import suppress
 
 FEW, MANY = 1000, 50_000  # objects
-GROWTH = 20_000  # revisions
+GROWTH = 10_000  # revisions
 INTERVAL = 0.05  # seconds between two looks
 SOONEST, LATEST = 5.0, 60.0  # seconds between two full collections
 _NEVER = 1 << 30
@@ -29,6 +30,9 @@ class Collector:
         self._clock = clock
         self._set_aside = stored
         self._full_at = clock() + SOONEST
+        if stored > FEW:
+            # The collector forgets a tuple only after those in it, and never one that was set aside unseen.
+            gc.collect(0)
         gc.freeze()
         gc.set_threshold(MANY, 5, _NEVER)
         gc.enable()
@@ -44,4 +48,14 @@ class Collector:
                 gc.freeze()
                 self._set_aside = stored
         elif gc.get_count()[0] > FEW and not busy:
-            gc.collect(1)
+            gc.collect(0)
+            gc.collect(1)  # forgets the tuples whose tuples the first look has forgotten
+
+
+def return_free_memory() -> None:
+    """Gives the system what glibc's allocator holds unused, such as the log that was read at the start.
+    Otherwise some later `free` does, and a request waits for that: 16 ms for 260 MB."""
+    with suppress(ImportError, AttributeError):  # a Python without ctypes, or another C library
+        import ctypes
+
+        ctypes.CDLL(None).malloc_trim(0)

@@ -18,7 +18,7 @@ from gauntlet.reference.server.config import Config
 from gauntlet.reference.server.discovery import ClusterFullError, DiscoveryError, discover
 from gauntlet.reference.server.disk import DataDirError
 from gauntlet.reference.server.flags import UsageError
-from gauntlet.reference.server.garbage import INTERVAL, Collector
+from gauntlet.reference.server.garbage import INTERVAL, Collector, return_free_memory
 from gauntlet.reference.server.host import Host
 from gauntlet.reference.server.join import has_log, look_around
 from gauntlet.reference.server.listeners import Listeners
@@ -64,6 +64,7 @@ async def run(config: Config, log: Logger, host: Host) -> int:
 
     def loaded(member: Member) -> None:
         _collect_garbage(member.node)
+        member.on_ready = return_free_memory
         # Before there is a member nothing needs to be ended in order: signals do what they always do.
         for number in (signal.SIGTERM, signal.SIGINT):
             asyncio.get_running_loop().add_signal_handler(number, stop.set)

@@ -69,6 +69,7 @@ class Member:
         UsageError, DataDirError: the flags or the data directory cannot be used.
         """
         self.config = config
+        self.on_ready: Callable[[], None] = lambda: None  # called before the first client is served
         self.log = log
         self._host = host
         self._loop = asyncio.get_running_loop()
@@ -270,6 +271,7 @@ class Member:
         await self._upkeep.initial_check(self.restarted)
         if self._v2 is not None:
             self._v2.start()
+        self.on_ready()
         await self._front.listen(self._listeners)
         self._upkeep.start()
         self.log.info("ready to serve client requests")
@@ -318,6 +320,8 @@ class Member:
                 )
                 return
             self.log.warn("failed to publish local member", error=applied.error.message)
+            # A member that is far behind refuses at once, and needs the loop to catch up.
+            await asyncio.sleep(self.node.config.tick_seconds)
 
     def _fail(self, error: Exception) -> None:
         self.driver.end(error)

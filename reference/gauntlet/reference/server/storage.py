@@ -1,5 +1,5 @@
-"""Stable storage as the driver uses it: the log and the database, each with a worker, and one more for what a
-leader sends.
+"""Stable storage as the driver uses it: the log and the database, each with a worker, and one more for the
+snapshots that come and go.
 
 The database must not know of an entry that the log could still lose. So whatever goes into it waits for what
 was asked of the log before.
@@ -13,6 +13,7 @@ from functools import partial
 
 from gauntlet.reference.backend import Changes, MemoryBackend, Sizes, load
 from gauntlet.reference.cluster import Cluster
+from gauntlet.reference.formats.bolt.database import Pin
 from gauntlet.reference.formats.bolt.database import Write as FileWrite
 from gauntlet.reference.formats.bolt.reader import Reader
 from gauntlet.reference.mvcc.store import Store
@@ -23,6 +24,7 @@ from gauntlet.reference.server.disk import FileDisk
 from gauntlet.reference.server.host import Files, MakeWorker, Worker
 
 Then = Callable[[], None]
+_PIECE_BYTES = 256 << 10  # of a copy
 _SYNC_BYTES = 4 << 20  # of what is received, at most written and not yet synced
 
 
@@ -42,7 +44,7 @@ class StableStorage:
         self._files = files
         self._log = make_worker("disk", on_failure)
         self._keeper = make_worker("database", on_failure)
-        self._receiver = make_worker("snapshots", on_failure)
+        self._snapshots = make_worker("snapshots", on_failure)
         self._received = 0
 
     @property
@@ -76,11 +78,12 @@ class StableStorage:
         self.commit(changes, lambda: self._log.submit(mark, then))
 
     def copy(self, changes: Changes, then: Callable[[DatabaseCopy], None]) -> None:
-        copies: list[DatabaseCopy] = []
+        copies: list[Copy] = []
 
         def make() -> None:
             self._database.commit(changes)
-            copies.append(self._database.copy(lambda let_go: self._keeper.submit(let_go, _nothing)))
+            pin, let_go = self._database.pin()
+            copies.append(Copy(pin, self._snapshots, partial(self._keeper.submit, let_go, _nothing)))
 
         self._behind_the_log(make, lambda: then(copies[0]))
 
@@ -90,11 +93,11 @@ class StableStorage:
 
     def receive(self, snapshot: Snapshot, then: Callable[[Store], None]) -> ReceivedSnapshot:
         self._received += 1
-        return ReceivedSnapshot(snapshot, self._received, self._files, self._database, self._receiver, then)
+        return ReceivedSnapshot(snapshot, self._received, self._files, self._database, self._snapshots, then)
 
     async def close(self, hard_state: HardState | None, changes: Changes | None) -> None:
         """Returns when everything asked for is done, and these are written if there are any."""
-        await self._receiver.close()
+        await self._snapshots.close()
         if hard_state is not None:
             self._log.submit(partial(self._disk.save, hard_state, (), True), _nothing)
         if changes:
@@ -110,6 +113,34 @@ class StableStorage:
 
 def _nothing() -> None:
     return
+
+
+class Copy:
+    """Implements ports.DatabaseCopy. `let_go` is called once, when `worker` has read the last."""
+
+    def __init__(self, pin: Pin, worker: Worker, let_go: Then) -> None:
+        self.size = pin.size
+        self._pin = pin
+        self._worker = worker
+        self._let_go: Then | None = let_go
+        self._offset = 0
+
+    def read(self, then: Callable[[bytes | OSError], None], /) -> None:
+        found: list[bytes | OSError] = []
+        self._worker.submit(lambda: found.append(self._next()), lambda: then(found.pop()))
+
+    def release(self) -> None:
+        let_go, self._let_go = self._let_go, None
+        if let_go is not None:
+            self._worker.submit(_nothing, let_go)
+
+    def _next(self) -> bytes | OSError:
+        try:
+            piece = self._pin.read(self._offset, _PIECE_BYTES)
+        except OSError as error:
+            return error
+        self._offset += len(piece)
+        return piece if piece or self._offset == self.size else OSError("the database is shorter than it was")
 
 
 class ReceivedSnapshot:

@@ -66,7 +66,7 @@ class Service:
 
     def only_a_header(self, revision: int) -> bytes:
         """A whole response that has nothing else: all kinds have the header in field 1."""
-        term = self.node.raft.raft.term
+        term = self.node.term
         if revision != self._encoded_revision or term != self._encoded_term:
             header = b"".join((self._identity, b"\x18", encode(revision), b"\x20", encode(term)))
             self._encoded = b"\x0a" + encode(len(header)) + header

@@ -11,7 +11,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.wire.types import DEFECT, Context, Reply, ServerStream
 from gauntlet.reference.alarm import alarm_name
 from gauntlet.reference.node import Node
-from gauntlet.reference.ports import DatabaseCopy, DiskFailedError
+from gauntlet.reference.ports import DatabaseCopy
 from gauntlet.reference.services.base import Service
 from gauntlet.reference.services.guard import Guard
 from gauntlet.reference.steps import Steps
@@ -147,8 +147,7 @@ class SnapshotStream:
         self._service = service
         self._stream = stream
         self._ended = False
-        self._sending = False
-        self._blobs: Iterator[bytes] = iter(())
+        self._reading = False
         self._database: DatabaseCopy | None = None
 
     def on_message(self, message: pb.SnapshotRequest) -> None:
@@ -164,12 +163,11 @@ class SnapshotStream:
             return
         machine = self._service.node.machine
         self._database = database
-        self._blobs = self._cut(database.pieces())
         self._remaining = database.size
         self._digest = hashlib.sha256()
         self._version = machine.cluster.version or ""
-        self._stream.on_drain(self._pump)
-        self._pump()
+        self._stream.on_drain(self._read)
+        self._read()
 
     def on_half_close(self) -> None:
         return
@@ -179,39 +177,37 @@ class SnapshotStream:
 
     def _end(self) -> None:
         self._ended = True
-        self._blobs = iter(())
         if self._database is not None:
             self._database.release()
         self._service.end_copy(self, self._stream.context.peer)
 
-    def _cut(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
-        """Pieces are made as they are sent: nobody waits for the whole."""
-        for piece in pieces:
-            self._digest.update(piece)
-            for start in range(0, len(piece), SNAPSHOT_CHUNK):
-                yield piece[start : start + SNAPSHOT_CHUNK]
+    def _read(self) -> None:
+        if not (self._ended or self._reading) and self._stream.backlog < SNAPSHOT_BACKLOG:
+            assert self._database is not None
+            self._reading = True
+            self._database.read(lambda piece: self._service.turns.run(self._send(piece)))
 
-    def _pump(self) -> None:
-        if not self._sending:
-            self._sending = True
-            self._service.turns.run(self._send())
-
-    def _send(self) -> Iterator[None]:
-        while not self._ended and self._stream.backlog < SNAPSHOT_BACKLOG:
-            try:
-                blob = next(self._blobs, None)
-            except (OSError, DiskFailedError):
-                self._end()
-                self._stream.finish(DEFECT)
-                raise
-            if blob is None:
-                self._end()
-                self._stream.send(pb.SnapshotResponse(blob=self._digest.digest(), version=self._version))
-                self._stream.finish()
-                return
+    def _send(self, piece: bytes | OSError) -> Iterator[None]:
+        if self._ended:
+            return
+        if isinstance(piece, OSError):
+            self._end()
+            self._stream.finish(DEFECT)
+            raise piece
+        if not piece:
+            self._end()
+            self._stream.send(pb.SnapshotResponse(blob=self._digest.digest(), version=self._version))
+            self._stream.finish()
+            return
+        self._digest.update(piece)
+        for start in range(0, len(piece), SNAPSHOT_CHUNK):
+            blob = piece[start : start + SNAPSHOT_CHUNK]
             self._remaining -= len(blob)
             self._stream.send(
                 pb.SnapshotResponse(remaining_bytes=self._remaining, blob=blob, version=self._version)
             )
             yield
-        self._sending = False
+            if self._ended:
+                return
+        self._reading = False
+        self._read()

@@ -14,9 +14,8 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import AsyncGenerator, Callable, Coroutine
 from dataclasses import dataclass
-from itertools import chain
 from typing import Any
 
 from gauntlet.api.wire.http1_client import HttpClientConnection, HttpClientError, HttpClientPool, HttpResponse
@@ -137,12 +136,18 @@ class Requests:
         headers["Content-Type"] = "application/octet-stream"
         sent = 0
 
-        def pieces() -> Iterator[bytes]:
+        async def pieces() -> AsyncGenerator[bytes, None]:
             """Made as they go out, so that there is never more than one of them in memory."""
             nonlocal sent
-            for part in chain((snapshot_head(message),), database.pieces()):
-                sent += len(part)
-                yield part
+            read: asyncio.Queue[bytes | OSError] = asyncio.Queue()
+            piece: bytes | OSError = snapshot_head(message)
+            while piece:
+                if isinstance(piece, OSError):
+                    raise piece
+                sent += len(piece)
+                yield piece
+                database.read(read.put_nowait)
+                piece = await read.get()
             self._status.awaited.add(connection.abort)
 
         tally = self._status.snapshots
