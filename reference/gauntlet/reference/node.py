@@ -45,7 +45,7 @@ from gauntlet.api.errors import RpcError
 from gauntlet.api.wire.types import Context
 from gauntlet.reference.apply import Applied, StateMachine
 from gauntlet.reference.auth.tokens import NOBODY, AuthInfo
-from gauntlet.reference.backend import Changes
+from gauntlet.reference.backend import KEY, Changes
 from gauntlet.reference.leadership import Leadership
 from gauntlet.reference.lease_expirer import LeaseExpirer
 from gauntlet.reference.mvcc.compaction import CompactionJob
@@ -78,7 +78,7 @@ MAX_PRIORITY_GAP = 2 * MAX_APPLY_GAP
 # etcd has no code of its own for this text: clients get it as Unknown.
 TOO_MANY_REQUESTS = RpcError(errors.Code.UNKNOWN, errors.REQUEST_TOO_MANY_REQUESTS.message, definite=True)
 LONG_LOG = 128 << 20
-KEPT_FOR_RECOVERY = 200_000  # entries at most, for a follower that is sent a snapshot
+KEPT_FOR_RECOVERY = 200_000  # entries for a follower that is sent a snapshot, and one more for each revision
 CUT_EVERY = 100  # entries, as in etcd: freeing many more at once would be felt
 SHORTEST_PIECE = 0.001  # seconds, of an entry that is applied in steps
 
@@ -420,6 +420,9 @@ class Node:
             self.raft.step(message)
         except (StepPeerNotFound, StepLocalMessage, ProposalDropped):
             return
+        if core.log.snapshot is not None:
+            # Raft has the snapshot's members already: an older change of them must not come on top.
+            self._committed = []
 
     # The cycle.
 
@@ -655,7 +658,8 @@ class Node:
             and self.peers.connected_since(member) <= sent
         }
         reached = (max(index, progress[member].match) for member, (index, _) in self._recovering.items())
-        return max(keep_from - KEPT_FOR_RECOVERY, min([keep_from, *reached]))
+        most = KEPT_FOR_RECOVERY + self.machine.backend.count(KEY)
+        return max(keep_from - most, min([keep_from, *reached]))
 
     def _kept_from(self, keep_from: int, index: int) -> int:
         """`keep_from`, or a later entry if those from there to `index` are too large."""

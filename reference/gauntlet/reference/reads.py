@@ -7,7 +7,7 @@ Rules (ReadIndex, section 6.4 of the raft thesis; etcd's read loop for the batch
 - The answer is an index. The batch is released once the state machine has applied up to it.
 - A request without an answer is made again, under a new id, every RETRY_SECONDS, and as soon as a new
   leader has committed in its term; the answer to any of its ids counts. After the request time-out the batch
-  fails.
+  fails, also where it only waits for the state machine: else reads would pile up at a member far behind.
 - A new leader fails the batch under way: whether the old leader's answer still holds cannot be known.
 """
 
@@ -79,12 +79,12 @@ class ReadIndexes:
             self._finish(errors.LEADER_CHANGED)
 
     def tick(self, now: float) -> None:
-        if not self._asked or self._index is not None:
+        if not self._asked:
             return
         if now - self._asked_at >= self._timeout:
             self.slow += 1
             self._finish(errors.TIMEOUT)
-        elif now >= self._retry_at:
+        elif self._index is None and now >= self._retry_at:
             self._send(now)
 
     def fail(self, error: RpcError) -> None:

@@ -368,6 +368,23 @@ def test_a_state_is_received_whole_or_not_at_all(new_place: MakePlace) -> None:
     assert found(*place.start()[1:]) == (0, [], (0, 0), 0), "it was never written"
 
 
+def test_a_state_that_raft_did_not_take_is_removed_once_the_member_is_further(tmp_path: Path) -> None:
+    place = RealPlace(tmp_path)
+    disk, *_ = place.start()
+    done: list[object] = []
+    for index in (2, 20):
+        sink = disk.receive(Snapshot(index, 1, OWN), lambda store: None)
+        sink.write(image(index, 1), lambda: None)
+        sink.finish(done.append)
+    place.run(lambda: len(done) == 2)
+    write(HardState(1, 1, 3), entry(1, 1), entry(2, 1), entry(3, 1))(disk, lambda: None)
+    save(3)(disk, done.clear)
+    place.run(lambda: not done)
+    place.crash()
+    place.loop.close()
+    assert [path.name for path in tmp_path.rglob("*.snap.db")] == [f"{20:016x}.snap.db"]
+
+
 def test_a_copy_is_the_state_of_its_moment(new_place: MakePlace) -> None:
     """Whatever is committed while it is read, and even if the file is written anew."""
     place = new_place()

@@ -8,8 +8,9 @@ from math import inf
 from typing import Any
 
 import pytest
+from gauntlet.api import errors
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.reference import apply
+from gauntlet.reference import apply, membership
 from gauntlet.reference.driver import LONGEST_CYCLE
 from gauntlet.reference.mvcc import operations
 from gauntlet.reference.steps import finished
@@ -145,7 +146,7 @@ def test_a_snapshot_takes_the_place_of_an_entry_half_applied(world: MakeWorld) -
 
     def watched() -> None:
         if node.installing:
-            half.append(node.applying)
+            half.append(node._long is not None)
         persisted()
 
     node.persisted = watched
@@ -155,6 +156,44 @@ def test_a_snapshot_takes_the_place_of_an_entry_half_applied(world: MakeWorld) -
     assert half[0]
     cluster.tick(20)
     assert len(hashes(cluster)) == 1
+
+
+def test_a_change_of_members_from_before_a_snapshot_does_not_come_on_top_of_it(world: MakeWorld) -> None:
+    cluster = world(3, snapshot_count=10, catch_up_entries=1)
+    leader = cluster.leader()
+    behind = next(member for member in cluster.members.values() if member is not leader)
+    node, go_on = behind.node, behind.node.apply
+    node.apply = lambda until: go_on(until) if node.installing else None  # as slow as that
+    learner = membership.Member(200, ["http://127.0.0.1:2200"], is_learner=True)
+    leader.node.propose_conf_change(membership.add_change(learner), lambda _: None)
+    while not node.applying:
+        assert cluster.turn()
+    cluster.down.add(behind.id)
+    leader.node.propose_conf_change(membership.remove_change(learner.id), lambda _: None)
+    for _ in range(20):
+        cluster.put(leader, b"other", b"")
+    cluster.down.remove(behind.id)
+    for _ in range(50):
+        leader.driver.tick()
+        cluster.turn()
+    assert node.durable_snapshot
+    assert node.raft.configuration == leader.node.raft.configuration
+
+
+def test_reads_do_not_pile_up_at_a_member_that_is_far_behind(world: MakeWorld) -> None:
+    cluster = world(1)
+    member = cluster.leader()
+    member.node.apply = lambda until: None
+    member.node.propose("put", put.request_put, lambda _: None)
+    while not member.node.applying:
+        assert cluster.turn()
+    answers: list[Any] = []
+    member.node.read(answers.append)
+    for _ in range(10):
+        cluster.turn()
+        cluster.now += 1
+        member.driver.tick()
+    assert answers == [errors.TIMEOUT]
 
 
 def test_a_put_waits_for_one_long_entry_at_most(world: MakeWorld) -> None:
@@ -214,7 +253,7 @@ def test_a_copy_also_waits_for_a_snapshot_that_arrives_meanwhile(world: MakeWorl
 
     def after_a_slow_write() -> None:
         if node.installing:
-            overtaken.append(node.applying)
+            overtaken.append(node._long is not None)
             node.apply(inf)
         persisted()
 

@@ -43,3 +43,15 @@ def test_what_the_store_has_grown_by_is_not_looked_at_again() -> None:
     assert any(each is keys for each in gc.get_objects())
     collector.look(GROWTH, busy=False)
     assert not any(each is keys for each in gc.get_objects())
+
+
+def test_the_store_of_a_snapshot_is_set_aside_in_place_of_the_old_one() -> None:
+    old = Cycle()
+    alive = weakref.ref(old)
+    collector = Collector(lambda: 0.0, GROWTH)
+    del old
+    keys = [b"key"]
+    collector.replaced(GROWTH)
+    collector.look(GROWTH, busy=False)
+    assert alive() is None
+    assert not any(each is keys for each in gc.get_objects())

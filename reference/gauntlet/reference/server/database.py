@@ -108,6 +108,14 @@ class MemberDatabase:
     def received_file(self, index: int) -> PurePath:
         return self._directory / f"{index:016x}.snap.db"
 
+    def remove_received(self, index: int) -> None:
+        """Removes what leaders sent and raft did not take, up to an entry that the database has."""
+        newest = self.received_file(index).name
+        with self._fatal("clean up beside"):
+            for name in self._files.listdir(self._directory):
+                if name.endswith(".snap.db") and name <= newest:
+                    self._files.unlink(self._directory / name)
+
     def commit(self, changes: Changes) -> None:
         if not changes:
             return

@@ -37,6 +37,12 @@ class Collector:
         gc.set_threshold(MANY, 5, _NEVER)
         gc.enable()
 
+    def replaced(self, stored: int) -> None:
+        """A leader's store has taken the place of the one that was set aside."""
+        if stored >= GROWTH:
+            gc.unfreeze()
+            self._set_aside = 0
+
     def look(self, stored: int, busy: bool) -> None:
         """To be called every INTERVAL."""
         now = self._clock()

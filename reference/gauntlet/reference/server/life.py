@@ -11,6 +11,7 @@ from typing import Any, NoReturn
 
 from gauntlet.reference.backend import KEY
 from gauntlet.reference.membership import ClusterConfigError
+from gauntlet.reference.mvcc.store import Store
 from gauntlet.reference.node import Node
 from gauntlet.reference.ports import DiskFailedError
 from gauntlet.reference.server.announce import described
@@ -51,11 +52,15 @@ def _collect_garbage(node: Node) -> None:
     loop = asyncio.get_running_loop()
     collector = Collector(loop.time, node.machine.backend.count(KEY))
 
-    def look() -> None:
-        collector.look(node.machine.backend.count(KEY), busy=len(node.proposals) >= BUSY)
-        loop.call_later(INTERVAL, look)
+    def look(last: Store) -> None:
+        store, stored = node.machine.store, node.machine.backend.count(KEY)
+        if store is not last:
+            collector.replaced(stored)  # and by the next look nothing here holds the old one
+        else:
+            collector.look(stored, busy=len(node.proposals) >= BUSY)
+        loop.call_later(INTERVAL, look, store)
 
-    look()
+    look(node.machine.store)
 
 
 async def run(config: Config, log: Logger, host: Host) -> int:

@@ -124,7 +124,7 @@ class Member:
             self._turns,
             self._v2,
         )
-        self._upkeep = Upkeep(config, log, self.node, self._tls.dial, self._tally)
+        self._upkeep = Upkeep(config, log, self.node, self._tls.dial, self._turns)
         serve_hashes(self._peers.routes, self.node, self._turns)
         self._peer_server = self._make_peer_server()
         log.info(

@@ -1,5 +1,5 @@
-"""Stable storage as the driver uses it: the log and the database, each with a worker, and one more for the
-snapshots that come and go.
+"""Stable storage as the driver uses it: the log and the database, each with a worker, one more for what a
+leader sends, and one that reads copies.
 
 The database must not know of an entry that the log could still lose. So whatever goes into it waits for what
 was asked of the log before.
@@ -44,7 +44,8 @@ class StableStorage:
         self._files = files
         self._log = make_worker("disk", on_failure)
         self._keeper = make_worker("database", on_failure)
-        self._snapshots = make_worker("snapshots", on_failure)
+        self._receiver = make_worker("snapshots", on_failure)
+        self._copier = make_worker("copies", on_failure)
         self._received = 0
 
     @property
@@ -63,8 +64,10 @@ class StableStorage:
             self._disk.save_snapshot(replace(snapshot, data=members), write.hard_state, write.entries)
             self._disk.release(snapshot.index)
 
-        received = self._database.received_file(snapshot.index)
-        install = partial(self._database.replace, received)
+        def install() -> None:
+            self._database.replace(self._database.received_file(snapshot.index))
+            self._database.remove_received(snapshot.index)
+
         self._log.submit(mark, lambda: self._keeper.submit(install, then))
 
     def commit(self, changes: Changes, then: Then) -> None:
@@ -75,7 +78,11 @@ class StableStorage:
             self._disk.save_snapshot(snapshot)
             self._disk.release(snapshot.index)
 
-        self.commit(changes, lambda: self._log.submit(mark, then))
+        def commit() -> None:
+            self._database.commit(changes)
+            self._database.remove_received(snapshot.index)
+
+        self._behind_the_log(commit, lambda: self._log.submit(mark, then))
 
     def copy(self, changes: Changes, then: Callable[[DatabaseCopy], None]) -> None:
         copies: list[Copy] = []
@@ -83,7 +90,7 @@ class StableStorage:
         def make() -> None:
             self._database.commit(changes)
             pin, let_go = self._database.pin()
-            copies.append(Copy(pin, self._snapshots, partial(self._keeper.submit, let_go, _nothing)))
+            copies.append(Copy(pin, self._copier, partial(self._keeper.submit, let_go, _nothing)))
 
         self._behind_the_log(make, lambda: then(copies[0]))
 
@@ -93,11 +100,12 @@ class StableStorage:
 
     def receive(self, snapshot: Snapshot, then: Callable[[Store], None]) -> ReceivedSnapshot:
         self._received += 1
-        return ReceivedSnapshot(snapshot, self._received, self._files, self._database, self._snapshots, then)
+        return ReceivedSnapshot(snapshot, self._received, self._files, self._database, self._receiver, then)
 
     async def close(self, hard_state: HardState | None, changes: Changes | None) -> None:
         """Returns when everything asked for is done, and these are written if there are any."""
-        await self._snapshots.close()
+        await self._receiver.close()
+        await self._copier.close()
         if hard_state is not None:
             self._log.submit(partial(self._disk.save, hard_state, (), True), _nothing)
         if changes:
@@ -174,8 +182,9 @@ class ReceivedSnapshot:
 
     def finish(self, answer: Callable[[str | None], None]) -> None:
         def over() -> None:
-            if self._store is not None:
-                self._then(self._store)
+            store, self._store = self._store, None  # the worker holds its last task until the next
+            if store is not None:
+                self._then(store)
             answer(self._problem)
 
         self._worker.submit(partial(self._attempt, self._open), over)

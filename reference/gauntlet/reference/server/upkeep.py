@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.api.wire.turns import Turns
 from gauntlet.reference.apply import Applied
 from gauntlet.reference.node import Node
 from gauntlet.reference.server.compactors import ByRevision, Compactor, Periodic
@@ -23,8 +24,7 @@ from gauntlet.reference.server.corruption import differs_at_start, judge_compact
 from gauntlet.reference.server.disk import CorruptDataError
 from gauntlet.reference.server.hashes import ask_peers
 from gauntlet.reference.server.log import Logger
-from gauntlet.reference.server.metrics.tally import Tally
-from gauntlet.reference.steps import finished
+from gauntlet.reference.server.pacing import in_turns
 
 _MCL_CURRENT_AND_FUTURE = 1 | 2
 T = TypeVar("T")
@@ -41,13 +41,13 @@ class Upkeep:
     """Made on the member's loop; `start` once it serves."""
 
     def __init__(
-        self, config: Config, log: Logger, node: Node, tls: ssl.SSLContext | None, tally: Tally
+        self, config: Config, log: Logger, node: Node, tls: ssl.SSLContext | None, turns: Turns
     ) -> None:
         self._settings = config.upkeep
         self._log = log
         self._node = node
         self._tls = tls
-        self._tally = tally
+        self._turns = turns
         self._tasks: list[asyncio.Task[None]] = []
         self._checked_revision = 0
 
@@ -58,7 +58,7 @@ class Upkeep:
         log, node = self._log, self._node
         own = f"{node.config.member_id:x}"
         log.info("starting initial corruption check", local_member_id=own)
-        mine = finished(node.machine.store.hash_for_members(0))
+        mine = await in_turns(self._turns, node.machine.store.hash_for_members(0))
         peers = await ask_peers(node, mine.hash_revision, self._tls)
         for peer in peers:
             if not peer.ok:
@@ -126,11 +126,11 @@ class Upkeep:
     async def check_present(self) -> None:
         """One round of the periodic check."""
         node = self._node
-        before = finished(node.machine.store.hash_for_members(0))
+        before = await in_turns(self._turns, node.machine.store.hash_for_members(0))
         peers = await ask_peers(node, before.hash_revision, self._tls)
         if await answer_of(node.read) is not None:
             return
-        after = finished(node.machine.store.hash_for_members(0))
+        after = await in_turns(self._turns, node.machine.store.hash_for_members(0))
         found = judge_present(node.config.member_id, before, after, peers)
         if found is not None:
             member_id, reason = found

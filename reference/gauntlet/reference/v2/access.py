@@ -22,11 +22,11 @@ from gauntlet.api.keys import prefix_end
 from gauntlet.api.wire.http_types import HttpRequest
 from gauntlet.reference.apply import StateMachine
 from gauntlet.reference.auth.tokens import AuthInfo
+from gauntlet.reference.server.pacing import in_turns
 from gauntlet.reference.steps import Steps
 from gauntlet.reference.v2.errors import UnauthorizedError
 from gauntlet.reference.v2.exchange import Exchange
 from gauntlet.reference.v2.layout import AUTH, PREFIX, ROLES, USERS, Draft
-from gauntlet.reference.v2.pacing import in_turns
 from gauntlet.reference.v2.passwords import PasswordQueue
 
 ROOT, GUEST = "root", "guest"

@@ -14,12 +14,12 @@ from typing import Any
 from gauntlet.api.errors import RpcError
 from gauntlet.api.go_text import go_json
 from gauntlet.reference.apply import StateMachine
+from gauntlet.reference.server.pacing import in_turns
 from gauntlet.reference.steps import Steps
 from gauntlet.reference.v2.access import GUEST, ROOT, Access
 from gauntlet.reference.v2.errors import HttpError
 from gauntlet.reference.v2.exchange import Exchange, field_of
 from gauntlet.reference.v2.layout import AUTH, ROLES, USERS, Draft
-from gauntlet.reference.v2.pacing import in_turns
 from gauntlet.reference.v2.passwords import PasswordQueue
 from gauntlet.reference.v2.writer import Writer
 

@@ -11,9 +11,9 @@ from typing import Any
 from gauntlet.api.go_text import go_json
 from gauntlet.api.wire.http_types import HttpRequest, HttpResponder
 from gauntlet.api.wire.turns import Turns
+from gauntlet.reference.server.pacing import in_turns
 from gauntlet.reference.steps import Steps
 from gauntlet.reference.v2.errors import HttpError, MethodError
-from gauntlet.reference.v2.pacing import in_turns
 
 JSON = "application/json"
 CHUNK_BYTES = 64 << 10

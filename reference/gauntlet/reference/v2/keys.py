@@ -15,6 +15,7 @@ from itertools import chain
 from gauntlet.api.errors import RpcError
 from gauntlet.reference.auth.store import ROOT
 from gauntlet.reference.node import Node
+from gauntlet.reference.server.pacing import in_turns
 from gauntlet.reference.server.upkeep import answer_of
 from gauntlet.reference.v2.access import Access
 from gauntlet.reference.v2.encode import listing, shown_event
@@ -22,7 +23,6 @@ from gauntlet.reference.v2.errors import Code, KeysError, UnauthorizedError
 from gauntlet.reference.v2.exchange import Exchange
 from gauntlet.reference.v2.form import Form, decode, read_form
 from gauntlet.reference.v2.layout import EVENT_WINDOW, EXPIRY, Draft, expiry_key
-from gauntlet.reference.v2.pacing import in_turns
 from gauntlet.reference.v2.tree import SECOND, Tree
 from gauntlet.reference.v2.watch import Watch, Watches
 from gauntlet.reference.v2.writer import BATCH, Writer

@@ -20,12 +20,12 @@ from typing import NamedTuple
 from gauntlet.api.go_text import go_json
 from gauntlet.api.wire.turns import Turns
 from gauntlet.reference.apply import StateMachine
+from gauntlet.reference.server.pacing import in_turns, next_change
 from gauntlet.reference.steps import Steps
 from gauntlet.reference.v2.encode import shown_event
 from gauntlet.reference.v2.exchange import MAX_BACKLOG, Exchange
 from gauntlet.reference.v2.form import MAX_DEPTH, MAX_KEY_BYTES
 from gauntlet.reference.v2.layout import EMPTY_INDEX, EVENT_WINDOW, INDEX, Draft, event_key
-from gauntlet.reference.v2.pacing import in_turns, next_change
 from gauntlet.reference.v2.tree import Event, lineage
 from sortedcontainers import SortedDict
 

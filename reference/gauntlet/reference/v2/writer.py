@@ -30,11 +30,11 @@ from gauntlet.reference.apply import Applied
 from gauntlet.reference.auth.tokens import NOBODY, AuthInfo
 from gauntlet.reference.node import Node
 from gauntlet.reference.quota import txn_cost
+from gauntlet.reference.server.pacing import in_turns, next_change
 from gauntlet.reference.server.upkeep import answer_of
 from gauntlet.reference.services.base import Quota
 from gauntlet.reference.steps import Steps
 from gauntlet.reference.v2.layout import INDEX, WAITING, Draft
-from gauntlet.reference.v2.pacing import in_turns, next_change
 
 BATCH = 32
 """Requests in one txn, at most."""

@@ -33,6 +33,7 @@ MAX_QUEUED = 64
 WORKERS = 2
 # A follower answers when it has read all of the database.
 SNAPSHOT_ANSWER_TIMEOUT = 60.0
+SLOWEST_READING = 2 << 20  # bytes a second
 PROBE_SECONDS = 4.0
 
 
@@ -168,7 +169,7 @@ class Requests:
                     headers,
                     pieces(),
                     stall_timeout=links.write_timeout,
-                    answer_timeout=SNAPSHOT_ANSWER_TIMEOUT,
+                    answer_timeout=SNAPSHOT_ANSWER_TIMEOUT + database.size / SLOWEST_READING,
                 )
             finally:
                 self._status.awaited.discard(connection.abort)

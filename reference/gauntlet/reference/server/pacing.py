@@ -1,4 +1,4 @@
-"""How v2's tasks share the event loop with everything else, and how they hear of changes in the store."""
+"""How tasks share the event loop with everything else, and how they hear of changes in the store."""
 
 from __future__ import annotations
 
