@@ -8,7 +8,6 @@ import re
 import shutil
 import subprocess
 import sys
-import textwrap
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -200,12 +199,14 @@ def test_tab_in_other_shells(shell: str, script: str, tmp_path: Path) -> None:
     assert offered.split()[:1] == [b"promote"]
 
 
-def test_commands_that_block_do_not_load_asyncio() -> None:
-    names = "get put del txn compaction member move-leader auth user role lease"
-    script = f"""
-        import sys
-        from gauntlet.ctl.commands import can_block
-        assert all(can_block([name], {{}}) for name in {names.split()})
-        assert "asyncio" not in sys.modules
-    """
-    subprocess.run([sys.executable, "-c", textwrap.dedent(script)], check=True)
+@pytest.mark.parametrize(
+    "words", ["get a", "member list", "endpoint status", "alarm list", "--help", "endpoint health"]
+)
+def test_a_command_does_not_load_what_it_does_not_use(words: str) -> None:
+    script = "import sys; from gauntlet.ctl.__main__ import main; main(); print(*sys.modules)"
+    nobody = ["--endpoints=unix://nobody:0", "--command-timeout=1ms"]
+    loaded = subprocess.check_output(
+        [sys.executable, "-c", script, *words.split(), *nobody], text=True
+    ).split()
+    assert not {"hpack.hpack", "google.protobuf.text_format", "httptools"} & set(loaded)
+    assert ("asyncio.events" in loaded) == (words == "endpoint health")

@@ -148,3 +148,10 @@ def test_attacks_on_the_decoder_cost_time_in_proportion() -> None:
             HpackDecoder(1 << 16).decode(block)
     with pytest.raises(ListTooLarge):
         HpackDecoder(1 << 16).decode(b"\x40\x00\x00" * 20_000)
+
+
+def test_the_static_table_is_the_librarys() -> None:
+    block = bytes(0x80 | index for index in range(1, 62))
+    assert HpackDecoder(1 << 16).decode(block) == list(hpack.Decoder().decode(block, raw=True))
+    with pytest.raises(HpackFault):
+        HpackDecoder(1 << 16).decode(bytes([0x80 | 62]))

@@ -9,6 +9,7 @@ import sys
 from collections.abc import Sequence
 
 from gauntlet.ctl import COMPLETE, PROGRAM
+from gauntlet.ctl.deferred import SELDOM_USED, defer
 
 
 def main(arguments: Sequence[str] | None = None, program: str = PROGRAM) -> int:
@@ -17,26 +18,26 @@ def main(arguments: Sequence[str] | None = None, program: str = PROGRAM) -> int:
     # Ctrl-C ends the process, except where a command has something to release.
     if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
         signal.signal(signal.SIGINT, signal.SIG_DFL)
+    # Most of a short command's time goes into imports, and they leave nothing to collect.
+    gc.disable()
+    for name in SELDOM_USED:
+        defer(name)
     if COMPLETE in os.environ:
         from gauntlet.ctl.usage import complete
 
         return complete(os.environ[COMPLETE])
-    # Most of a short command's time goes into imports, and they leave nothing to collect.
-    gc.disable()
-    from gauntlet.ctl.blocking import execute_blocking
     from gauntlet.ctl.commands import can_block
     from gauntlet.ctl.console import Console
 
-    blocks = can_block(arguments, os.environ)
+    if can_block(arguments, os.environ):
+        from gauntlet.ctl.blocking import execute_blocking as execute
+    else:
+        from gauntlet.ctl.event_loop import execute_in_new_loop as execute
     gc.freeze()
     gc.enable()
-    if blocks:
-        return execute_blocking(arguments, Console.of_process(), program)
-    import asyncio
-
-    from gauntlet.ctl.event_loop import execute_in_loop
-
-    return asyncio.run(execute_in_loop(arguments, Console.of_process(), program))
+    code = execute(arguments, Console.of_process(), program)
+    gc.freeze()  # the interpreter's end would go through all objects several times
+    return code
 
 
 if __name__ == "__main__":

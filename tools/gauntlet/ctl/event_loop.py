@@ -3,20 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-import os
-import signal
-import threading
-from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import Future
-from contextlib import contextmanager
-from typing import BinaryIO
+from collections.abc import Callable, Sequence
 
 from gauntlet.api.wire.http2_client import Http2Channel
 from gauntlet.ctl import PROGRAM
 from gauntlet.ctl.console import Console
-from gauntlet.ctl.execute import execute
 from gauntlet.ctl.failure import Exit
 from gauntlet.ctl.runtime import STAGGER_SECONDS, Dialing, Runtime
+
+
+def execute_in_new_loop(arguments: Sequence[str], console: Console, program: str = PROGRAM) -> int:
+    return asyncio.run(execute_in_loop(arguments, console, program))
 
 
 async def execute_in_loop(arguments: Sequence[str], console: Console, program: str = PROGRAM) -> int:
@@ -25,6 +22,8 @@ async def execute_in_loop(arguments: Sequence[str], console: Console, program: s
         from gauntlet.ctl.v2.execute import execute_v2
 
         return await execute_v2(arguments, console, program)
+    from gauntlet.ctl.execute import execute  # with protobuf, which v2 does without
+
     try:
         return await execute(arguments, console, program, EventLoop())
     except asyncio.CancelledError:
@@ -62,34 +61,3 @@ class EventLoop(Runtime[Http2Channel]):
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
-
-
-@contextmanager
-def cancelled_by_signals() -> Iterator[None]:
-    """Meanwhile SIGINT and SIGTERM cancel the current task, which can then clean up."""
-    loop, task = asyncio.get_running_loop(), asyncio.current_task()
-    assert task is not None
-    numbers = (signal.SIGINT, signal.SIGTERM)
-    for number in numbers:
-        loop.add_signal_handler(number, task.cancel)
-    try:
-        yield
-    finally:
-        for number in numbers:
-            loop.remove_signal_handler(number)
-
-
-async def read_line(stdin: BinaryIO) -> str:
-    """With its line end; empty at the end of the input. Watches go on while it waits."""
-    line: Future[bytes] = Future()
-    line.set_running_or_notify_cancel()
-
-    def read() -> None:
-        try:
-            line.set_result(stdin.readline())
-        except OSError as error:
-            line.set_exception(error)
-
-    # Not in the loop's executor, which the end of the process would wait for.
-    threading.Thread(target=read, daemon=True).start()
-    return os.fsdecode(await asyncio.wrap_future(line))

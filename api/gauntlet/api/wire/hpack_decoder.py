@@ -1,4 +1,4 @@
-"""HPACK decoding of one connection (RFC 7541). Static table and Huffman code come from the `hpack` library.
+"""HPACK decoding of one connection (RFC 7541). The Huffman code comes from the `hpack` library.
 
 The loop is our own for two reasons. Clients written in Go put a new entry into the dynamic table with every
 call that has a time-out, so nearly every block is a new one, and the library takes four times as long for it.
@@ -20,13 +20,23 @@ from collections import deque
 
 from hpack.exceptions import HPACKDecodingError
 from hpack.huffman_table import decode_huffman
-from hpack.table import HeaderTable
 
 TABLE_BYTES = 4096
 """What every HTTP/2 connection starts with; we never announce another size."""
 
 _OVERHEAD = 32
-_STATIC: tuple[tuple[bytes, bytes], ...] = ((b"", b""), *HeaderTable.STATIC_TABLE)
+# Appendix A, from index 1. The library's copy would load `logging`, a sixth of the time of a `ctl get`.
+_APPENDIX_A = (
+    b"|:authority|:method=GET|:method=POST|:path=/|:path=/index.html|:scheme=http|:scheme=https|:status=200"
+    b"|:status=204|:status=206|:status=304|:status=400|:status=404|:status=500|accept-charset"
+    b"|accept-encoding=gzip, deflate|accept-language|accept-ranges|accept|access-control-allow-origin|age"
+    b"|allow|authorization|cache-control|content-disposition|content-encoding|content-language"
+    b"|content-length|content-location|content-range|content-type|cookie|date|etag|expect|expires|from|host"
+    b"|if-match|if-modified-since|if-none-match|if-range|if-unmodified-since|last-modified|link|location"
+    b"|max-forwards|proxy-authenticate|proxy-authorization|range|referer|refresh|retry-after|server"
+    b"|set-cookie|strict-transport-security|transfer-encoding|user-agent|vary|via|www-authenticate"
+)
+_STATIC = tuple(entry.partition(b"=")[::2] for entry in _APPENDIX_A.split(b"|"))
 _FIRST_DYNAMIC = len(_STATIC)
 
 Field = tuple[bytes, bytes]

@@ -11,28 +11,45 @@ from importlib import import_module
 from gauntlet.ctl.grammar import Command, UsageError
 from gauntlet.ctl.root import ROOT
 
-# The modules that need no event loop (see runtime.py), with their commands, and the other modules.
-_BLOCKING = {
+_COMMANDS = {
     "about": ("version",),
     "auth": ("auth", "user", "role"),
+    "check": ("check",),
+    "endpoint": ("endpoint", "defrag"),
     "kv": ("get", "put", "del", "compaction"),
     "lease": ("lease",),
+    "lock": ("lock", "elect"),
+    "maintenance": ("alarm", "snapshot", "downgrade"),
     "member": ("member", "move-leader"),
+    "migrate": ("migrate",),
+    "mirror": ("make-mirror",),
     "txn": ("txn",),
+    "watch": ("watch",),
 }
-_IN_A_LOOP = ("check", "endpoint", "lock", "maintenance", "migrate", "mirror", "watch")
-_MODULE_OF = {name: module for module, names in _BLOCKING.items() for name in names}
+_MODULE_OF = {name: module for module, names in _COMMANDS.items() for name in names}
+# The commands and groups that need an event loop (see runtime.py).
+_IN_A_LOOP = (
+    "check",
+    "elect",
+    "endpoint health",
+    "lease keep-alive",
+    "lock",
+    "make-mirror",
+    "migrate",
+    "snapshot",
+    "watch",
+)
 
 
 def all_commands() -> Command:
     """ROOT with every command loaded."""
-    for module in (*_BLOCKING, *_IN_A_LOOP):
+    for module in _COMMANDS:
         import_module(f"{__name__}.{module}")
     return ROOT
 
 
 def find(arguments: Sequence[str]) -> tuple[Command, list[str]]:
-    """As `Command.find`. A blocking command that is named in full loads only its own module."""
+    """As `Command.find`. A command that is named in full loads only its own module."""
     at = ROOT.name_position(arguments)
     if at is None or arguments[at] not in _MODULE_OF:
         return all_commands().find(arguments)
@@ -47,5 +64,5 @@ def can_block(arguments: Sequence[str], environment: Mapping[str, str]) -> bool:
     try:
         path = find(arguments)[0].path
     except UsageError:
-        return False
-    return bool(path) and path[0] in _MODULE_OF and path != ("lease", "keep-alive")
+        return True
+    return not " ".join(path).startswith(_IN_A_LOOP)

@@ -16,12 +16,11 @@ from typing import NamedTuple
 from gauntlet.api.errors import RpcError
 from gauntlet.api.go_text import quoted
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.api.wire.http1_client import HttpClientError, fetch
 from gauntlet.ctl.client import Client
 from gauntlet.ctl.commands import kv
-from gauntlet.ctl.event_loop import cancelled_by_signals
 from gauntlet.ctl.failure import Exit, Failure, describe, require
 from gauntlet.ctl.grammar import Flag
+from gauntlet.ctl.inputs import cancelled_by_signals
 from gauntlet.ctl.invocation import Invocation
 from gauntlet.ctl.root import ROOT
 
@@ -196,6 +195,8 @@ class _Writers:
 
 
 async def _resident_bytes(ctl: Invocation, when: str) -> float:
+    from gauntlet.api.wire.http1_client import HttpClientError, fetch  # --help does not wait for asyncio
+
     # A context of its own: the clients' one offers HTTP/2 only.
     tls = ctl.tls(verify=not ctl.line["insecure-skip-tls-verify"])
     try:

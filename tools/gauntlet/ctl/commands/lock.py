@@ -19,9 +19,9 @@ from gauntlet.api.keys import prefix_end
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import v3electionpb
 from gauntlet.ctl.client import Client
-from gauntlet.ctl.event_loop import cancelled_by_signals
 from gauntlet.ctl.failure import Exit, Failure, require
 from gauntlet.ctl.grammar import Flag
+from gauntlet.ctl.inputs import cancelled_by_signals
 from gauntlet.ctl.invocation import Invocation
 from gauntlet.ctl.printer import Printer
 from gauntlet.ctl.root import ROOT

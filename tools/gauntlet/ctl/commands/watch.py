@@ -12,9 +12,9 @@ from gauntlet.api.messages import mvccpb
 from gauntlet.ctl import typed
 from gauntlet.ctl.commands import kv
 from gauntlet.ctl.console import Console
-from gauntlet.ctl.event_loop import read_line
 from gauntlet.ctl.failure import Exit, Failure, failing, require
 from gauntlet.ctl.grammar import Flag, Line, UsageError
+from gauntlet.ctl.inputs import read_line
 from gauntlet.ctl.invocation import Invocation
 from gauntlet.ctl.printer import Printer
 from gauntlet.ctl.root import ROOT

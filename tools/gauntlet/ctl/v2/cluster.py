@@ -12,9 +12,9 @@ from urllib.parse import quote
 
 from gauntlet.api.go_text import quoted
 from gauntlet.api.wire.http1_client import HttpClientError
-from gauntlet.ctl.event_loop import cancelled_by_signals
 from gauntlet.ctl.failure import Failure, require
 from gauntlet.ctl.grammar import Flag
+from gauntlet.ctl.inputs import cancelled_by_signals
 from gauntlet.ctl.v2.root import BAD_ARGUMENTS, ROOT, SERVER_ERROR, UNHEALTHY
 from gauntlet.ctl.v2.session import Session
 

@@ -13,9 +13,9 @@ from urllib.parse import quote, urlencode
 
 from gauntlet.api.go_text import go_json
 from gauntlet.ctl.console import text
-from gauntlet.ctl.event_loop import cancelled_by_signals
 from gauntlet.ctl.failure import Failure, require
 from gauntlet.ctl.grammar import Flag
+from gauntlet.ctl.inputs import cancelled_by_signals
 from gauntlet.ctl.v2.root import BAD_ARGUMENTS, ROOT
 from gauntlet.ctl.v2.session import Session, error, json_of
 

@@ -1,0 +1,37 @@
+"""Modules that are imported in every command and used in few. Their code runs when a name in them is used.
+
+importlib's LazyLoader does not serve: a second `import` of such a module loads it.
+"""
+
+from __future__ import annotations
+
+import sys
+from importlib.util import find_spec, module_from_spec
+
+SELDOM_USED = (
+    "asyncio",
+    "calendar",  # protobuf's timestamps
+    "google.protobuf.internal.python_message",  # protobuf without its compiled part
+    "hpack",  # we use one file of it
+    "inspect",  # asyncio's debugging
+    "ipaddress",  # URLs with IPv6 addresses
+    "linecache",  # tracebacks
+    "textwrap",
+)
+
+
+def defer(name: str) -> None:
+    """Does nothing for a module that is loaded or missing. Only one thread may make the first use."""
+    if name in sys.modules or (spec := find_spec(name)) is None or (loader := spec.loader) is None:
+        return
+    module = sys.modules[name] = module_from_spec(spec)
+
+    def load(attribute: str) -> object:
+        del vars(module)["__getattr__"]
+        loader.exec_module(module)
+        return getattr(module, attribute)
+
+    vars(module)["__getattr__"] = load
+    package, _, last = name.rpartition(".")
+    if package:
+        setattr(sys.modules[package], last, module)

@@ -1,0 +1,44 @@
+"""Signals and typed lines, for commands in an event loop."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import BinaryIO
+
+
+@contextmanager
+def cancelled_by_signals() -> Iterator[None]:
+    """Meanwhile SIGINT and SIGTERM cancel the current task, which can then clean up."""
+    loop, task = asyncio.get_running_loop(), asyncio.current_task()
+    assert task is not None
+    numbers = (signal.SIGINT, signal.SIGTERM)
+    for number in numbers:
+        loop.add_signal_handler(number, task.cancel)
+    try:
+        yield
+    finally:
+        for number in numbers:
+            loop.remove_signal_handler(number)
+
+
+async def read_line(stdin: BinaryIO) -> str:
+    """With its line end; empty at the end of the input. Watches go on while it waits."""
+    from concurrent.futures import Future  # slow to load
+
+    line: Future[bytes] = Future()
+    line.set_running_or_notify_cancel()
+
+    def read() -> None:
+        try:
+            line.set_result(stdin.readline())
+        except OSError as error:
+            line.set_exception(error)
+
+    # Not in the loop's executor, which the end of the process would wait for.
+    threading.Thread(target=read, daemon=True).start()
+    return os.fsdecode(await asyncio.wrap_future(line))
