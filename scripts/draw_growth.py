@@ -3,7 +3,7 @@
 
 python scripts/draw_growth.py [NAME ...]
 
-All pictures take seven minutes on two cores that do nothing else.
+All pictures take nine minutes on two cores that do nothing else.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ USUAL = BenchPlan(
     targets=("reference", "etcd:3.7.4"), in_flight=(100,), rates=NONE, keys=(1000,), rounds=2, seconds=1
 )
 PICTURES = {
-    "keys": [replace(USUAL, keys=(1000, 10_000, 100_000, 1_000_000), rounds=1, seconds=3)],
+    "keys": [replace(USUAL, keys=(1000, 10_000, 100_000, 1_000_000), seconds=3)],
     "values": [replace(USUAL, value_size=(16, 256, 4096, 65_536))],
     "members": [replace(USUAL, nodes=(1, 3, 5, 7))],
     "streams": [

@@ -5,12 +5,18 @@ from __future__ import annotations
 
 import asyncio
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.api.wire import frames
+from gauntlet.api.wire.client_connection import ClientConnection, UnaryCall
+from gauntlet.api.wire.hpack_cache import encode_headers
 from gauntlet.api.wire.http2_client import Http2Channel
 from gauntlet.api.wire.server import Limits
+from hypothesis import given
+from hypothesis import strategies as st
 
 PUT = "/etcdserverpb.KV/Put"
 RANGE = "/etcdserverpb.KV/Range"
@@ -85,3 +91,42 @@ def test_what_is_not_sent_is_refused_at_once(run_server: Any) -> None:
         assert not cut.definite
 
     asyncio.run(run(run_server(Limits(max_concurrent_streams=1)).url))
+
+
+LAST = frames.END_HEADERS | frames.END_STREAM
+OPENING = (frames.HEADERS, frames.END_HEADERS, b"\x88")
+MESSAGE = (frames.DATA, 0, b"\0\0\0\0\2ab")
+NEWEST_STATUS = (frames.HEADERS, LAST, b"\xbe")  # whatever entered the table last
+SUCCESS = (frames.HEADERS, LAST, b"\x40\x0bgrpc-status\x010")
+FRAMES = [
+    *(OPENING, MESSAGE, NEWEST_STATUS, SUCCESS),
+    (frames.HEADERS, LAST, b"\x40\x0bgrpc-status\x015"),
+    (frames.HEADERS, frames.END_HEADERS, encode_headers([(b":status", b"503")])),
+    (frames.DATA, frames.END_STREAM, MESSAGE[2]),
+    *((frames.DATA, 0, data) for data in (b"", b"\0\0", b"\1\0\0\0\0", b"\0\0\0\0\7", MESSAGE[2] * 2)),
+]
+
+
+@given(st.lists(st.lists(st.sampled_from(FRAMES), max_size=2), min_size=1, max_size=6), st.booleans())
+def test_answers_mean_the_same_whole_and_byte_by_byte(drawn: list[list[Any]], with_message: bool) -> None:
+    """Only whole ones take the short way, once the connection knows the trailers of success."""
+    usual = [OPENING, MESSAGE]
+    ending = [MESSAGE, NEWEST_STATUS] if with_message else [NEWEST_STATUS]
+    answers = [[*usual, SUCCESS], [*usual, NEWEST_STATUS], *([*each, *ending] for each in drawn)]
+    data = b"".join(
+        frames.frame(kind, flags, 2 * number + 1, payload)
+        for number, answer in enumerate(answers)
+        for kind, flags, payload in answer
+    )
+
+    def heard(size: int) -> list[bytes | RpcError]:
+        connection = ClientConnection(Mock(), 10, 10)
+        found: list[bytes | RpcError] = []
+        for _ in answers:
+            connection.begin(UnaryCall(connection, PUT, None, found.append), b"", b"")
+        for start in range(0, len(data), size):
+            connection.data_received(data[start : start + size])
+        assert len(found) == len(answers)
+        return found
+
+    assert heard(len(data)) == heard(1)

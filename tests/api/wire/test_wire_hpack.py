@@ -7,7 +7,7 @@ from typing import Any
 import hpack
 import pytest
 from gauntlet.api.wire.frames import ConnectionFault, ErrorCode
-from gauntlet.api.wire.hpack_cache import HeaderDecoder, encode_headers
+from gauntlet.api.wire.hpack_cache import HeaderDecoder, HeaderTable, encode_headers
 from gauntlet.api.wire.hpack_decoder import HpackDecoder, HpackFault, ListTooLarge
 from hypothesis import given
 from hypothesis import strategies as st
@@ -155,3 +155,13 @@ def test_the_static_table_is_the_librarys() -> None:
     assert HpackDecoder(1 << 16).decode(block) == list(hpack.Decoder().decode(block, raw=True))
     with pytest.raises(HpackFault):
         HpackDecoder(1 << 16).decode(bytes([0x80 | 62]))
+
+
+@given(st.lists(FIELDS, max_size=5), st.sampled_from([0, 100, 400, 4096]))
+def test_fields_that_enter_the_peers_table_keep_their_meaning(lists: list[Any], room: int) -> None:
+    table, peer = HeaderTable(room), hpack.Decoder()
+    peer.header_table_size = room
+    for fields in [each for each in lists for _ in range(3)] * 2:
+        encoded = [(name.encode(), value.encode()) for name, value in fields]
+        block = table.blocks.get(str(fields)) or table.encode(str(fields), encoded)
+        assert list(peer.decode(block)) == fields

@@ -1,7 +1,8 @@
 """The load generator beside others that people trust, in turns on one member.
 
 It wants a machine that does nothing else; the tool `h2load` is in Debian's package nghttp2-client, and etcd's
-own is built by Go.
+own is built by Go. That one takes about as much CPU as the server, and on two cores measures a fifth to a
+third less than h2load. So it is compared behind a slow link, where nobody waits for a core.
 """
 
 from __future__ import annotations
@@ -21,12 +22,14 @@ from gauntlet.harness.bench.generator import Job
 from gauntlet.harness.bench.generators import Generators
 from gauntlet.harness.bench.loads import PUT, Sizes
 from gauntlet.harness.targets import TargetOptions, create_target
+from gauntlet.harness.targets.links import Toxic
 from gauntlet.harness.tools.cache import ToolError
 from gauntlet.harness.tools.find import find_benchmark
+from gauntlet.harness.toxiproxy.toxics import UPSTREAM
 
 pytestmark = [pytest.mark.upstream, pytest.mark.slow]
 
-TURNS = 7
+TURNS = 11
 SECONDS = 1.0  # of a turn
 AGREEMENT = 0.1
 CONNECTIONS = 10
@@ -73,8 +76,12 @@ def etcds(_folder: Path) -> Tool:
 
 
 @pytest.mark.parametrize("store", ["reference", "etcd:3.7.4"])
-@pytest.mark.parametrize(("find", "callers"), [(h2load, 10), (h2load, 1000), (etcds, 10)])
-def test_it_agrees(find: Callable[[Path], Tool], callers: int, store: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("find", "callers", "delay_ms"), [(h2load, 10, 0), (h2load, 1000, 0), (etcds, 10, 20)]
+)
+def test_it_agrees(
+    find: Callable[[Path], Tool], callers: int, delay_ms: int, store: str, tmp_path: Path
+) -> None:
     if (busy := psutil.cpu_percent(interval=1.0)) > 20:  # the load average would remember the last case
         pytest.skip(f"this machine has other work to do: it is {busy:.0f} % busy")
     tool = find(tmp_path)
@@ -84,14 +91,18 @@ def test_it_agrees(find: Callable[[Path], Tool], callers: int, store: str, tmp_p
         """There is nothing to prepare."""
 
     async def run() -> None:
-        options = TargetOptions(tmp_path / "members", nodes=1, proxied=False)
+        options = TargetOptions(tmp_path / "members", nodes=1, proxied=bool(delay_ms))
         async with create_target(store, options) as target, Generators(1, tmp_path) as generators:
-            address = target.members["m1"].direct
+            if delay_ms:
+                slow = Toxic("latency", UPSTREAM, {"latency": delay_ms})
+                await target.links.poison("delay", target.links.all(), [slow])
+            address = target.members["m1"].endpoint
             job = Job("put", SIZES, (address,), None, CONNECTIONS, callers)
             for _ in range(TURNS):
                 ours.append((await generators.measure(job, SECONDS, ready)).rate)
                 theirs.append(await asyncio.to_thread(tool, address, callers, int(ours[-1] * SECONDS)))
 
     asyncio.run(run())
-    print(f"puts a second, {callers} in flight: ours {ours}, theirs {theirs}")
-    assert median(ours) == pytest.approx(median(theirs), rel=AGREEMENT)
+    ratio = median(one / other for one, other in zip(ours, theirs, strict=True))
+    print(f"{ratio:.2f}: puts a second, {callers} in flight: ours {ours}, theirs {theirs}")
+    assert ratio == pytest.approx(1, abs=AGREEMENT)

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from gauntlet.harness import cli
 from gauntlet.harness.bench.cells import Cell, climb, in_order
-from gauntlet.harness.bench.generator import encoded
+from gauntlet.harness.bench.generator import encoded, histogram
 from gauntlet.harness.bench.page import as_html
 from gauntlet.harness.bench.plan import BenchPlan, split_target
 from gauntlet.harness.bench.results import PERCENTILES, Results, Sample, regressions
@@ -107,8 +107,7 @@ def test_a_file_holds_everything(tmp_path: Path) -> None:
     found.save(tmp_path / "saved.json")
     again = Results.load(tmp_path / "saved.json")
     assert again == found
-    assert again.latencies(CLOSED, "a").get_total_count() == 20
-    assert again.latencies(CLOSED, "a").get_value_at_percentile(99) == 1000
+    assert histogram(again.of(CLOSED, "a")[0].latencies).get_value_at_percentile(99) == 1000
 
 
 def test_the_table_fits_the_terminal() -> None:

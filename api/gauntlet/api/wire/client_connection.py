@@ -9,7 +9,8 @@ Rules:
 2. A stream's window is opened again as its messages arrive, unless WINDOW bytes of them wait for a reader.
 3. While calls are open, a connection that was silent for `ping_seconds` is pinged, and given up when it stays
    silent for `pong_seconds` more. With `ping_idle`, this goes on after the last call.
-4. What a connection sends in one turn of the event loop is one write, but for long messages.
+4. What a connection sends in one turn of the event loop is one write, but for long messages. What answers
+   bring about leaves as soon as all of them are read.
 """
 
 from __future__ import annotations
@@ -23,9 +24,19 @@ from urllib.parse import unquote_to_bytes
 
 from gauntlet.api.errors import Code, RpcError, classify
 from gauntlet.api.wire import frames
-from gauntlet.api.wire.frames import ConnectionFault, ErrorCode, Setting
-from gauntlet.api.wire.hpack_cache import FORGET_TABLE, encode_headers
-from gauntlet.api.wire.hpack_decoder import TABLE_BYTES, HpackDecoder, HpackFault, ListTooLarge
+from gauntlet.api.wire.frames import (
+    DATA,
+    END_HEADERS,
+    END_STREAM,
+    HEAD,
+    HEADER_SIZE,
+    HEADERS,
+    ConnectionFault,
+    ErrorCode,
+    Setting,
+)
+from gauntlet.api.wire.hpack_cache import FORGET_TABLE, HeaderTable, encode_headers
+from gauntlet.api.wire.hpack_decoder import TABLE_BYTES, Field, HpackDecoder, HpackFault, ListTooLarge
 from gauntlet.api.wire.origin import Origin
 
 RECONNECT_SECONDS = 0.2  # after a dial that failed
@@ -37,6 +48,8 @@ CACHED_BLOCKS = 256
 Metadata = Sequence[tuple[str, str]]
 
 _PREFIX = Struct(">BI")
+_DATA_HEAD = Struct(">IBIBI")  # of a frame, and of the one message in it
+_TRAILERS = END_HEADERS | END_STREAM  # their usual flags
 _LAST_STREAM = frames.STREAM_MASK - 1
 # "gRPC over HTTP2", the table of HTTP/2 error codes; what is not in it is INTERNAL.
 _RESET_CODES: dict[int, Code] = {
@@ -93,9 +106,9 @@ class Transport(Protocol):
     def get_extra_info(self, name: str, /) -> object: ...
 
 
-def request_head(origin: Origin, path: str, timeout: float | None, metadata: Metadata) -> bytes:
-    """The header block that begins a call; `timeout` in seconds."""
-    fields = [
+def request_fields(origin: Origin, path: str) -> list[Field]:
+    """What every call of a method begins with."""
+    return [
         (b":method", b"POST"),
         (b":scheme", b"https" if origin.scheme.endswith("s") else b"http"),
         (b":path", path.encode()),
@@ -104,6 +117,11 @@ def request_head(origin: Origin, path: str, timeout: float | None, metadata: Met
         (b"content-type", b"application/grpc"),
         (b"user-agent", b"etcd-gauntlet"),
     ]
+
+
+def request_head(origin: Origin, path: str, timeout: float | None, metadata: Metadata) -> bytes:
+    """The header block that begins a call; `timeout` in seconds."""
+    fields = request_fields(origin, path)
     if timeout is not None:
         ms = max(1, math.ceil(timeout * 1000))
         fields.append((b"grpc-timeout", b"%dm" % ms if ms < 10**8 else b"%dS" % (ms // 1000)))
@@ -149,10 +167,6 @@ class _Call:
         self._ended = False
         self._timer = None if timeout is None else connection.loop.call_later(timeout, self._expire)
 
-    @property
-    def all_sent(self) -> bool:
-        return self.half_closed and not self.pending
-
     def cancel(self) -> None:
         """End the call, if it is still going on."""
         self.reset(RpcError(Code.CANCELLED, "the stream is closed"))
@@ -178,12 +192,16 @@ class _Call:
     # What the connection calls.
 
     def data_received(self, data: bytes) -> None:
+        """The content of a DATA frame. Each kind of call makes messages of it in its own way."""
         raise NotImplementedError
 
     def written(self) -> None:
         """Nothing is pending any more."""
 
     def headers_received(self, fields: dict[bytes, bytes], ended: bool) -> None:
+        if ended and fields.get(b"grpc-status") == b"0":
+            self.end(RpcError(Code.INTERNAL, "an answer that is cut short") if self._partial else None)
+            return
         status = fields.get(b":status", b"200")
         if status != b"200" and b"grpc-status" not in fields:
             code = _HTTP_CODES.get(status, Code.UNKNOWN)
@@ -196,9 +214,6 @@ class _Call:
 
     def _end_with(self, trailers: dict[bytes, bytes]) -> None:
         given = trailers.get(b"grpc-status", b"")
-        if given == b"0":
-            self.end(RpcError(Code.INTERNAL, "an answer that is cut short") if self._partial else None)
-            return
         text = unquote_to_bytes(trailers.get(b"grpc-message", b"")).decode("utf-8", "replace")
         if not given.isdigit():
             self.end(RpcError(Code.UNKNOWN, "the server ended the call without a status"))
@@ -215,16 +230,23 @@ class _Call:
 class UnaryCall(_Call):
     """One request, one answer, which `done` gets, or what went wrong."""
 
-    __slots__ = ("_answer", "_done")
+    __slots__ = ("_answer", "_done", "heard")
 
     def __init__(
         self, connection: ClientConnection, path: str, timeout: float | None, done: Answered
     ) -> None:
-        super().__init__(connection, path, timeout)
+        _Call.__init__(self, connection, path, timeout)
         self._answer: bytes | None = None
         self._done = done
+        self.heard = False  # any DATA
+
+    def succeed(self, answer: bytes) -> None:
+        """In place of `data_received` and `end`, where all comes at once."""
+        _Call.end(self, None)
+        self._done(answer)
 
     def data_received(self, data: bytes) -> None:
+        self.heard = True
         size = len(data)
         if self._partial:
             data = self._joined(data)
@@ -387,7 +409,11 @@ class ClientConnection:
         self._block: tuple[int, int, bytes] | None = None
         self._decoder = HpackDecoder(HEADER_LIST_BYTES)
         self._blocks: dict[bytes, dict[bytes, bytes]] = {}
+        self._openings: set[bytes] = set()  # those of them that only say that an answer begins
+        self._success = b""  # the last of them with the status OK
+        self.table = HeaderTable()  # the server's, of what we send
         self._forget_table = False
+        self._reading = False
         self._heard = 0.0
         self._timer: Timer | None = None
 
@@ -418,19 +444,34 @@ class ClientConnection:
 
     def begin(self, call: _Call, head: bytes, request: bytes | None = None) -> None:
         """With a request it is the only one."""
-        call.id = self._next_id
+        stream_id = call.id = self._next_id
         call.send_window = self._first_window
-        self._streams[call.id] = call
+        call.half_closed = request is not None
+        self._streams[stream_id] = call
         self._next_id += 2
         if self._next_id > _LAST_STREAM:
             self.takes_calls = False
         if self._forget_table:
             self._forget_table = False
             head = FORGET_TABLE + head
-        self.write(frames.header_frames(call.id, head, False, self._frame_size))
-        if request is not None:
-            call.half_closed = True
-            self.send(call, _PREFIX.pack(0, len(request)) + request, True)
+        if (
+            request is not None
+            and (size := len(request) + 5) + len(head) <= self._frame_size
+            and size <= self._send_window
+            and size <= self._first_window
+            and not self._blocked
+        ):  # as most: two frames that leave at once
+            self._send_window -= size
+            self.write(
+                HEAD.pack(len(head) << 8 | HEADERS, END_HEADERS, stream_id)
+                + head
+                + _DATA_HEAD.pack(size << 8 | DATA, END_STREAM, stream_id, 0, size - 5)
+                + request
+            )
+        else:
+            self.write(frames.header_frames(stream_id, head, False, self._frame_size))
+            if request is not None:
+                self.send(call, _PREFIX.pack(0, len(request)) + request, True)
         if self._timer is None:
             self._heard = self.loop.time()
             self._timer = self.loop.call_later(self._ping_seconds, self._check_silence)
@@ -453,7 +494,7 @@ class ClientConnection:
 
     def write(self, data: bytes) -> None:
         """Leaves with everything else of this turn."""
-        if not self._out:
+        if not (self._out or self._reading):
             self.loop.call_soon(self._flush)
         self._out.append(data)
 
@@ -472,7 +513,7 @@ class ClientConnection:
         ):
             self._send_window -= size
             stream.send_window -= size
-            self.write(frames.frame(frames.DATA, frames.END_STREAM if end else 0, stream.id, data))
+            self.write(frames.frame(DATA, END_STREAM if end else 0, stream.id, data))
             return
         stream.pending += data
         stream.pending_end = end
@@ -486,7 +527,8 @@ class ClientConnection:
 
     def _drop(self, stream: _Call) -> None:
         self._streams.pop(stream.id, None)
-        self._waiting.pop(stream, None)
+        if self._waiting:
+            self._waiting.pop(stream, None)
         if self._ended is not None and not self._ended.done():
             self._ended.set_result(None)
         if not self._streams and not self.takes_calls:
@@ -509,7 +551,7 @@ class ClientConnection:
             self._send_window -= size
             stream.send_window -= size
             last = stream.pending_end and not stream.pending
-            self.write(frames.frame(frames.DATA, frames.END_STREAM if last else 0, stream.id, piece))
+            self.write(frames.frame(DATA, END_STREAM if last else 0, stream.id, piece))
             self._flush()  # so that the transport can say stop
             if stream.pending:
                 waiting[stream] = None
@@ -546,32 +588,58 @@ class ClientConnection:
         self._heard = self.loop.time()
         if self._buffer:
             data = self._buffer + data
-        position = 0
+        self._reading = True
         try:
-            while len(data) - position >= frames.HEADER_SIZE:
-                word, flags, stream_id = frames.HEAD.unpack_from(data, position)
-                if word >> 8 > frames.DEFAULT_FRAME_SIZE:
-                    raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "frame larger than allowed")
-                start = position + frames.HEADER_SIZE
-                position = start + (word >> 8)
-                if position > len(data):
-                    position = start - frames.HEADER_SIZE
-                    break
-                self._frame(word & 0xFF, flags, stream_id & frames.STREAM_MASK, data[start:position])
+            self._buffer = data[self._frames(data) :]
         except ConnectionFault as fault:
             self.write(frames.goaway(0, fault.code))
             self.close(RpcError(Code.INTERNAL, f"the server broke HTTP/2: {fault}"))
-            return
-        self._buffer = data[position:]
+        finally:
+            self._reading = False
+            self._flush()
 
     # Receiving.
 
+    def _frames(self, data: bytes) -> int:
+        """Acts on the whole frames in `data`, and returns where they end."""
+        position, size, unpack = 0, len(data), HEAD.unpack_from
+        while (start := position + HEADER_SIZE) <= size:
+            word, flags, stream_id = unpack(data, position)
+            length, kind = word >> 8, word & 0xFF
+            if length > frames.DEFAULT_FRAME_SIZE:
+                raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "frame larger than allowed")
+            if (stop := start + length) > size:
+                break
+            position = stop
+            if self._block is not None and kind != frames.CONTINUATION:
+                raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "header block interrupted")
+            if kind == DATA:
+                self._unreported += length
+                if flags or (position := self._whole_answer(stream_id, data, start, stop)) == stop:
+                    self._data(stream_id & frames.STREAM_MASK, flags, data[start:stop])
+            elif kind != HEADERS or flags != END_HEADERS or data[start:stop] not in self._openings:
+                self._frame(kind, flags, stream_id & frames.STREAM_MASK, data[start:stop])
+        if self._unreported >= CONNECTION_WINDOW // 2:
+            self.write(frames.window_update(0, self._unreported))
+            self._unreported = 0
+        return position
+
+    def _whole_answer(self, stream_id: int, data: bytes, start: int, stop: int) -> int:
+        """The usual end of a unary call: its one message lies between `start` and `stop`, and the trailers of
+        success follow. Returns where they end. For anything else it does nothing, and returns `stop`."""
+        call, success = self._streams.get(stream_id), self._success
+        if type(call) is not UnaryCall or call.heard or call.pending or not success or stop - start < 5:
+            return stop
+        trailers = HEAD.pack(len(success) << 8 | HEADERS, _TRAILERS, stream_id) + success
+        end = stop + len(trailers)
+        if data[stop:end] != trailers or _PREFIX.unpack_from(data, start) != (0, stop - start - 5):
+            return stop
+        self._drop(call)
+        call.succeed(data[start + 5 : stop])
+        return end
+
     def _frame(self, kind: int, flags: int, stream_id: int, payload: bytes) -> None:
-        if self._block is not None and kind != frames.CONTINUATION:
-            raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "header block interrupted")
-        if kind == frames.DATA:
-            self._data(stream_id, flags, payload)
-        elif kind == frames.HEADERS:
+        if kind == HEADERS:
             fragment = frames.unpad(payload, flags)
             if flags & frames.PRIORITY_FLAG:
                 fragment = fragment[5:]
@@ -580,7 +648,7 @@ class ClientConnection:
             if self._block is None or self._block[0] != stream_id:
                 raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "CONTINUATION out of place")
             _, first_flags, begun = self._block
-            self._headers(stream_id, first_flags | flags & frames.END_HEADERS, begun + payload)
+            self._headers(stream_id, first_flags | flags & END_HEADERS, begun + payload)
         elif kind == frames.SETTINGS:
             if not flags & frames.ACK:
                 self._settings(payload)
@@ -595,19 +663,15 @@ class ClientConnection:
             self._goaway(payload)
 
     def _data(self, stream_id: int, flags: int, payload: bytes) -> None:
-        self._unreported += len(payload)
-        if self._unreported >= CONNECTION_WINDOW // 2:
-            self.write(frames.window_update(0, self._unreported))
-            self._unreported = 0
         stream = self._streams.get(stream_id)
         if stream is not None:
-            stream.data_received(frames.unpad(payload, flags))
-            if flags & frames.END_STREAM:
+            stream.data_received(frames.unpad(payload, flags) if flags else payload)
+            if flags & END_STREAM:
                 self._drop(stream)
                 stream.end(RpcError(Code.INTERNAL, "the server ended the call without a status"))
 
     def _headers(self, stream_id: int, flags: int, block: bytes) -> None:
-        if not flags & frames.END_HEADERS:
+        if not flags & END_HEADERS:
             if len(block) > HEADER_LIST_BYTES:
                 raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "header block too large")
             self._block = (stream_id, flags, block)
@@ -619,9 +683,9 @@ class ClientConnection:
         stream = self._streams.get(stream_id)
         if stream is None:
             return
-        ended = bool(flags & frames.END_STREAM)
+        ended = flags & END_STREAM != 0
         if ended:
-            if stream.all_sent:
+            if stream.half_closed and not stream.pending:
                 self._drop(stream)
             else:
                 self.forget(stream, ErrorCode.CANCEL)
@@ -634,8 +698,14 @@ class ClientConnection:
             raise ConnectionFault(ErrorCode.COMPRESSION_ERROR, f"header block: {error}") from None
         if self._decoder.changed or len(self._blocks) >= CACHED_BLOCKS:
             self._blocks.clear()  # what a block means depends on the table
+            self._openings.clear()
+            self._success = b""
         if not self._decoder.changed:
             self._blocks[block] = fields
+            if fields.get(b":status") == b"200":
+                self._openings.add(block)
+            elif fields.get(b"grpc-status") == b"0":
+                self._success = block
         return fields
 
     def _settings(self, payload: bytes) -> None:
@@ -651,6 +721,7 @@ class ClientConnection:
                 self._most_streams = value
             elif name == Setting.HEADER_TABLE_SIZE and value < TABLE_BYTES:
                 self._forget_table = True
+                self.table = HeaderTable(0)
         self.write(frames.SETTINGS_ACK)
         if not self.settled.done():
             self.takes_calls = True

@@ -1,4 +1,4 @@
-"""Header blocks: decoding behind a cache of whole blocks, and stateless encoding.
+"""Header blocks: decoding behind a cache of whole blocks, and encoding.
 
 Decoding. A client sends nearly the same header block with every call, and once its entries are in the dynamic
 table, exactly the same bytes. So a decoded block is kept under its bytes, under these rules:
@@ -11,8 +11,9 @@ table, exactly the same bytes. So a decoded block is kept under its bytes, under
 
 Both caches are bounded in entries and in the size of what they keep.
 
-Encoding never touches the client's dynamic table: every field is either an entry of the static table or a
-literal without indexing, so the same response is the same bytes on every connection.
+A server's encoding never touches the client's dynamic table: every field is an entry of the static table or
+a literal without indexing, so the same response is the same bytes on every connection. A client that makes
+very many calls enters their fields into the server's table, as other clients do (`HeaderTable`).
 """
 
 from __future__ import annotations
@@ -21,7 +22,14 @@ from collections.abc import Iterable
 from typing import Any
 
 from gauntlet.api.wire.frames import ConnectionFault, ErrorCode
-from gauntlet.api.wire.hpack_decoder import Field, HpackDecoder, HpackFault, ListTooLarge
+from gauntlet.api.wire.hpack_decoder import (
+    FIRST_DYNAMIC,
+    TABLE_BYTES,
+    Field,
+    HpackDecoder,
+    HpackFault,
+    ListTooLarge,
+)
 
 CACHED_BLOCKS = 256
 CACHED_BLOCK_BYTES = 2048
@@ -234,6 +242,35 @@ def encode_headers(fields: Iterable[tuple[bytes, bytes]]) -> bytes:
             block += b"\0" + _integer(len(name), 7, 0) + name
         block += _integer(len(value), 7, 0) + value
     return bytes(block)
+
+
+class HeaderTable:
+    """The peer's dynamic table, of `room` bytes. It is only filled: what finds no room stays a literal."""
+
+    def __init__(self, room: int = TABLE_BYTES) -> None:
+        self._room = room
+        self._entries: list[Field] = []  # newest first
+        self.blocks: dict[str, bytes] = {}
+        """By the names given to `encode`, valid in the present state of the table. Look here first."""
+
+    def encode(self, name: str, fields: Iterable[Field]) -> bytes:
+        """A block that must be sent, and before the next."""
+        block, before = b"", self._room
+        for field in fields:
+            size = 32 + sum(map(len, field))
+            if field in self._entries:
+                block += _integer(FIRST_DYNAMIC + self._entries.index(field), 7, 0x80)
+            elif size <= self._room:
+                self._room -= size
+                self._entries.insert(0, field)
+                block += b"\x40" + b"".join(_integer(len(part), 7, 0) + part for part in field)
+            else:
+                block += encode_headers([field])
+        if self._room == before:
+            self.blocks[name] = block
+        else:
+            self.blocks.clear()
+        return block
 
 
 FORGET_TABLE = b"\x20"

@@ -37,7 +37,7 @@ _APPENDIX_A = (
     b"|set-cookie|strict-transport-security|transfer-encoding|user-agent|vary|via|www-authenticate"
 )
 _STATIC = tuple(entry.partition(b"=")[::2] for entry in _APPENDIX_A.split(b"|"))
-_FIRST_DYNAMIC = len(_STATIC)
+FIRST_DYNAMIC = len(_STATIC)
 
 Field = tuple[bytes, bytes]
 
@@ -85,8 +85,8 @@ class HpackDecoder:
                 index = first & 0x7F
                 if index == 0x7F:
                     index, position = _integer(block, position, index)
-                if index >= _FIRST_DYNAMIC:
-                    field = entries[index - _FIRST_DYNAMIC]
+                if index >= FIRST_DYNAMIC:
+                    field = entries[index - FIRST_DYNAMIC]
                 elif index:
                     field = _STATIC[index]
                 else:
@@ -106,10 +106,10 @@ class HpackDecoder:
                     index, position = _integer(block, position, index)
                 if index == 0:
                     name, position = _string(block, position)
-                elif index < _FIRST_DYNAMIC:
+                elif index < FIRST_DYNAMIC:
                     name = _STATIC[index][0]
                 else:
-                    name = entries[index - _FIRST_DYNAMIC][0]
+                    name = entries[index - FIRST_DYNAMIC][0]
                 value, position = _string(block, position)
                 field = (name, value)
                 if first & 0x40:

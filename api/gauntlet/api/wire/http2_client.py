@@ -26,11 +26,13 @@ from gauntlet.api.wire.client_connection import (
     Metadata,
     UnaryCall,
     dial_failure,
+    request_fields,
     request_head,
 )
 from gauntlet.api.wire.origin import Origin
 
 CONNECT_SECONDS = 2.0
+READ_BYTES = 64 << 10
 PING_SECONDS, PONG_SECONDS = 10.0, 5.0
 
 CLOSED = RpcError(Code.CANCELLED, "the client is closed", definite=True)
@@ -94,7 +96,9 @@ class Http2Channel:
             raise NO_CONNECTION.fresh()
         if connection.full:
             raise RpcError(Code.RESOURCE_EXHAUSTED, "too many calls for one connection", definite=True)
-        connection.begin(UnaryCall(connection, path, None, done), self._head(path, None, ()), request)
+        table = connection.table
+        head = table.blocks.get(path) or table.encode(path, request_fields(self._origin, path))
+        connection.begin(UnaryCall(connection, path, None, done), head, request)
 
     async def stream(self, path: str, timeout: float | None = None, metadata: Metadata = ()) -> ClientStream:
         """Open a call; `timeout` is for the whole of it."""
@@ -193,11 +197,19 @@ class Http2Channel:
             )
 
 
-class _Connection(ClientConnection, asyncio.Protocol):
+class _Connection(ClientConnection, asyncio.BufferedProtocol):
     """A connection that asyncio drives, on which several tasks may wait for room."""
 
     def __init__(self, ping_seconds: float, pong_seconds: float, ping_idle: bool) -> None:
         super().__init__(asyncio.get_running_loop(), ping_seconds, pong_seconds, ping_idle)
+        # Without one asyncio takes 256 KiB for each read, which may cost three more system calls.
+        self._received = memoryview(bytearray(READ_BYTES))
+
+    def get_buffer(self, sizehint: int) -> memoryview:
+        return self._received
+
+    def buffer_updated(self, nbytes: int) -> None:
+        self.data_received(self._received[:nbytes].tobytes())
 
     async def wait_for_end(self) -> None:
         """Until a call ends, or all do with the connection."""

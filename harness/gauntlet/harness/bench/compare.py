@@ -219,7 +219,8 @@ class _Visit:
         except (RpcError, TimeoutError) as error:
             raise BenchError(f"{load}: {error or 'no connection'}") from error
         if ended := _processes(target):
-            figures["cpu"] = sum(cpu - began.get(pid, (0, 0))[0] for pid, (cpu, _) in ended.items()) * 1e6
+            seconds = sum(cpu - began.get(pid, (0, 0))[0] for pid, (cpu, _) in ended.items())
+            figures["cpu"] = figures.get("cpu", 0.0) + seconds * 1e6
             figures["memory"] = sum(memory for _, memory in ended.values()) / 1e6
         cell = cell_of(load, self._nodes, sizes)
         self.samples.append(Sample(cell, self._name, self._round, figures))

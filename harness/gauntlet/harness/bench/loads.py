@@ -22,6 +22,7 @@ from gauntlet.api.messages import v3lockpb
 from gauntlet.api.wire.client_connection import ClientStream
 from gauntlet.api.wire.http2_client import Http2Channel
 from gauntlet.harness.bench.loops import Answer, Calls, Operation
+from google.protobuf.message import Message
 
 PUT: Final = "/etcdserverpb.KV/Put"
 RANGE: Final = "/etcdserverpb.KV/Range"
@@ -100,32 +101,49 @@ class Load(Described):
         return self.of.key(self.random.randrange(self.of.keys))
 
 
-class Put(Load):
+class _OneRequest(Load):
+    """Always the same, but for the number in its key. It is encoded once."""
+
+    def __init__(self, sizes: Sizes) -> None:
+        super().__init__(sizes)
+        self._path, request = self.request(sizes.key(0))
+        before, _, self._after = request.SerializeToString().partition(sizes.key(0))
+        self._before = before + sizes.prefix
+
+    def request(self, key: bytes) -> tuple[str, Message]:
+        """With its path."""
+        raise NotImplementedError
+
+    def operation(self) -> Operation:
+        yield self._path, b"%s%08d%s" % (self._before, int(self.random.random() * self.of.keys), self._after)
+
+
+class Put(_OneRequest):
     """One key is written."""
 
-    def operation(self) -> Operation:
-        yield PUT, pb.PutRequest(key=self.a_key(), value=self.value).SerializeToString()
+    def request(self, key: bytes) -> tuple[str, Message]:
+        return PUT, pb.PutRequest(key=key, value=self.value)
 
 
-class Range(Load):
+class Range(_OneRequest):
     """One key is read, linearizably."""
 
-    def operation(self) -> Operation:
-        yield RANGE, pb.RangeRequest(key=self.a_key()).SerializeToString()
+    def request(self, key: bytes) -> tuple[str, Message]:
+        return RANGE, pb.RangeRequest(key=key)
 
 
-class Serializable(Load):
+class Serializable(_OneRequest):
     """One key is read from the member that is asked, without a look at the others."""
 
-    def operation(self) -> Operation:
-        yield RANGE, pb.RangeRequest(key=self.a_key(), serializable=True).SerializeToString()
+    def request(self, key: bytes) -> tuple[str, Message]:
+        return RANGE, pb.RangeRequest(key=key, serializable=True)
 
 
-class Range100(Load):
+class Range100(_OneRequest):
     """A hundred keys are read, linearizably."""
 
-    def operation(self) -> Operation:
-        yield RANGE, pb.RangeRequest(key=self.a_key(), range_end=self.of.end, limit=100).SerializeToString()
+    def request(self, key: bytes) -> tuple[str, Message]:
+        return RANGE, pb.RangeRequest(key=key, range_end=self.of.end, limit=100)
 
 
 class Pages(Load):

@@ -19,6 +19,7 @@ from collections import Counter
 from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from math import inf
 from typing import Final, Protocol
 
 from gauntlet.api.errors import RpcError
@@ -102,82 +103,87 @@ class Loop:
         """callers: of a closed loop, spread over `calls`. rate: operations a second of an open one, on
         `calls` in turn. `over` is called when nothing is under way and nothing more will be."""
         self.tally = Tally(window, bool(rate))
-        self._operation = operation
+        self.operation = operation
+        self.scheduler = scheduler
+        self.under_way: set[_Caller] = set()
+        self.again_until = -inf if rate else window.end  # when callers make no next operation any more
         self._calls = calls
-        self._scheduler = scheduler
         self._window = window
         self._over = over
         self._rate = rate
         self._started = 0
-        self._under_way: dict[int, float] = {}  # number -> from when its time counts
         if rate:
             scheduler.call_at(window.start, self._due)
         for number in range(callers):
-            scheduler.call_at(window.start, partial(self._again, calls[number % len(calls)]))
-        scheduler.call_at(window.end, self._check)
+            scheduler.call_at(window.start, partial(self.add_caller, calls[number % len(calls)]))
+        scheduler.call_at(window.end, self.check)
 
     def give_up(self) -> None:
         """Nobody waits any longer for what is under way."""
-        now = self._scheduler.time()
-        for planned in self._under_way.values():
-            self.tally.unanswered(planned, now)
-        self._under_way.clear()
+        now = self.scheduler.time()
+        for caller in self.under_way:
+            self.tally.unanswered(caller.planned, now)
+        self.under_way.clear()
+
+    def add_caller(self, calls: Calls) -> None:
+        if (now := self.scheduler.time()) < self.again_until:
+            _Caller(self, calls, now)
+
+    def check(self) -> None:
+        if not self.under_way and self.scheduler.time() >= self._window.end:
+            self._over()
 
     def _due(self) -> None:
         """Starts what should have left by now, `_started` telling how much has."""
-        window, now = self._window, self._scheduler.time()
+        window, now = self._window, self.scheduler.time()
         while (planned := window.start + self._started / self._rate) <= now and planned < window.end:
-            if len(self._under_way) >= MOST:
+            if len(self.under_way) >= MOST:
                 self.tally.errors[NOT_SENT] += 1
                 return
-            self._start(planned, self._calls[self._started % len(self._calls)])
+            _Caller(self, self._calls[self._started % len(self._calls)], planned)
+            self._started += 1
         if planned < window.end:
-            self._scheduler.call_at(planned, self._due)
+            self.scheduler.call_at(planned, self._due)
 
-    def _again(self, calls: Calls) -> None:
-        """A caller's next operation."""
-        if (now := self._scheduler.time()) < self._window.end:
-            self._start(now, calls)
 
-    def _check(self) -> None:
-        if not self._under_way and self._scheduler.time() >= self._window.end:
-            self._over()
+class _Caller:
+    """Makes an operation, whose time counts from `planned`; in a closed loop more, until one fails."""
 
-    def _start(self, planned: float, calls: Calls) -> None:
-        number = self._started
-        self._started += 1
-        self._under_way[number] = planned
-        steps = self._operation()
+    __slots__ = ("_calls", "_loop", "_steps", "planned")
 
-        def answered(answer: Answer) -> None:
-            if isinstance(answer, RpcError):
-                self._ended(number, calls, f"{answer.code.name}: {answer.message}")
-                return
-            try:
-                path, request = steps.send(answer)
-            except StopIteration:
-                self._ended(number, calls, "")
-                return
-            self._send(calls, path, request, answered)
+    def __init__(self, loop: Loop, calls: Calls, planned: float) -> None:
+        self.planned = planned
+        self._loop = loop
+        self._calls = calls
+        self._steps = loop.operation()
+        loop.under_way.add(self)
+        self._send(next(self._steps))
 
-        path, request = next(steps)
-        self._send(calls, path, request, answered)
-
-    def _send(self, calls: Calls, path: str, request: bytes, answered: Callable[[Answer], None]) -> None:
+    def _send(self, step: tuple[str, bytes]) -> None:
         try:
-            calls.call(path, request, answered)
+            self._calls.call(step[0], step[1], self._answered)
         except RpcError as error:
-            self._scheduler.call_at(self._scheduler.time(), partial(answered, error))
+            scheduler = self._loop.scheduler
+            scheduler.call_at(scheduler.time(), partial(self._answered, error))
 
-    def _ended(self, number: int, calls: Calls, error: str) -> None:
-        planned = self._under_way.pop(number, None)
-        if planned is None:  # given up
+    def _answered(self, answer: Answer) -> None:
+        loop = self._loop
+        if self not in loop.under_way:  # given up
             return
-        now = self._scheduler.time()
-        self.tally.ended(planned, now, error)
-        if not self._rate:
-            if error:
-                self._scheduler.call_at(now + REST, partial(self._again, calls))
-            else:
-                self._again(calls)
-        self._check()
+        now = loop.scheduler.time()
+        if isinstance(answer, bytes):
+            try:
+                self._send(self._steps.send(answer))
+                return
+            except StopIteration:
+                loop.tally.ended(self.planned, now)
+            if now < loop.again_until:
+                self.planned, self._steps = now, loop.operation()
+                self._send(next(self._steps))
+                return
+        else:
+            loop.tally.ended(self.planned, now, f"{answer.code.name}: {answer.message}")
+            if now < loop.again_until:
+                loop.scheduler.call_at(now + REST, partial(loop.add_caller, self._calls))
+        loop.under_way.remove(self)
+        loop.check()

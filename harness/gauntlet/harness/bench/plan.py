@@ -52,6 +52,8 @@ class BenchPlan:
             least = 0 if field.name in ("delay", "seed") else 1 if field.name != "seconds" else 0.01
             if any(not least <= number < math.inf for number in numbers):
                 raise BenchPlanError(f"{option(field.name)} must be at least {least:g}, not {min(numbers):g}")
+        if max(self.keys) > 10**8:  # their numbers have eight digits
+            raise BenchPlanError("--keys must be at most 100000000")
         if self.to not in (LEADER, SPREAD):
             raise BenchPlanError(f"--to takes leader or spread, not {self.to!r}")
         if unknown := sorted(set(self.rates_for.split(",")) - {ALL, *self.loads}):

@@ -14,9 +14,7 @@ from statistics import median
 from typing import Any, Final, NamedTuple, Self
 
 from gauntlet.harness.bench.cells import Cell
-from gauntlet.harness.bench.generator import histogram
 from gauntlet.harness.errors import HarnessError
-from hdrh.histogram import HdrHistogram
 
 FORMAT: Final = 1
 PERCENTILES: Final = {"p50": 50.0, "p99": 99.0, "p99.9": 99.9, "max": 100.0}
@@ -118,13 +116,6 @@ class Results:
 
     def of(self, cell: Cell, target: str) -> list[Sample]:
         return [sample for sample in self.samples if sample.cell == cell and sample.target == target]
-
-    def latencies(self, cell: Cell, target: str) -> HdrHistogram:
-        """Of all rounds together."""
-        found = histogram()
-        for sample in self.of(cell, target):
-            found.decode_and_add(sample.latencies)
-        return found
 
     def figure(self, cell: Cell, target: str, name: str) -> Spread | None:
         values = [sample.figures[name] for sample in self.of(cell, target) if name in sample.figures]

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import shutil
-import sys
 import time
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack
-from pathlib import Path
 from random import Random
 from typing import ClassVar, Final
 
@@ -21,7 +20,6 @@ from gauntlet.harness.bench.loads import PUT, RANGE, Described, Sizes
 from gauntlet.harness.bench.meter import process_cost
 from gauntlet.harness.targets import PROCESS, Member, Target, TargetError
 from gauntlet.harness.targets.cluster import LocalMember
-from gauntlet.harness.targets.programs import Reference
 from gauntlet.harness.tasks import ended
 from gauntlet.harness.tools.spawn import spawn, tail
 from gauntlet.workloads.membership import cluster
@@ -58,7 +56,8 @@ class Timed(Described, ABC):
 
     @abstractmethod
     async def measure(self, target: Target, leader: Member, sizes: Sizes) -> dict[str, float]:
-        """Figures by their names in results.py, `seconds` among them. Leaves the cluster whole."""
+        """Figures by their names in results.py, `seconds` among them; `cpu` only of others than the
+        members. Leaves the cluster whole."""
 
 
 class Restart(Timed):
@@ -78,7 +77,7 @@ class Restore(Timed):
 
     @classmethod
     def possible(cls, target: Target) -> bool:
-        return all(isinstance(each, LocalMember) and _offline_tool(each) for each in target.members.values())
+        return all(isinstance(each, LocalMember) and each.runs.etcdutl for each in target.members.values())
 
     async def measure(self, target: Target, leader: Member, sizes: Sizes) -> dict[str, float]:
         members = [each for each in target.members.values() if isinstance(each, LocalMember)]
@@ -90,15 +89,15 @@ class Restore(Timed):
         for member in members:
             await member.kill()
             shutil.rmtree(member.plan.data)
-        begin, log = time.monotonic(), saved.with_name("restore.log")
+        begin, cpu, log = time.monotonic(), _children_cpu(), saved.with_name("restore.log")
         for member in members:
             flags = [flag for flag in member.plan.etcd_flags() if flag.partition("=")[0] in RESTORE_FLAGS]
-            if await spawn([*_offline_tool(member), "snapshot", "restore", str(saved), *flags], log).ended:
+            if await spawn([*member.runs.etcdutl, "snapshot", "restore", str(saved), *flags], log).ended:
                 raise TargetError(f"the snapshot cannot be restored: {' '.join(tail(log, 2))}")
             await member.restart()
         for member in members:
             await _until(member.is_healthy)
-        return {"seconds": time.monotonic() - begin}
+        return {"seconds": time.monotonic() - begin, "cpu": _children_cpu() - cpu}
 
 
 class Failover(Timed):
@@ -206,12 +205,10 @@ TIMED: Final[dict[str, type[Timed]]] = {
 }
 
 
-def _offline_tool(member: LocalMember) -> list[str]:
-    """What does etcdutl's work for its program; empty where there is none."""
-    if isinstance(member.runs, Reference):
-        return [sys.executable, "-m", "gauntlet.harness", "utl"]
-    beside = [Path(program).with_name("etcdutl") for program in member.runs.executable[:1]]
-    return [str(tool) for tool in beside if tool.exists()]
+def _children_cpu() -> float:
+    """Microseconds, of those that have ended."""
+    times = os.times()
+    return (times.children_user + times.children_system) * 1e6
 
 
 async def _snapshot(to: Http2Channel) -> AsyncIterator[bytes]:

@@ -74,6 +74,7 @@ class Program(ABC):
         self.name = name
         self.version = version
         self.executable: Sequence[str] = ()  # what takes etcd's arguments, if anything; known after `find`
+        self.etcdutl: Sequence[str] = ()  # the same for those of etcdutl
 
     @abstractmethod
     def find(self, say: Callable[[str], None]) -> None:
@@ -103,6 +104,7 @@ class Reference(Program):
     def __init__(self, mutant: str = "") -> None:
         super().__init__(REFERENCE)
         self.executable = [sys.executable, "-m", *((_MUTANTS, mutant) if mutant else (MODULE,))]
+        self.etcdutl = [sys.executable, "-m", "gauntlet.harness", "utl"]
 
     @property
     def release(self) -> tuple[int, int] | None:
@@ -130,6 +132,8 @@ class Etcd(Program):
     def find(self, say: Callable[[str], None]) -> None:
         found = find_etcd(self.name, say)
         self.executable, self.version = [str(found.path)], found.version
+        if (beside := found.path.with_name("etcdutl")).exists():
+            self.etcdutl = [str(beside)]
 
     def command(self, plan: MemberPlan) -> Sequence[str]:
         return [*self.executable, *plan.etcd_flags()]
