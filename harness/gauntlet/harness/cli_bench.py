@@ -68,7 +68,7 @@ def bench(
 
 def _measured(plan: BenchPlan, place: Path) -> Results:
     with answered_by(interrupted), TemporaryDirectory(prefix="gauntlet-bench-", dir=place) as directory:
-        return asyncio.run(Comparison(plan, Path(directory), _say).run())
+        return asyncio.run(Comparison(plan, Path(directory).resolve(), _say).run())
 
 
 def _judge(before: Results, now: Results, threshold: float) -> int:

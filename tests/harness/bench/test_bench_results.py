@@ -174,14 +174,17 @@ def test_what_cannot_be_is_said_before_anything_starts(
 
 
 @pytest.mark.chaos
-def test_a_comparison_from_the_command_line(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_comparison_from_the_command_line(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Two targets beside each other, and a past in which the second needed a hundredth of the first's CPU."""
     saved, page, past = (tmp_path / name for name in ("now.json", "page.html", "past.json"))
     first, second = "reference", "reference --snapshot-count=50"
     cell = Cell("put", 1, (("keys", 100), ("value_size", 256)), callers=10)
     results({first: {cell: {"cpu": [100.0]}}, second: {cell: {"cpu": [1.0]}}}).save(past)
     load = ["--load", "put,snapshot,restore", "--keys", "100", "--in-flight", "10", "--rates", "100"]
-    files = ["--save", str(saved), "--html", str(page), "--baseline", str(past), "--directory", str(tmp_path)]
+    files = ["--save", str(saved), "--html", str(page), "--baseline", str(past)]
+    monkeypatch.chdir(tmp_path)
     short = ["--rounds", "1", "--seconds", "0.3"]
     assert cli.call(["bench", "--target", first, "--target", second, *load, *files, *short]) == 1
 

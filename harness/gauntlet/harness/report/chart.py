@@ -65,6 +65,15 @@ def _panel(panel: Panel) -> list[str]:
     for value in _ticks(left, right):
         parts.append(f'<path d="M{x(value)} 0v{HEIGHT}" stroke="currentColor" stroke-opacity=".15"/>')
         parts.append(f'<text x="{x(value)}" y="{HEIGHT + 18}" text-anchor="middle">{_short(value)}</text>')
+    # The names stand in the corner that is furthest from all points.
+    corner_x, corner_y, anchor = max(
+        (
+            (across, up, anchor)
+            for up in (18, HEIGHT + 8 - 17 * len(panel.curves))
+            for across, anchor in ((10, "start"), (WIDTH - 10, "end"))
+        ),
+        key=lambda corner: min(math.dist(corner[:2], (x(a), y(b))) for a, b in points),
+    )
     for number, (name, curve) in enumerate(panel.curves.items()):
         colour = COLOURS[number % len(COLOURS)]
         line = " ".join(f"{x(a)},{y(b)}" for a, b in curve)
@@ -76,7 +85,8 @@ def _panel(panel: Panel) -> list[str]:
             for a, b in curve
         ]
         parts.append(
-            f'<text x="10" y="{18 + 17 * number}" fill="{colour}" font-weight="600">{escape(name)}</text>'
+            f'<text x="{corner_x}" y="{corner_y + 17 * number}" text-anchor="{anchor}" fill="{colour}" '
+            f'font-weight="600">{escape(name)}</text>'
         )
     parts.append(
         f'<text x="{WIDTH / 2}" y="{HEIGHT + 40}" text-anchor="middle">{escape(panel.across)}</text>'
