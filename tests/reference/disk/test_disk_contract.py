@@ -385,6 +385,23 @@ def test_a_state_that_raft_did_not_take_is_removed_once_the_member_is_further(tm
     assert [path.name for path in tmp_path.rglob("*.snap.db")] == [f"{20:016x}.snap.db"]
 
 
+def test_a_state_that_arrives_in_slices_costs_no_write_for_each() -> None:
+    """Seed 710361: on a slow disk that took longer than the leader waits."""
+
+    def seconds(size: int) -> float:
+        place, whole = SimulatedPlace(1), image(20, 3)
+        answers: list[str | None] = []
+        sink = place.start()[0].receive(Snapshot(20, 3, OWN), lambda store: None)
+        for start in range(0, len(whole), size):
+            sink.write(whole[start : start + size], lambda: None)
+        sink.finish(answers.append)
+        place.run(lambda: answers)
+        assert answers == [None]
+        return place._world.seconds
+
+    assert seconds(10) < 3 * seconds(1 << 20)
+
+
 def test_a_copy_is_the_state_of_its_moment(new_place: MakePlace) -> None:
     """Whatever is committed while it is read, and even if the file is written anew."""
     place = new_place()

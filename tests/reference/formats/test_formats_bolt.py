@@ -7,8 +7,15 @@ from copy import deepcopy
 
 import pytest
 from bolt_files import Changes, Contents, MemoryFile, after_a_crash, contents, new_file
-from gauntlet.reference.formats.bolt.database import Database, Write
-from gauntlet.reference.formats.bolt.pages import BRANCH, HEADER, CorruptFileError
+from gauntlet.reference.formats.bolt.database import Database, Write, empty_file
+from gauntlet.reference.formats.bolt.pages import (
+    BRANCH,
+    HEADER,
+    CorruptFileError,
+    check_seal,
+    encode_leaf,
+    sealed,
+)
 from gauntlet.reference.formats.bolt.reader import Reader, read_metas
 
 
@@ -157,3 +164,29 @@ def test_a_file_cut_off_anywhere_is_no_crash() -> None:
     for size in range(0, len(file.data), 1500):
         with pytest.raises(CorruptFileError):
             contents(file.data[:size])
+
+
+def test_a_flipped_bit_changes_nothing_or_is_noticed() -> None:
+    """Seed 710095. Every bit behind the meta pages, which have bbolt's own checksum."""
+    size = 1024
+    data = bytearray(empty_file(size))
+
+    def read(offset: int, length: int) -> bytes:
+        return bytes(data[offset : offset + length])
+
+    contents = {"inline": {b"a": b"b"}, "key": {b"k1": b"v" * 300, b"k2": b"w" * 300, b"k3": b"x" * 1100}}
+    commit = Database(read).commit(contents)
+    for offset, written in [*commit.pages, commit.meta]:
+        data[offset : offset + len(written)] = written
+    for bit in range(2 * size * 8, len(data) * 8):
+        data[bit >> 3] ^= 1 << (bit & 7)
+        reader = Reader(read)
+        found = {name: dict(reader.pairs(name)) for name in reader.buckets}
+        assert reader.damage or found == contents, f"byte {bit >> 3}, bit {bit & 7}"
+        data[bit >> 3] ^= 1 << (bit & 7)
+
+
+def test_a_value_that_looks_like_a_checksum_is_no_damage() -> None:
+    """bbolt may fill a page to its end with what a client gave it."""
+    value = sealed(b"v", 1024 - len(encode_leaf([(b"k", b"")])))
+    check_seal(encode_leaf([(b"k", value)]))

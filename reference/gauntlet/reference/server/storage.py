@@ -25,6 +25,7 @@ from gauntlet.reference.server.host import Files, MakeWorker, Worker
 
 Then = Callable[[], None]
 _PIECE_BYTES = 256 << 10  # of a copy
+_LEAST_WRITE = 32 << 10  # bytes of what is received: a network may deliver a few at a time
 _SYNC_BYTES = 4 << 20  # of what is received, at most written and not yet synced
 
 
@@ -174,11 +175,20 @@ class ReceivedSnapshot:
         self._then = then
         self._fd = -1
         self._size = self._synced = 0
+        self._gathered = bytearray()
         self._store: Store | None = None
         self._problem: str | None = None
 
     def write(self, piece: bytes, taken: Then) -> None:
-        self._worker.submit(partial(self._attempt, partial(self._write, piece)), taken)
+        self._gathered += piece
+        if len(self._gathered) < _LEAST_WRITE:
+            taken()
+        else:
+            self._write_gathered(taken)
+
+    def _write_gathered(self, then: Then) -> None:
+        piece, self._gathered = bytes(self._gathered), bytearray()
+        self._worker.submit(partial(self._attempt, partial(self._write, piece)), then)
 
     def finish(self, answer: Callable[[str | None], None]) -> None:
         def over() -> None:
@@ -187,6 +197,8 @@ class ReceivedSnapshot:
                 self._then(store)
             answer(self._problem)
 
+        if self._gathered:
+            self._write_gathered(_nothing)
         self._worker.submit(partial(self._attempt, self._open), over)
 
     def abort(self) -> None:

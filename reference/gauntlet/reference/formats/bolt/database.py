@@ -36,14 +36,17 @@ from gauntlet.reference.formats.bolt.pages import (
     IN_VALUE,
     NO_FREELIST,
     PAGE_BYTES,
+    SEAL_BYTES,
     CorruptFileError,
     Meta,
     Pair,
+    check_seal,
     decode_leaf,
     encode_branch,
     encode_leaf,
     encode_meta,
     leaf_bytes,
+    sealed,
 )
 from gauntlet.reference.formats.bolt.reader import Level, Read, Reader, Tree
 
@@ -170,15 +173,15 @@ class Database:
         self._given_up.append(_GivenUp(self._meta.txid, self._written.pop(page, 0), page, count))
 
     def _write_leaf(self, pairs: Sequence[Pair], size: int, flags: int = 0) -> Node:
-        more = (size - 1) // self._meta.page_bytes
+        more = (size + SEAL_BYTES - 1) // self._meta.page_bytes
         page = self._take(more + 1)
-        self._new[page] = encode_leaf(pairs, page, more, flags)
+        self._new[page] = sealed(encode_leaf(pairs, page, more, flags), (more + 1) * self._meta.page_bytes)
         return pairs[0][0] if pairs else b"", page
 
     def _write_branch(self, children: Sequence[Node], size: int) -> Node:
-        more = (size - 1) // self._meta.page_bytes
+        more = (size + SEAL_BYTES - 1) // self._meta.page_bytes
         page = self._take(more + 1)
-        self._new[page] = encode_branch(children, page, more)
+        self._new[page] = sealed(encode_branch(children, page, more), (more + 1) * self._meta.page_bytes)
         if more:
             self._wide[page] = more + 1
         return children[0][0], page
@@ -308,6 +311,7 @@ class Database:
             raise CorruptFileError(f"page {page} says that it is page {number}")
         if more:
             data = self._read(page * size, (more + 1) * size)
+        check_seal(data)
         self._give_up(page, more + 1)
         return decode_leaf(data)[0]
 
@@ -383,7 +387,7 @@ def _unused(used: bytearray) -> Iterator[tuple[int, int]]:
 
 
 def _joined(pages: dict[int, bytes], page_bytes: int) -> Iterator[Write]:
-    """The pages in the order of the file, padded; neighbours are one write."""
+    """The pages in the order of the file; neighbours are one write."""
     parts: list[bytes] = []
     start = size = 0
     for page in sorted(pages):
@@ -393,9 +397,8 @@ def _joined(pages: dict[int, bytes], page_bytes: int) -> Iterator[Write]:
             if parts:
                 yield Write(start, b"".join(parts))
             parts, start, size = [], offset, 0
-        missing = -len(data) % page_bytes
-        parts += (data, bytes(missing))
-        size += len(data) + missing
+        parts.append(data)
+        size += len(data)
     yield Write(start, b"".join(parts))
 
 
@@ -405,7 +408,7 @@ def _filled(sizes: Sequence[int], page_bytes: int, fewest: int) -> Iterator[tupl
     begin, size = 0, HEADER.size
     cuts: list[tuple[int, int, int]] = []
     for place, more in enumerate(sizes):
-        if size + more > page_bytes and place - begin >= fewest:
+        if size + more + SEAL_BYTES > page_bytes and place - begin >= fewest:
             cuts.append((begin, place, size))
             begin, size = place, HEADER.size
         size += more

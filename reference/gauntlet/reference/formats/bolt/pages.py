@@ -12,6 +12,8 @@ made: 4 KiB on most machines, up to 64 KiB on others.
 4. Values of the first tree are buckets, and each has a tree of its own. A small one lies inside the value, as
    a leaf page without number or padding.
 5. Pages that no tree reaches are free. The file may hold a list of them, which may also be found by looking.
+6. Our addition: a branch or leaf page ends with a mark and its CRC-32. bbolt never reads behind the last
+   value, and leaves zeros there in the pages that it writes, which are taken unchecked.
 """
 
 from __future__ import annotations
@@ -19,6 +21,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 from struct import Struct, pack
+from zlib import crc32
 
 Pair = tuple[bytes, bytes]
 
@@ -38,6 +41,9 @@ _META = Struct("<IIIIQQQQQ")
 _CHECKSUM = Struct("<Q")
 _MAGIC, _VERSION = 0xED0CDAED, 2
 META_BYTES = HEADER.size + _META.size + _CHECKSUM.size
+
+_MARK = b"\xc5crc"
+SEAL_BYTES = len(_MARK) + 4
 
 _leaf_elements = Struct("<IIII").iter_unpack  # flags, where the key is, its length, the value's
 _branch_elements = Struct("<IIQ").iter_unpack  # where the key is, its length, the page
@@ -86,6 +92,28 @@ def _fnv(data: bytes) -> int:
     for byte in data:
         total = (total ^ byte) * 0x100000001B3 & 0xFFFFFFFFFFFFFFFF
     return total
+
+
+def sealed(content: bytes, length: int) -> bytes:
+    """A branch or leaf page of `length` bytes: rule 6."""
+    body = content.ljust(length - SEAL_BYTES, b"\0")
+    return body + _MARK + crc32(body).to_bytes(4, "little")
+
+
+def check_seal(page: bytes) -> None:
+    """CorruptFileError where a whole branch or leaf page is not as we wrote it."""
+    body = len(page) - SEAL_BYTES
+    if not page.startswith(_MARK, body) or crc32(page[:body]) == int.from_bytes(page[-4:], "little"):
+        return
+    # A page of bbolt's may be full, and a client's bytes at its end may look like the mark.
+    number, kind, _, more = HEADER.unpack_from(page)
+    if kind == LEAF:
+        pairs, flags = decode_leaf(page)
+        content = encode_leaf(pairs, number, more, flags)
+    else:
+        content = encode_branch(list(zip(*decode_branch(page), strict=True)), number, more)
+    if len(content) <= body or content.ljust(len(page), b"\0") != page:
+        raise CorruptFileError("its checksum is wrong")
 
 
 def leaf_bytes(pairs: Sequence[Pair]) -> int:

@@ -1,8 +1,7 @@
 """Reads a bbolt file: which buckets there are, which pages each has, and what is wrong with them.
 
 A tree is read level by level, from its root to its leaves. What is damaged is noted, with the keys that were
-behind it, and reading goes on with the rest. Values have no checksum: what is wrong inside one shows nowhere
-here.
+behind it, and reading goes on with the rest. What is wrong inside a value shows only in pages that we wrote.
 """
 
 from __future__ import annotations
@@ -25,6 +24,7 @@ from gauntlet.reference.formats.bolt.pages import (
     CorruptFileError,
     Meta,
     Pair,
+    check_seal,
     decode_branch,
     decode_leaf,
     decode_meta,
@@ -141,6 +141,7 @@ class Reader:
             data = self._read(number * self._size, (more + 1) * self._size)
             if len(data) < (more + 1) * self._size:
                 raise CorruptFileError("the file ends within it")
+        check_seal(data)
         return data
 
     def _open(self, name: str, value: bytes) -> None:
