@@ -53,7 +53,8 @@ def bench(
     before = None if baseline is None else Results.load(baseline)
     results = _measured(plan, place) if again is None else Results.load(again)
     if not results.samples:
-        raise HarnessError(f"nothing was measured: {results.about['failures'][0]}")
+        why = results.about["failures"] or ["no target can do these loads"]
+        raise HarnessError(f"nothing was measured: {why[0]}")
     if save is not None:
         results.save(save)
     for path, write in ((html, as_html), (markdown, as_markdown)):
@@ -80,6 +81,10 @@ def _judge(before: Results, now: Results, threshold: float) -> int:
             )
     if now.targets[0] not in judged:
         print(f"{now.targets[0]} is the yardstick, and is not judged: name what you test behind it")
+    for cell in before.cells:
+        for target in judged:
+            if before.of(cell, target) and not now.of(cell, target) and not cell.rate:  # rates vary
+                print(f"in the baseline, but not measured now: {target}, {cell.words()}")
     worse = regressions(before, now, threshold)
     for each in worse:
         print(f"worse than the baseline: {_words(each)}")

@@ -97,7 +97,7 @@ def test_a_server_that_does_not_keep_up_is_not_buried() -> None:
     server = Server(Time(), still=(0.0, 100.0))
     tally = played(server, rate=MOST)
     assert len(server.asked) == MOST
-    assert tally.errors == {"no answer": MOST, NOT_SENT: 1}
+    assert tally.errors == {"no answer": MOST, NOT_SENT: 4 * MOST}
 
 
 def test_the_rate_is_what_ended_in_the_window() -> None:

@@ -8,7 +8,9 @@ from pathlib import Path
 import pytest
 from gauntlet.harness import cli
 from gauntlet.harness.bench.cells import Cell, climb, in_order
-from gauntlet.harness.bench.generator import encoded, histogram
+from gauntlet.harness.bench.generator import Job, encoded, histogram
+from gauntlet.harness.bench.generators import shares
+from gauntlet.harness.bench.loads import Sizes
 from gauntlet.harness.bench.page import as_html
 from gauntlet.harness.bench.plan import BenchPlan, split_target
 from gauntlet.harness.bench.results import PERCENTILES, Results, Sample, regressions
@@ -185,7 +187,7 @@ def test_a_comparison_from_the_command_line(
     load = ["--load", "put,snapshot,restore", "--keys", "100", "--in-flight", "10", "--rates", "100"]
     files = ["--save", str(saved), "--html", str(page), "--baseline", str(past)]
     monkeypatch.chdir(tmp_path)
-    short = ["--rounds", "1", "--seconds", "0.3"]
+    short = ["--rounds", "1", "--seconds", "0.3", "--tls"]
     assert cli.call(["bench", "--target", first, "--target", second, *load, *files, *short]) == 1
 
     assert f"worse than the baseline: {second}, put, 10 in flight: CPU" in capsys.readouterr().out
@@ -239,3 +241,23 @@ def test_the_table_has_saturation_and_the_latency_at_half_of_it() -> None:
         {"a": {opened(rate): {"rate": [min(rate, 1100)]} for rate in (300, 500, 700, 1000, 1500)}}
     )
     assert "| put at 500 a second | a | 500 | 1,000 |" in as_markdown(found)
+
+
+@pytest.mark.parametrize(
+    ("words", "said"),
+    [(["--load", "failover"], "needs --nodes 3"), (["--target", "reference --nonsense"], "gauntlet-etcd: ")],
+)
+def test_it_says_why_nothing_was_measured(
+    words: list[str], said: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert cli.call(["bench", *words, "--rounds", "1", "--directory", str(tmp_path)]) == 3
+    err = capsys.readouterr().err
+    assert said in err
+    assert "nothing was measured" in err
+
+
+@pytest.mark.parametrize("processes", [1, 4, 5])
+def test_members_get_even_shares_of_connections(processes: int) -> None:
+    parts = shares(Job("put", Sizes(), ("a", "b", "c"), None, 10, 10), processes)
+    asked = [part.endpoints[each % len(part.endpoints)] for part in parts for each in range(part.connections)]
+    assert "".join(sorted(asked)) == "aaaabbbccc"

@@ -74,8 +74,7 @@ class Comparison:
         async with Generators(plan.processes, self._directory) as generators:
             for nodes in plan.nodes:
                 for number in range(plan.rounds):
-                    first = number % len(plan.targets)
-                    for target in (*plan.targets[first:], *plan.targets[:first]):
+                    for target in plan.targets[:: -1 if number % 2 else 1]:
                         self._say(f"round {number + 1} of {plan.rounds}: {target}, {members(nodes)}")
                         visit = _Visit(plan, nodes, target, number + 1, generators, self._say)
                         try:
@@ -83,8 +82,9 @@ class Comparison:
                         except TargetSpecError:
                             raise
                         except HarnessError as error:  # what the others measure is worth having
-                            self._failures.append(f"{target}, {members(nodes)}: {error}")
-                            self._say(f"  {error}")
+                            why = ": ".join(filter(None, (str(error), error.telling)))
+                            self._failures.append(f"{target}, {members(nodes)}: {why}")
+                            self._say(f"  {why}")
                         self._samples += visit.samples
                         self._versions[target] = visit.version or self._versions.get(target, "")
         about = {
@@ -93,6 +93,7 @@ class Comparison:
             "machine": {"begin": begin, "end": machine(), "fdatasync_ms": round(disk, 3)},
             "rounds": plan.rounds,
             "seconds": plan.seconds,
+            "given_rates": bool(plan.given_rates),
             "failures": self._failures,
         }
         return Results(about, plan.targets, self._samples)
@@ -143,21 +144,22 @@ class _Visit:
 
     async def _load(self, target: Target, load: str, sizes: Sizes) -> None:
         """Closed loops, then open ones."""
-        plan, peak = self._plan, 0.0
+        plan, closed = self._plan, []
         if "keys" in size_names(load) and load in LOADS:
             await self._fill(target, sizes)
         for callers in callers_of(load, plan, sizes):
             cell = cell_of(load, self._nodes, sizes, callers=callers)
-            peak = max(peak, (await self._measure(target, cell, sizes)).rate)
+            closed.append(await self._measure(target, cell, sizes))
+        peak, lag = max(each.rate for each in closed), min(_ms(each.latencies, 50) for each in closed) / 1000
         rates = plan.given_rates or (climb(peak) if plan.rates == AUTO else ())
         for rate in rates if plan.has_rates(load) else ():
-            found = await self._measure(target, cell_of(load, self._nodes, sizes, rate=rate), sizes)
+            found = await self._measure(target, cell_of(load, self._nodes, sizes, rate=rate), sizes, lag)
             if plan.rates == AUTO and found.rate < KEEPS_UP * rate:
                 break
         if load == "kubernetes":
             self._filled = 0, 0  # it has deleted some
 
-    async def _measure(self, target: Target, cell: Cell, sizes: Sizes) -> Load:
+    async def _measure(self, target: Target, cell: Cell, sizes: Sizes, lag: float = 0.0) -> Load:
         plan, members = self._plan, list(target.members.values())
         asked = [await _leader(members)] if plan.to == LEADER else members
         endpoints = tuple(
@@ -172,8 +174,10 @@ class _Visit:
         async def look() -> None:
             begin.append(await cost(members, before=True))
 
-        found = await self._generators.measure(job, plan.seconds, look)
+        found = await self._generators.measure(job, plan.seconds, look, lag)
         target.check()
+        if not (found.latencies.get_total_count() or found.errors):
+            self._say(f"  {cell.words()}: nothing ended within {plan.seconds:g} s; give more --seconds")
         sample = self._sample(
             cell, found, begin[0], await cost(members, before=False), units_of(cell.load, sizes)
         )
@@ -187,11 +191,12 @@ class _Visit:
         requests = max(found.operations * units, 1)
         figures = {
             "rate": found.rate * units,
-            **{name: _ms(found.latencies, share) for name, share in PERCENTILES.items()},
             "client": found.cpu / requests * 1e6,
             "busy": found.busy * 100,
             "errors": float(found.errors.total()),
         }
+        if found.latencies.get_total_count():
+            figures |= {name: _ms(found.latencies, share) for name, share in PERCENTILES.items()}
         if before.cpu is not None and after.cpu is not None:
             figures["cpu"] = (after.cpu - before.cpu) / requests * 1e6
         if after.memory is not None:
@@ -207,7 +212,8 @@ class _Visit:
         kind = TIMED[load]
         enough = len(target.members) >= kind.members and len(target.spares) >= kind.spares
         if not enough or not kind.possible(target):
-            self._say(f"  {load}: not on this target")
+            few = len(target.members) < kind.members
+            self._say(f"  {load}: " + (f"needs --nodes {kind.members}" if few else "not on this target"))
             return
         await self._fill(target, sizes)  # also where there is nothing to read: so it is not an empty member
         leader = await _leader(list(target.members.values()))

@@ -11,6 +11,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from multiprocessing import Pipe
 from pathlib import Path
@@ -62,9 +63,11 @@ class Generators:
     async def __aexit__(self, *_: object) -> None:
         await asyncio.gather(*(process.stop() for process in self._processes))
 
-    async def measure(self, job: Job, seconds: float, ready: Callable[[], Awaitable[object]]) -> Load:
-        """`ready` is awaited when all clients are connected, before the first request. BenchError where
-        there is no measurement."""
+    async def measure(
+        self, job: Job, seconds: float, ready: Callable[[], Awaitable[object]], lag: float = 0.0
+    ) -> Load:
+        """`ready` is awaited when all clients are connected, before the first request. `lag`: the seconds
+        that an answer takes, by which the warm-up is longer. BenchError where there is no measurement."""
         parts = list(zip(self._processes, shares(job, self._count), strict=False))
         for process, part in parts:
             process.tell(part)
@@ -72,7 +75,7 @@ class Generators:
         if fit := not any(said):
             await ready()
         start = time.monotonic() + SOON
-        begin = start + WARM_UP * seconds * fit
+        begin = start + (WARM_UP * seconds + lag) * fit
         for (process, _), problem in zip(parts, said, strict=True):
             if not problem:
                 process.tell(Window(start, begin, begin + seconds * fit))
@@ -94,9 +97,15 @@ def shares(job: Job, processes: int) -> list[Job]:
     def share(whole: int, number: int) -> int:
         return len(range(number, whole, count))
 
+    def endpoints(number: int) -> tuple[str, ...]:
+        """Each goes on where the connections of those before have ended."""
+        first = sum(share(job.connections, each) for each in range(number)) % len(job.endpoints)
+        return job.endpoints[first:] + job.endpoints[:first]
+
     return [
         replace(
             job,
+            endpoints=endpoints(number),
             connections=share(job.connections, number),
             callers=share(job.callers, number),
             rate=job.rate / count,
@@ -133,7 +142,8 @@ class _Process:
         theirs.close()
 
     def tell(self, what: Job | Window) -> None:
-        self._pipe.send(what)
+        with suppress(OSError):  # `hear` says that it has gone
+            self._pipe.send(what)
 
     async def hear(self, timeout: float) -> Any:
         try:

@@ -19,7 +19,7 @@ from collections import Counter
 from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from math import inf
+from math import ceil, inf
 from typing import Final, Protocol
 
 from gauntlet.api.errors import RpcError
@@ -65,16 +65,16 @@ class Tally:
     window: Window
     planned: bool  # do latencies go by the plan, or by the end?
     latencies: list[float] = field(default_factory=list)  # seconds
-    operations: int = 0  # that ended at all
+    operations: int = 0  # that ended well, whenever
     within: int = 0  # that ended well within the window
     errors: Counter[str] = field(default_factory=Counter)
 
     def ended(self, planned: float, now: float, error: str = "") -> None:
         window = self.window
-        self.operations += 1
         if error:
             self.errors[error] += 1
             return
+        self.operations += 1
         in_time = window.begin <= now < window.end
         self.within += in_time
         if (window.begin <= planned < window.end) if self.planned else in_time:
@@ -138,7 +138,7 @@ class Loop:
         window, now = self._window, self.scheduler.time()
         while (planned := window.start + self._started / self._rate) <= now and planned < window.end:
             if len(self.under_way) >= MOST:
-                self.tally.errors[NOT_SENT] += 1
+                self.tally.errors[NOT_SENT] += ceil((window.end - planned) * self._rate)
                 return
             _Caller(self, self._calls[self._started % len(self._calls)], planned)
             self._started += 1

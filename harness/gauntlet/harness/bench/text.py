@@ -86,6 +86,11 @@ def how_to_read(results: Results) -> list[str]:
         " request. Client busy is how much of its time the busiest client process worked: near 100 % it is"
         " the client that is measured.",
     ]
+    if any(cell.load == "watch" for cell in results.cells):
+        said.append(
+            'For watch, "per second" counts events, while callers and planned rates count writes. Each'
+            " client process writes a key of its own, with so many watchers."
+        )
     if any(target.startswith("reference") for target in results.targets):
         said.append(
             "Every target writes and syncs its log before it answers, and keeps its store in a database."
@@ -109,7 +114,7 @@ def machine_of(results: Results) -> str:
 
 
 def tables(results: Results) -> Iterator[Table]:
-    """Of open loops they have one that keeps the fastest target half busy."""
+    """Of open loops they have all that were asked for, or the one that keeps the fastest target half busy."""
     for nodes, of_size in groupby(results.cells, lambda cell: cell.nodes):
         requests: list[Cell] = []
         once: list[Cell] = []
@@ -118,7 +123,7 @@ def tables(results: Results) -> Iterator[Table]:
             requests += [cell for cell in cells if cell.callers]
             once += [cell for cell in cells if cell.once]
             if open_loops := [cell for cell in cells if cell.rate]:
-                requests.append(_half(results, open_loops))
+                requests += open_loops if results.about.get("given_rates") else [_half(results, open_loops)]
         if requests:
             yield Table(nodes, False, rows(results, requests))
         if once:
@@ -164,8 +169,14 @@ def _figures(results: Results, cell: Cell, target: str) -> dict[str, str]:
     if cell.rate:
         found["saturation"] = _figure("rate", _saturation(results, cell, target))
     if target != results.targets[0] and (speed := results.speed(cell, target)):
-        found[SPEED] = str(speed)
+        found[SPEED] = f"{speed}{_bound(results, cell, target)}"
     return found
+
+
+def _bound(results: Results, cell: Cell, target: str) -> str:
+    """What a speed beside the first target's must not stand without."""
+    clients = (results.figure(cell, each, "busy") for each in (results.targets[0], target))
+    return ", client at its limit" * any(each.middle > BOUND for each in clients if each)
 
 
 def as_text(results: Results, width: int | None) -> str:
@@ -236,10 +247,8 @@ def _against_the_fastest(results: Results) -> Iterator[str]:
             ]
             if speeds:
                 speed, other = max(speeds)
-                clients = (results.figure(cell, each, "busy") for each in (results.targets[0], other))
-                bound = ", client at its limit" * any(each.middle > BOUND for each in clients if each)
                 what = f"{name}: p99" if cell.rate else name
-                yield f"| {what} | {cell.nodes} | {other} | {speed.inverse()}{bound} |"
+                yield f"| {what} | {cell.nodes} | {other} | {speed.inverse()}{_bound(results, cell, other)} |"
 
 
 def head(name: str) -> str:
