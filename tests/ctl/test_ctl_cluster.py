@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import re
+import signal
 import socket
+import subprocess
 import sys
+import termios
 import urllib.request
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import ExitStack
@@ -343,6 +347,48 @@ async def test_a_mirror(plain: str, guarded: tuple[str, str], monkeypatch: pytes
 
 
 @in_a_loop
+async def test_a_mirror_counts_and_can_insist_on_tls(plain: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(mirror, "_REPORT_SECONDS", 0.01)
+    await printed("put counted/a 1", plain)
+    command = f"make-mirror {plain} --prefix counted/ --dest-prefix copied/"
+    run = Run(f"{command} --dest-insecure-transport=false --dial-timeout=50ms", plain)
+    await run.prints("0\n" * 20)
+    await run.interrupted()
+    assert await printed("get copied/a", plain) == ""
+    run = Run(command, plain)
+    await run.prints("1\n")
+    await run.interrupted()
+
+
+@pytest.mark.parametrize("command", ["endpoint status", "endpoint health", "snapshot save copy"])
+@in_a_loop
+async def test_a_process_with_tls(guarded: tuple[str, str], command: str) -> None:
+    """Only a process of its own defers modules."""
+    code, _, err = await Run(f"{command} {guarded[1]}", guarded[0], PROCESS).ended()
+    assert code == 0, err
+
+
+@pytest.mark.parametrize("typed", [True, False], ids=["typed", "ctrl-c"])
+def test_a_terminal_shows_no_password_and_gets_its_echo_back(plain: str, typed: bool) -> None:
+    keyboard, terminal = os.openpty()
+    command = [*PROCESS, f"--endpoints={plain}", "--user=somebody", "get", "a"]
+    with subprocess.Popen(command, stdin=terminal, stderr=subprocess.PIPE, start_new_session=True) as ctl:
+        try:
+            assert ctl.stderr is not None
+            assert ctl.stderr.read(8) == b"Password"
+            assert not termios.tcgetattr(terminal)[3] & termios.ECHO
+            if typed:
+                os.write(keyboard, b"secret\n")
+            else:
+                ctl.send_signal(signal.SIGINT)
+            assert (ctl.wait(support.DEADLINE) == 0) == typed
+            assert termios.tcgetattr(terminal)[3] & termios.ECHO
+        finally:
+            os.close(keyboard)
+            os.close(terminal)
+
+
+@in_a_loop
 async def test_checks_clean_up(plain: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(check.LOADS, "s", check.Load(3, 100, 20, seconds=0.2))
     monkeypatch.setitem(check.LOADS, "xl", check.Load(1, 10**8, 10**5, seconds=0.05))
@@ -403,7 +449,7 @@ def test_a_token_stands_for_a_login(plain: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("least", "given", "timeout"), [(0.3, 0.001, 0.2), pytest.param(0.001, 3, 7, marks=pytest.mark.slow)]
+    ("least", "given", "timeout"), [(0.3, 0.001, 0.2), pytest.param(0.001, 3, 7, marks=pytest.mark.chaos)]
 )
 @on_both_runtimes
 @in_a_loop
@@ -417,7 +463,7 @@ async def test_a_silent_member_is_pinged_and_dropped(
         assert (await run.ended()).code == 1
 
 
-@pytest.mark.slow
+@pytest.mark.chaos
 @in_a_loop
 async def test_a_downgrade_is_called_off(server: list[str], tmp_path: Path) -> None:
     endpoint, flags = support.lone_member(tmp_path / "data")

@@ -8,6 +8,7 @@ import re
 import shutil
 import subprocess
 import sys
+import textwrap
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -210,3 +211,18 @@ def test_a_command_does_not_load_what_it_does_not_use(words: str) -> None:
     ).split()
     assert not {"hpack.hpack", "google.protobuf.text_format", "httptools"} & set(loaded)
     assert ("asyncio.events" in loaded) == (words == "endpoint health")
+
+
+def test_deferred_modules_work_however_they_are_first_used() -> None:
+    script = """
+        from gauntlet.ctl.deferred import SELDOM_USED, defer
+        for name in SELDOM_USED:
+            defer(name)
+        import asyncio.tasks
+        from hpack import Decoder
+        from gauntlet.api.messages import etcdserverpb as pb
+        assert asyncio.sleep is asyncio.tasks.sleep
+        assert str(pb.PutRequest(key=b"a")).startswith("key")
+    """
+    environment = os.environ | {"PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION": "python"}
+    subprocess.run([sys.executable, "-c", textwrap.dedent(script)], env=environment, check=True)

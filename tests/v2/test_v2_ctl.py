@@ -173,9 +173,11 @@ def test_a_backup_starts_as_another_cluster(server: Callable[..., Server], kind:
     old.v3("kv/put", key=encoded("of-v3"))
     member_id = old.v3("maintenance/status")["header"]["member_id"]
     old.stop(kill=False)
-    command = f"{V2} backup --data-dir {old.folder} --backup-dir {new.folder}"
+    command = (
+        f"{V2} backup --data-dir {old.folder} --backup-dir {new.folder} --backup-wal-dir {new.folder}.wal"
+    )
     assert [ctl(command, "").code for _ in range(2)] == [0, 1]
-    read = new.alone("--force-new-cluster").get("/a", quorum=True)
+    read = new.alone("--force-new-cluster", f"--wal-dir={new.folder}.wal").get("/a", quorum=True)
     assert read.json()["node"] == last.json()["node"]
     assert read.headers["x-etcd-cluster-id"] != last.headers["x-etcd-cluster-id"]
     assert new.v3("maintenance/status")["header"]["member_id"] == member_id

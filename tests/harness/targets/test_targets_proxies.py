@@ -82,10 +82,24 @@ def test_endpoints_with_tls(kind: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.chaos
-def test_a_workload_judges_the_proxy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(
+    ("words", "code"),
+    [
+        ("proxy:reference --workload register", 0),
+        ("proxy:reference --workload watch", 0),
+        ("proxy:gateway:reference --workload lease", 0),
+        ("proxy:grpc@DEBIAN:reference --workload register", 0),
+        ("proxy:reference --workload register --flag=--experimental-leasing-prefix=/owners/", 1),
+    ],
+)
+def test_a_workload_judges_the_proxy(
+    words: str, code: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
-    run = "run --target proxy:reference --workload register --nodes 1 --faults none --duration 2 --rate 30"
-    assert cli.call([*run.split(), "--clients=3", "--seed=1", "--toxiproxy=embedded"]) == 0
+    if "DEBIAN" in words:
+        words = words.replace("DEBIAN", witness()[0])
+    run = f"run --target {words} --nodes 1 --faults none --duration 3 --rate 40"
+    assert cli.call([*run.split(), "--clients=3", "--seed=1", "--toxiproxy=embedded"]) == code
 
 
 @pytest.mark.chaos

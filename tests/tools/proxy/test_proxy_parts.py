@@ -7,6 +7,7 @@ import gzip
 import hashlib
 import json
 import re
+import shutil
 import signal
 import ssl
 import subprocess
@@ -373,6 +374,18 @@ def test_pings_without_a_call(permitted: bool, monkeypatch: pytest.MonkeyPatch) 
 
 async def page(client: EtcdClient, path: str) -> Any:
     return await fetch(f"http://{client.endpoint}", path, timeout=support.DEADLINE)
+
+
+@pytest.mark.upstream
+@pytest.mark.skipif(not shutil.which("go"), reason="there is no Go")
+def test_go_reads_a_profile(tmp_path: Path) -> None:
+    async def fetched() -> bytes:
+        async with proxied("--enable-pprof") as (_, client):
+            return (await page(client, "/debug/pprof/goroutine")).body
+
+    file = tmp_path / "profile"
+    file.write_bytes(asyncio.run(fetched()))
+    assert b"Cluster.check_health" in subprocess.check_output(["go", "tool", "pprof", "-top", file])
 
 
 @scripted("--enable-pprof")

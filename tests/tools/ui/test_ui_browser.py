@@ -409,7 +409,7 @@ def test_a_phone_in_dark_and_light(page, etcd, serve):
 
 @pytest.mark.parametrize(
     ("program", "count"),
-    [("node", 1000), *(pytest.param(each, 100_000, marks=pytest.mark.slow) for each in ("node", "etcd"))],
+    [("node", 100_000), ("etcd", 100_000)],
     indirect=["program"],
     scope="module",
 )

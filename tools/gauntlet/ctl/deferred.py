@@ -6,10 +6,21 @@ importlib's LazyLoader does not serve: a second `import` of such a module loads 
 from __future__ import annotations
 
 import sys
+from importlib import import_module
 from importlib.util import find_spec, module_from_spec
+from types import ModuleType
+from typing import TYPE_CHECKING
+
+__all__ = ["SELDOM_USED", "asyncio", "defer"]
+
+# For our commands, which the help loads all of. Not by `defer`: asyncio's modules need their package.
+if TYPE_CHECKING:
+    import asyncio
+else:
+    asyncio = ModuleType("asyncio")
+    asyncio.__getattr__ = lambda name: getattr(import_module("asyncio"), name)
 
 SELDOM_USED = (
-    "asyncio",
     "calendar",  # protobuf's timestamps
     "google.protobuf.internal.python_message",  # protobuf without its compiled part
     "hpack",  # we use one file of it

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncGenerator, Callable
 from contextlib import suppress
 
@@ -10,6 +9,7 @@ from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.ctl.client import RETRY_SECONDS, Client, Stream
+from gauntlet.ctl.deferred import asyncio
 from gauntlet.ctl.failure import describe
 
 

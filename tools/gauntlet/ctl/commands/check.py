@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import math
 import os
 import re
@@ -18,6 +17,7 @@ from gauntlet.api.go_text import quoted
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.ctl.client import Client
 from gauntlet.ctl.commands import kv
+from gauntlet.ctl.deferred import asyncio
 from gauntlet.ctl.failure import Exit, Failure, describe, require
 from gauntlet.ctl.grammar import Flag
 from gauntlet.ctl.inputs import cancelled_by_signals

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
 from collections.abc import Callable
 from typing import Any
@@ -12,6 +11,7 @@ from gauntlet.api.errors import RpcError
 from gauntlet.api.go_text import duration_text, size_text
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.ctl.client import Client
+from gauntlet.ctl.deferred import asyncio
 from gauntlet.ctl.failure import Exit, Failure, describe, failing, require
 from gauntlet.ctl.grammar import Flag
 from gauntlet.ctl.invocation import Invocation

@@ -6,7 +6,6 @@ Each other contender waits for the deletion of the key just before its own.
 
 from __future__ import annotations
 
-import asyncio
 import math
 import os
 from collections.abc import AsyncIterator
@@ -19,6 +18,7 @@ from gauntlet.api.keys import prefix_end
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import v3electionpb
 from gauntlet.ctl.client import Client
+from gauntlet.ctl.deferred import asyncio
 from gauntlet.ctl.failure import Exit, Failure, require
 from gauntlet.ctl.grammar import Flag
 from gauntlet.ctl.inputs import cancelled_by_signals

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
-
 from gauntlet.api.errors import RpcError
 from gauntlet.api.go_text import message_text
 from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.ctl.deferred import asyncio
 from gauntlet.ctl.failure import Exit, Failure, describe, require, with_code
 from gauntlet.ctl.inputs import cancelled_by_signals
 from gauntlet.ctl.invocation import Invocation

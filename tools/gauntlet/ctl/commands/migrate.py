@@ -6,7 +6,6 @@ can be a new one of any version. It overwrites nothing, so it can be repeated af
 
 from __future__ import annotations
 
-import asyncio
 import base64
 import json
 import math
@@ -19,6 +18,7 @@ from typing import Any, NamedTuple
 from gauntlet.api.keys import prefix_end
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.ctl.client import Client
+from gauntlet.ctl.deferred import asyncio
 from gauntlet.ctl.failure import Exit, Failure, require
 from gauntlet.ctl.grammar import Flag
 from gauntlet.ctl.invocation import Invocation

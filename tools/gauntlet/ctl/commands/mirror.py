@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import math
 from collections.abc import Sequence
 from contextlib import aclosing
@@ -13,6 +12,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb
 from gauntlet.ctl.client import Access, Client
 from gauntlet.ctl.commands import kv
+from gauntlet.ctl.deferred import asyncio
 from gauntlet.ctl.failure import Exit, require
 from gauntlet.ctl.grammar import Flag, Line
 from gauntlet.ctl.invocation import Invocation

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterator
 from contextlib import aclosing
 
@@ -12,6 +11,7 @@ from gauntlet.api.messages import mvccpb
 from gauntlet.ctl import typed
 from gauntlet.ctl.commands import kv
 from gauntlet.ctl.console import Console
+from gauntlet.ctl.deferred import asyncio
 from gauntlet.ctl.failure import Exit, Failure, failing, require
 from gauntlet.ctl.grammar import Flag, Line, UsageError
 from gauntlet.ctl.inputs import read_line
