@@ -19,6 +19,7 @@ class Tls:
     def context(self) -> ssl.SSLContext:
         """The same for Python's ssl, which takes our own certificate from a file only."""
         context = ssl.create_default_context(cadata=None if self.ca is None else self.ca.decode())
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # on since Python 3.13; Go and grpcio ask for less
         if self.certificate is not None:
             with NamedTemporaryFile() as file:
                 file.write(self.certificate + b"\n" + (self.key or b""))

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from pathlib import Path
 from typing import Any
 
 import pytest
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb
 from gauntlet.harness.store_watch import StoreWatch
+from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.workloads.client import ALL
 from support import pass_time, run_with_clock
 
@@ -123,3 +125,26 @@ def test_a_compaction_waits_longer_for_a_revision_that_exists(revision: int, wai
         await store.close()
 
     run_with_clock(run())
+
+
+@pytest.mark.chaos
+def test_a_watch_past_the_links_takes_many_messages_in_one_turn(tmp_path: Path) -> None:
+    """Thirty clients write in each turn. With grpcio it fell half a minute behind, and lost revisions."""
+
+    async def run() -> None:
+        async with (
+            create_target("reference", TargetOptions(tmp_path, nodes=1, toxiproxy="embedded")) as target,
+            target.connect(target.direct_endpoints["m1"], 30.0) as client,
+            await client.watch() as stream,
+        ):
+            await stream.send(pb.WatchRequest(create_request={"key": b"k"}))
+            await stream.receive()
+            for _ in range(20):
+                await client.put(b"k", b"")
+            turns: list[None] = []
+            asyncio.get_running_loop().call_soon(turns.append, None)
+            for _ in range(5):
+                await stream.receive()
+            assert not turns
+
+    asyncio.run(run())

@@ -34,7 +34,7 @@ SCRIPT = [
     ("kv/put", '{"key":"w6k=","value":"\\u0041QQ="}'),
     ("kv/put", "{}"),
     ("kv/put", '{"key":"YQ==","value":"' + "A" * 2_200_000 + '"}'),
-    ("kv/put", '{"key":"YQ==","value":"' + "A" * 4_200_000 + '"}'),
+    ("kv/put", '{"key":"YQ==","value":"' + "A" * 4_000_000 + '"}'),
     ("kv/range", '{"key":"YQ==","rangeEnd":"AA=="}'),
     ("kv/range", '{"key":"YQ==","limit":"1e3"}'),
     ("kv/range", '{"key":"YQ==","sort_order":"NOPE"}'),

@@ -270,13 +270,16 @@ class Target(ABC):
 
     @property
     def dial(self) -> Dial:
-        """Makes the channels of its clients, with what members ask for."""
-        from gauntlet.harness.channel import GrpcChannel  # grpcio; lists of faults do without
+        """Makes the channels of its clients, with what members ask for. Those that go past the links are
+        the harness's own, and use our wire: grpcio hands over one message in several turns of the loop, so
+        that a watch of the whole store would fall behind the clients who write."""
+        from gauntlet.harness.channel import GrpcChannel, wire_channel  # grpcio; lists of faults do without
 
         def dial(endpoint: str, tls: Tls | None = None) -> Channel:
             there = (*self.members.values(), *self.spares.values())
             asked = (member.tls for member in there if endpoint in (member.endpoint, member.direct))
-            return GrpcChannel(endpoint, tls or next(asked, None))
+            past_links = any(endpoint == member.direct != member.endpoint for member in there)
+            return (wire_channel if past_links else GrpcChannel)(endpoint, tls or next(asked, None))
 
         return dial
 
