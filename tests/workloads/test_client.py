@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from gauntlet.api.errors import Code, RpcError
@@ -188,3 +189,22 @@ def test_a_request_to_avoid_is_not_sent(make_client: Make) -> None:
         asyncio.run(etcd.put("k"))
     assert not connection.asked
     assert not history.lines
+
+
+def test_what_is_received_after_a_failed_send_comes_before_the_end() -> None:
+    """Else the judge takes it for an event that nobody asked for."""
+    raw, history = AsyncMock(), Mock()
+    raw.send.side_effect = RpcError(Code.UNAVAILABLE, "broken")
+    raw.receive.return_value = pb.WatchResponse(created=True)
+
+    async def run() -> None:
+        client = Client(1, "m1", Mock(stream=AsyncMock(return_value=raw)), history, 1.0)
+        stream = await client.open("Watch/Watch")
+        with pytest.raises(RpcError):
+            await stream.send(pb.WatchRequest())
+        await stream.receive()
+        await stream.close()
+
+    asyncio.run(run())
+    kinds = [list(call.args[0])[-1] for call in history.write.call_args_list]
+    assert kinds == ["request", "response", "ended", "closed"]

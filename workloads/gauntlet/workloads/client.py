@@ -394,6 +394,7 @@ class Stream:
     def __init__(self, client: Client, rpc: str, history: History) -> None:
         self._history = history
         self._raw: RawStream | None = None
+        self._broken: RpcError | None = None  # why a send failed, until an end is written
         self._about: dict[str, Any] = {
             "stream": history.number(),
             "client": client.number,
@@ -422,7 +423,7 @@ class Stream:
         try:
             await self._raw.send(request)
         except RpcError as error:
-            self._end(error)
+            self._broken = error  # not its end yet: what has arrived can still be received
             raise
 
     async def receive(self, timeout: float | None = None) -> Any:
@@ -443,10 +444,13 @@ class Stream:
         """Lets go of it, at any time and more than once."""
         raw, self._raw = self._raw, None
         if raw is not None:
+            if self._broken is not None:
+                self._end(self._broken)
             self._write("closed", True)
             await raw.close()
 
     def _end(self, error: RpcError) -> None:
+        self._broken = None
         self._write("ended", {"code": error.code.name, "message": error.message})
 
     def _write(self, kind: str, value: object) -> None:
