@@ -18,7 +18,8 @@ class Tls:
 
     def context(self) -> ssl.SSLContext:
         """The same for Python's ssl, which takes our own certificate from a file only."""
-        context = ssl.create_default_context(cadata=None if self.ca is None else self.ca.decode())
+        authorities = None if self.ca is None else self.ca.decode("ascii", "ignore")  # comments may be more
+        context = ssl.create_default_context(cadata=authorities)
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # on since Python 3.13; Go and grpcio ask for less
         if self.certificate is not None:
             with NamedTemporaryFile() as file:

@@ -508,6 +508,8 @@ class Node:
         long = self._log_is_long(self._saved_index, self._unsaved_bytes, self.config.snapshot_count)
         if not long and self._saved_index >= machine.downgraded_at:
             return None
+        if self.raft.raft.log.snapshot is not None:  # the leader's comes first
+            return None
         changes = self.take_changes()
         if changes is None:
             return None

@@ -12,8 +12,8 @@ from gauntlet.reference.formats.bolt.pages import (
     BRANCH,
     HEADER,
     CorruptFileError,
-    check_seal,
     encode_leaf,
+    is_altered,
     sealed,
 )
 from gauntlet.reference.formats.bolt.reader import Reader, read_metas
@@ -189,4 +189,4 @@ def test_a_flipped_bit_changes_nothing_or_is_noticed() -> None:
 def test_a_value_that_looks_like_a_checksum_is_no_damage() -> None:
     """bbolt may fill a page to its end with what a client gave it."""
     value = sealed(b"v", 1024 - len(encode_leaf([(b"k", b"")])))
-    check_seal(encode_leaf([(b"k", value)]))
+    assert not is_altered(encode_leaf([(b"k", value)]))

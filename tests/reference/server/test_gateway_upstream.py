@@ -108,6 +108,10 @@ def seen(endpoint: str, path: str, body: str, **more: Any) -> tuple[object, ...]
         more.pop("method", "POST"), f"http://{endpoint}{path}", data=body.encode(), timeout=20, **more
     )
     text = answer.content.decode().replace("\u00a0", " ").replace(endpoint, "endpoint")
+    # In etcd two timers race at a deadline, each with its own words.
+    text = text.replace(
+        "stream terminated by RST_STREAM with error code: CANCEL", "context deadline exceeded"
+    )
     text = VOLATILE.sub(r'"\1":0', re.sub(r"http://127.0.0.1:\d+", "url", text))
     try:
         content: object = [json.loads(line) for line in text.splitlines()]

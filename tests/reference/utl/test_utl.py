@@ -146,6 +146,19 @@ def test_a_lost_leaf_costs_its_revisions(database: Path, tmp_path: Path, utl: Ut
     assert utl("salvage", database, tmp_path / "new")[0] == 1  # never over another file
 
 
+def test_an_altered_value_is_refused_and_saved_with_a_warning(
+    database: Path, tmp_path: Path, utl: Utl
+) -> None:
+    before = pages(database)
+    page, (key, value) = before.buckets[KEY].levels[0].pages[0], next(before.pairs(KEY))
+    data = bytearray(database.read_bytes())
+    data[data.index(key + value, page * PAGE) + len(key + value) - 1] ^= 1
+    database.write_bytes(data)
+    assert f"page {page}: its checksum is wrong" in utl("snapshot", "status", database)[2]
+    assert f"Page {page} has a wrong checksum" in utl("salvage", database, tmp_path / "new")[1]
+    assert len(list(pages(tmp_path / "new").pairs(KEY))) == 2000
+
+
 def test_a_lost_branch_costs_nothing(database: Path, tmp_path: Path, utl: Utl) -> None:
     """Its leaves are found."""
     before = dict(pages(database).pairs(KEY))

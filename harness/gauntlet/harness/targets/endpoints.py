@@ -6,11 +6,12 @@ Connections are encrypted where an address begins with `https://`, or where cred
 from __future__ import annotations
 
 import os
+import ssl
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from gauntlet.harness.credentials import Credentials
-from gauntlet.harness.targets.base import NETWORK, Target, TargetOptions, TargetSpecError
+from gauntlet.harness.targets.base import NETWORK, Target, TargetError, TargetOptions, TargetSpecError
 from gauntlet.harness.targets.foreign import Foreign
 from gauntlet.harness.targets.links import CLIENT, Links
 from gauntlet.harness.tasks import shielded
@@ -99,6 +100,11 @@ class EndpointsTarget(Target):
         return dial_as_user if known.user else dial
 
     async def start(self) -> None:
+        try:
+            if self._tls is not None:
+                self._tls.context()
+        except ssl.SSLError as error:
+            raise TargetError(f"cacert, cert or key cannot be used: {error}") from error
         self.options.directory.mkdir(parents=True, exist_ok=True)
         server = await start_toxiproxy(self.options.toxiproxy, self.options.directory / "toxiproxy.log")
         self.toxiproxy = server

@@ -6,8 +6,9 @@ Rules:
   objects. A member that has time looks as soon as there are FEW, and nobody notices.
 - What has survived is looked at again now and then, for a thousandth of the time.
 - The code and the store are no garbage, and going through a million keys takes a fifth of a second. So all
-  that lives is set aside for good: at the start, and whenever the store is larger by GROWTH than it ever was.
-  Cycles among that, such as the transports of open connections, are never freed; the quota bounds how often.
+  that lives is set aside: at the start, and whenever the store is larger by GROWTH than it ever was.
+  Cycles among that, such as the transports of open connections, are not freed; the quota bounds how often.
+- The one exception follows a large snapshot from the leader: then everything is looked at once.
 """
 
 from __future__ import annotations

@@ -27,6 +27,7 @@ from gauntlet.reference.raft.trace import TracedNode
 from gauntlet.reference.server.bootstrap import Bootstrap, ExistingCluster, bootstrap, raft_storage
 from gauntlet.reference.server.cluster_pages import serve_cluster
 from gauntlet.reference.server.config import Config
+from gauntlet.reference.server.disk import CorruptDataError
 from gauntlet.reference.server.front import Front
 from gauntlet.reference.server.hashes import serve_hashes
 from gauntlet.reference.server.host import Host
@@ -331,7 +332,7 @@ class Member:
         self._versions.tick()
 
     def _ended(self, error: Exception | None) -> None:
-        if error is None or isinstance(error, DiskFailedError):
+        if error is None or isinstance(error, DiskFailedError | CorruptDataError):
             self._on_end(None if error is None else str(error))
             return
         self.log.error("the member failed", error=repr(error), stacktrace="".join(format_exception(error)))

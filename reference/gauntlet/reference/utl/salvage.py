@@ -42,6 +42,7 @@ class State:
     index: int
     buckets: dict[str, dict[bytes, bytes]]
     damage: list[Damage]
+    altered: set[int]  # pages that are taken although their checksum is wrong
 
 
 def salvage(path: Path, target: Path, patience: float) -> None:
@@ -67,14 +68,16 @@ def salvage(path: Path, target: Path, patience: float) -> None:
         print(f"It is the state at index {best.index} of the log; the newest was {roots[0][0]}.")
     for damage in best.damage:
         print(f"Lost with {damage}: {_range(damage)}")
+    for page in sorted(best.altered):
+        print(f"Page {page} has a wrong checksum. It is saved as it is: something in it may be altered.")
     if filled:
         print(f"{filled} of the pairs in these places were found elsewhere. Deleted keys may be among them.")
 
 
 def _state(read: Read, meta: Meta, index: int) -> State:
-    reader = Reader(read, meta)
+    reader = Reader(read, meta, lenient=True)
     contents = {name: dict(reader.pairs(name)) for name in reader.buckets}
-    return State(index, contents, reader.damage)
+    return State(index, contents, reader.damage, reader.altered)
 
 
 def _range(damage: Damage) -> str:

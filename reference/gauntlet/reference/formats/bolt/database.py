@@ -40,11 +40,11 @@ from gauntlet.reference.formats.bolt.pages import (
     CorruptFileError,
     Meta,
     Pair,
-    check_seal,
     decode_leaf,
     encode_branch,
     encode_leaf,
     encode_meta,
+    is_altered,
     leaf_bytes,
     sealed,
 )
@@ -311,7 +311,8 @@ class Database:
             raise CorruptFileError(f"page {page} says that it is page {number}")
         if more:
             data = self._read(page * size, (more + 1) * size)
-        check_seal(data)
+        if is_altered(data):
+            raise CorruptFileError(f"page {page}: its checksum is wrong")
         self._give_up(page, more + 1)
         return decode_leaf(data)[0]
 

@@ -100,11 +100,11 @@ def sealed(content: bytes, length: int) -> bytes:
     return body + _MARK + crc32(body).to_bytes(4, "little")
 
 
-def check_seal(page: bytes) -> None:
-    """CorruptFileError where a whole branch or leaf page is not as we wrote it."""
+def is_altered(page: bytes) -> bool:
+    """Whether a whole branch or leaf page is not as we wrote it. CorruptFileError if it cannot be read."""
     body = len(page) - SEAL_BYTES
     if not page.startswith(_MARK, body) or crc32(page[:body]) == int.from_bytes(page[-4:], "little"):
-        return
+        return False
     # A page of bbolt's may be full, and a client's bytes at its end may look like the mark.
     number, kind, _, more = HEADER.unpack_from(page)
     if kind == LEAF:
@@ -112,8 +112,7 @@ def check_seal(page: bytes) -> None:
         content = encode_leaf(pairs, number, more, flags)
     else:
         content = encode_branch(list(zip(*decode_branch(page), strict=True)), number, more)
-    if len(content) <= body or content.ljust(len(page), b"\0") != page:
-        raise CorruptFileError("its checksum is wrong")
+    return len(content) <= body or content.ljust(len(page), b"\0") != page
 
 
 def leaf_bytes(pairs: Sequence[Pair]) -> int:

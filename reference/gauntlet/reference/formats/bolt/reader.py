@@ -24,10 +24,10 @@ from gauntlet.reference.formats.bolt.pages import (
     CorruptFileError,
     Meta,
     Pair,
-    check_seal,
     decode_branch,
     decode_leaf,
     decode_meta,
+    is_altered,
 )
 
 Read = Callable[[int, int], bytes]
@@ -88,14 +88,17 @@ class Reader:
     that is reached, `wide` with the length of the branch pages that are longer than one.
     """
 
-    def __init__(self, read: Read, meta: Meta | None = None) -> None:
-        """CorruptFileError where neither meta page is valid."""
+    def __init__(self, read: Read, meta: Meta | None = None, *, lenient: bool = False) -> None:
+        """CorruptFileError where neither meta page is valid. `lenient`: a page with a wrong checksum is read
+        all the same, and noted in `altered`."""
         if meta is None:
             metas = read_metas(read)
             if not metas:
                 raise CorruptFileError("no bbolt database: neither of its two meta pages is valid")
             meta = metas[0]
         self.meta = meta
+        self.altered: set[int] = set()
+        self._lenient = lenient
         self.damage: list[Damage] = []
         self.buckets: dict[str, Tree] = {}
         self.used = bytearray(meta.end)
@@ -141,7 +144,10 @@ class Reader:
             data = self._read(number * self._size, (more + 1) * self._size)
             if len(data) < (more + 1) * self._size:
                 raise CorruptFileError("the file ends within it")
-        check_seal(data)
+        if is_altered(data):
+            if not self._lenient:
+                raise CorruptFileError("its checksum is wrong")
+            self.altered.add(number)
         return data
 
     def _open(self, name: str, value: bytes) -> None:
