@@ -42,6 +42,7 @@ from typing import Any
 
 from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
+from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.wire.types import Context
 from gauntlet.reference.apply import Applied, StateMachine
 from gauntlet.reference.auth.tokens import NOBODY, AuthInfo
@@ -279,6 +280,13 @@ class Node:
         self.proposals.add_change(change, on_applied, self._clock())
         self.wake()
         return partial(self.proposals.cancel, change.id)
+
+    def raise_no_space(self, then: Callable[[], None]) -> None:
+        """Calls `then` when this member's alarm NOSPACE is up, or could not be raised."""
+        alarm = pb.AlarmRequest(
+            action=pb.AlarmRequest.ACTIVATE, memberID=self.config.member_id, alarm=pb.NOSPACE
+        )
+        self.propose("alarm", alarm, lambda _: then())
 
     def read(self, done: Done) -> None:
         """Calls `done` when a local read is linearizable, or with the reason why it cannot be."""
@@ -561,7 +569,9 @@ class Node:
                     machine.lessor.promote(now, self.config.election_timeout)
                     self.on_primary()
                 continue
-            if proposal is not None:
+            if result.error is errors.NO_SPACE:
+                answers.append((partial(self._over_quota, proposal), result))
+            elif proposal is not None:
                 answers.append((proposal.on_applied, result))
             if began >= until:
                 break
@@ -580,8 +590,15 @@ class Node:
         if self.observe is not None:
             self.observe(request.name, request.body, result, self._clock() - began)
         proposal = self.proposals.unanswered.pop(entry.data, None)
-        if proposal is not None:
+        if result.error is errors.NO_SPACE:
+            self._over_quota(proposal, result)
+        elif proposal is not None:
             proposal.on_applied(result)
+
+    def _over_quota(self, proposal: Proposal | None, result: Applied) -> None:
+        """An entry has taken this member's database over its quota. Its caller hears that once the alarm is
+        up."""
+        self.raise_no_space(lambda: None if proposal is None else proposal.on_applied(result))
 
     def _release_applied(self) -> None:
         index = self.machine.applied_index

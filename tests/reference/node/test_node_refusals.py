@@ -189,3 +189,14 @@ def test_an_alarm_without_a_name_hides_nothing(world: MakeWorld) -> None:
     calls.wrap({path: Method(path, pb.RangeRequest, pb.RangeResponse, unary=lambda *_: None)})
     collector = MemberCollector(node, tally, calls, dict, version=VERSION, quota=0, features={})
     assert b'alarms{alarm_type="99",server_id="7"} 1' in text(collector.collect())
+
+
+def test_an_entry_that_passes_the_quota_raises_the_alarm_before_its_answer(world: MakeWorld) -> None:
+    cluster = world(1)
+    node = cluster.leader().node
+    node.machine._quota = 1  # the file has grown since the request was let in
+    heard: list[Any] = []
+    put = pb.PutRequest(key=b"k")
+    node.propose("put", put, lambda got: heard.extend((got.error, node.machine.alarms.active(pb.NOSPACE))))
+    cluster.settle()
+    assert heard == [errors.NO_SPACE, True]

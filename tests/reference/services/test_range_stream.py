@@ -231,3 +231,14 @@ def test_refusals(node: OneNode, fields: dict[str, Any], code: Code) -> None:
 )
 def test_next_chunk(pairs: int, size: int, after: int) -> None:
     assert next_chunk(pairs, size, 1000) == after
+
+
+def test_a_sort_target_without_an_order_sorts_all_keys(node: OneNode) -> None:
+    node.put(20, prefix="b")
+    node.put(20, prefix="a")
+    stream = SlowStream()
+    request = pb.RangeRequest(key=b"a", range_end=b"c", sort_target="CREATE", limit=21, serializable=True)
+    RangeStream(Service(node, Guard(node)), stream, 1000).on_message(request)
+    (answer,) = stream.sent
+    assert [kv.key[:1] for kv in answer.kvs] == [b"b"] * 20 + [b"a"]
+    assert (answer.more, answer.count, stream.error) == (True, 40, None)

@@ -260,8 +260,5 @@ class Quota:
         node = self._node
         if not cost or node.machine.backend.file_size() + cost < self._quota:
             return True
-        alarm = pb.AlarmRequest(
-            action=pb.AlarmRequest.ACTIVATE, memberID=node.config.member_id, alarm=pb.NOSPACE
-        )
-        node.propose("alarm", alarm, lambda _: reply(errors.NO_SPACE))
+        node.raise_no_space(lambda: reply(errors.NO_SPACE))
         return False

@@ -13,8 +13,8 @@ Rules (new in etcd 3.7):
 - Who calls is asked once, before the first message.
 - Nothing is read ahead: the next chunk is read once the client has taken enough of what was sent. A chunk
   may have many pairs: they are read in steps.
-- A sort target without an order is refused as one with an order. (Upstream's sorts each chunk by itself, and
-  may skip and repeat keys.)
+- A sort target without an order is taken, as upstream's tests demand, and answered in one message. (Upstream
+  sorts each chunk by itself, and may skip and repeat keys.)
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _NO_FILTERS = RpcError(Code.UNIMPLEMENTED, "RangeStream does not support revisio
 def check_range_stream(request: pb.RangeRequest) -> None:
     """Raises the error that refuses a request which cannot be streamed."""
     checks.check_range(request)
-    if not operations.in_key_order(request):
+    if request.sort_order and not operations.in_key_order(request):
         raise _NO_SORTING.fresh()
     if operations.has_filters(request):
         raise _NO_FILTERS.fresh()
@@ -140,6 +140,11 @@ class RangeStream:
         if request.count_only:
             count = yield from long_reads.count_keys(Past(store), request)
             self._send_last(pb.RangeResponse(), count, more=False)
+            return
+        if not operations.in_key_order(request):
+            body, _ = yield from long_reads.range_body(store, request)
+            whole = pb.RangeResponse.FromString(body)
+            self._send_last(whole, whole.count, whole.more)
             return
         limit = request.limit
         wanted = min(self._pairs, limit - self._sent) if limit else self._pairs
