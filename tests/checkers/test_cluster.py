@@ -155,6 +155,7 @@ RIGHT = {
     ],
     "promotions whose answers were lost once": [ignored(0), ignored(2), ignored(4), *puts(0, 2, 4), PROMOTED],
     "a member that answers nobody": [ignored(0), ignored(2), ignored(4), *puts(0, 2)],
+    "the hash that a compaction found": [call("KV/Compact", 0, {"revision": 9}, answer(9)), hashed(1, 7, 3)],
     "a hash of the newest compaction": [COMPACTED, hashed(1, 7, 5)],
     "a member that may have been removed": [
         call("Cluster/MemberAdd", 0, {}, answer(0, member=VOTER, members=[ONE, VOTER])),

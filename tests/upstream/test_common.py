@@ -1,13 +1,12 @@
 """Upstream's own black-box tests of a member, at the release that the node follows: the package `common`.
 
 They start clusters of one and three members, plain and with TLS, drive them with upstream's etcdctl and judge
-them. Real etcd is the measure: a test that passes there passes here, with as many subtests, but for one. They
-are held against a real etcd with GAUNTLET_TEST_COMMON_ETCD=/path/to/etcd. It takes 18 minutes.
+them. Real etcd is the measure: a test that passes there passes here, with as many subtests. They are held
+against a real etcd with GAUNTLET_TEST_COMMON_ETCD=/path/to/etcd. It takes 18 minutes.
 """
 
 from __future__ import annotations
 
-import os
 from collections import Counter
 from typing import Any
 
@@ -45,7 +44,6 @@ TestMoveLeaderWithNoAuth TestMoveLeaderWithInvalidAuth TestMoveLeaderWithRootAut
 TestMoveLeaderWithUserAuth TestSnapshotWithNoAuth TestSnapshotWithInvalidAuth TestSnapshotWithRootAuth
 TestSnapshotWithUserAuth
 """
-HASH_AT_A_COMPACTION = "TestVerifyHashKVAfterCompactAndDefrag"
 
 
 def passing() -> dict[str, Counter[str]]:
@@ -68,8 +66,5 @@ def test_common(name: str, common_suite: Any) -> None:
         assert result.outcome == "SKIP", f"see {result.log}"
         result.log.unlink()
         pytest.skip("upstream skips it, whatever the server")
-    if name == HASH_AT_A_COMPACTION and "GAUNTLET_TEST_COMMON_ETCD" not in os.environ:
-        assert result.outcome == "FAIL"
-        pytest.xfail("HashKV at a compacted revision differs on purpose: docs/upstream-tests.md")
     assert (result.outcome, result.subtests) == ("PASS", passing()[name]), f"see {result.log}"
     result.log.unlink()

@@ -8,7 +8,8 @@
 4. learners: a learner becomes a voter by MemberPromote alone, and only one that serves: it can vote for
    nothing before it has started. A member that starts tells its addresses a moment after it can be promoted.
 5. compaction: a hash tells up to where its member had compacted, and that is not less than what the member
-   had acknowledged before it was asked.
+   had acknowledged before it was asked. But at the revision of a compaction etcd tells the hash that this
+   compaction found, with the compaction before it: upstream's own tests demand that.
 6. members: a list of members, linearizable or in the answer to a change, has all that had been added and none
    that had been removed, and the change itself. An id is never used again.
 7. alarms: one that was raised is told until it is lowered.
@@ -294,6 +295,7 @@ def _has_its_change(operation: Operation, call: Other, response: Any, tally: Tal
 def _compaction(history: Iterable[Operation], tally: Tally) -> None:
     """Of each member by itself: another one may be behind."""
     compacted: dict[Any, tuple[int, Operation]] = {}  # member -> the furthest it had acknowledged
+    remembered = {each.call.revision for each in history if isinstance(each.call, Compact)}
     for operation in sorted((each for each in history if each.is_ok), key=_returned):
         member, call = operation.tags.get("member"), operation.call
         if isinstance(call, Compact) and not isinstance(operation.response, Refused):
@@ -302,7 +304,7 @@ def _compaction(history: Iterable[Operation], tally: Tally) -> None:
         elif isinstance(call, Other) and call.rpc == "Maintenance/HashKV" and member in compacted:
             revision, by = compacted[member]
             response: Any = operation.response
-            if _returned(by) >= operation.call_time_ns:
+            if _returned(by) >= operation.call_time_ns or call.request.get("revision", 0) in remembered:
                 continue
             tally.saw("compaction")
             told = response.get("compact_revision", 0)

@@ -77,7 +77,7 @@ def ours(steps: str) -> Store:
 def test_our_hashes(steps: str) -> None:
     store = ours(steps)
     for revision, expected in HISTORIES[steps].items():
-        result = finished(store.hash_for_members(revision))
+        result = finished(store.hash_kv(revision))
         assert (result.hash, result.compact_revision) == expected, revision
 
 

@@ -185,7 +185,7 @@ class StoreMachine(RuleBasedStateMachine):
         for at in range(max(self.compacted, 1), self.current + 1):
             assert twin.range(b"\x00", b"\x00", at).encoded == self.store.range(b"\x00", b"\x00", at).encoded
             if at > self.compacted:  # at the compaction itself the store has the hash that the job left
-                assert finished(twin.hash_for_members(at)) == finished(self.store.hash_for_members(at))
+                assert finished(twin.hash_kv(at)) == finished(self.store.hash_kv(at))
         self.every_event_can_be_read()
 
     def every_event_can_be_read(self) -> None:
@@ -230,19 +230,19 @@ def test_hashes_do_not_show_whether_space_has_been_freed_yet() -> None:
     finish(store)
     assert store.backend.count(KEY) < twin.backend.count(KEY)
     for at in range(31, store.current_revision + 1):
-        assert finished(store.hash_for_members(at)) == finished(twin.hash_for_members(at))
+        assert finished(store.hash_kv(at)) == finished(twin.hash_kv(at))
 
 
 def test_a_compaction_leaves_the_hash_from_before_it() -> None:
     store, uncompacted = Store(MemoryBackend()), Store(MemoryBackend())
     for each in (store, uncompacted):
         history(each, 60)
-    before = finished(uncompacted.hash_for_members(30))
+    before = finished(uncompacted.hash_kv(30))
     store.compact(30)
     finish(store)
-    assert finished(store.hash_for_members(30)) == before
+    assert finished(store.hash_kv(30)) == before
     assert before.compact_revision == -1
-    assert finished(store.hash_for_members(31)).compact_revision == 30
+    assert finished(store.hash_kv(31)).compact_revision == 30
     assert [stored.revision for stored in store.hashes.all()] == [30]
     assert copy_of(store).hashes.all() == []
 
@@ -273,7 +273,7 @@ def test_hash_refuses_what_cannot_be_known() -> None:
     store.compact(30)
     for at, error in ((29, errors.COMPACTED), (store.current_revision + 1, errors.FUTURE_REV)):
         with pytest.raises(RpcError) as refusal:
-            finished(store.hash_for_members(at))
+            finished(store.hash_kv(at))
         assert refusal.value == error
 
 
@@ -283,7 +283,7 @@ def test_different_histories_have_different_hashes() -> None:
         change = store.write()
         change.put(b"a", value)
         change.end()
-    assert finished(one.hash_for_members()).hash != finished(other.hash_for_members()).hash
+    assert finished(one.hash_kv()).hash != finished(other.hash_kv()).hash
     assert finished(one.hash()) != finished(other.hash())
 
 

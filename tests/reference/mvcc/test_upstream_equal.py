@@ -194,7 +194,7 @@ class Ours:
             checks.check_range(request)
             return operations.range_keys(store, request)
         if isinstance(request, pb.HashKVRequest):
-            value = finished(store.hash_for_members(request.revision))
+            value = finished(store.hash_kv(request.revision))
             response = pb.HashKVResponse(hash=value.hash, compact_revision=value.compact_revision)
             response.hash_revision = value.hash_revision
             response.header.revision = value.current_revision

@@ -259,8 +259,7 @@ def maintenance(session: Session) -> None:
     session.run("get", "a", f"--rev={revision - 5}")
     session.run("watch", "a", f"--rev={revision - 5}")
     session.run_everywhere("endpoint", "hashkv", "-w", "json")
-    # Not at the compaction itself: there etcd tells the one before (18337, docs/conformance.md).
-    session.run_everywhere("endpoint", "hashkv", f"--rev={revision - 2}", "-w", "json")
+    session.run_everywhere("endpoint", "hashkv", f"--rev={revision - 3}", "-w", "json")
     session.run_everywhere("endpoint", "status", "-w", "json")
     session.run("endpoint", "status", "--cluster", "-w", "fields")
     session.run("member", "list")

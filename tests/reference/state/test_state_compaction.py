@@ -29,7 +29,7 @@ def test_a_small_compaction_is_over_when_it_is_answered(replica: MakeReplica) ->
     assert not state.machine.store.compactions
     compact(state, 7)
     # So the second knows every change since the first, and its hash is kept.
-    result = finished(state.machine.store.hash_for_members(7))
+    result = finished(state.machine.store.hash_kv(7))
     assert (result.compact_revision, result.hash_revision) == (5, 7)
 
 
@@ -44,10 +44,7 @@ def test_a_large_one_goes_on_in_steps(replica: MakeReplica, batch: int) -> None:
         state.machine.compact_some()
         steps += 1
     assert steps >= 29 // batch  # the revisions 2 to 30
-    assert (
-        finished(state.machine.store.hash_for_members(30)).hash
-        == finished(at_once.machine.store.hash_for_members(30)).hash
-    )
+    assert finished(state.machine.store.hash_kv(30)).hash == finished(at_once.machine.store.hash_kv(30)).hash
     assert state.machine.backend.sizes() == at_once.machine.backend.sizes()
 
 
@@ -63,10 +60,7 @@ def test_a_snapshot_is_taken_over_with_its_compaction_under_way(replica: MakeRep
     assert taker.machine.applied_index == sender.machine.applied_index
     while taker.machine.store.compactions:
         taker.machine.compact_some()
-    assert (
-        finished(taker.machine.store.hash_for_members(0)).hash
-        == finished(at_once.machine.store.hash_for_members(0)).hash
-    )
+    assert finished(taker.machine.store.hash_kv(0)).hash == finished(at_once.machine.store.hash_kv(0)).hash
     assert taker.machine.backend.count("key") == at_once.machine.backend.count("key")
 
 

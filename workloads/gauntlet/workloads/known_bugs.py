@@ -379,12 +379,6 @@ KNOWN_BUGS: Final = (
         NEWEST,
         _label("hash of a store without keys changed", "member calls its store corrupt"),
     ),
-    KnownBug(
-        "etcd#18337",
-        "HashKV at a compacted revision tells the compaction before that",
-        NEWEST,
-        _label("hash of an older compaction"),
-    ),
 )
 
 

@@ -213,7 +213,12 @@ class Store:
     # Hashes.
 
     def hash_kv(self, at: int = 0) -> Steps[HashResult]:
-        """The hash of all changes up to a revision, zero for the present one. COMPACTED, FUTURE_REV."""
+        """The hash of all changes up to a revision, zero for the present one. COMPACTED, FUTURE_REV.
+
+        At the revision of a compaction it is what the compaction found before it, as long as that is
+        remembered: members that have not compacted yet say the same."""
+        if (stored := self.hashes.find(at)) is not None:
+            return HashResult(stored.hash, self.current_revision, stored.compact_revision, at)
         now = Past(self)
         if at > 0:
             now.bound(at)
@@ -221,15 +226,6 @@ class Store:
         compacted = now.compact_revision
         value = yield from hash_changes(self.backend.view()[KEY], self.index, compacted, hashed)
         return HashResult(value.hash, self.current_revision, value.compact_revision, hashed)
-
-    def hash_for_members(self, at: int = 0) -> Steps[HashResult]:
-        """The same for another member to compare. At the revision of a compaction it is what the compaction
-        found before it: members that have not compacted yet say that too. (etcd 3.7.4 tells clients the same,
-        against its documentation, issue 18337.)"""
-        stored = self.hashes.find(at)
-        if stored is None:
-            return (yield from self.hash_kv(at))
-        return HashResult(stored.hash, self.current_revision, stored.compact_revision, at)
 
     def hash(self) -> Steps[int]:
         """The hash of the whole backend, all buckets, as it is now."""

@@ -68,7 +68,7 @@ def serve_hashes(routes: Routes, node: Node, turns: Turns) -> None:
 
 def _answer(node: Node, revision: int, responder: HttpResponder) -> Steps[None]:
     try:
-        found = yield from node.machine.store.hash_for_members(revision)
+        found = yield from node.machine.store.hash_kv(revision)
     except RpcError as refusal:
         send_error(responder, 400, _COMPACTED if refusal == errors.COMPACTED else _FUTURE)
         return

@@ -58,7 +58,7 @@ class Upkeep:
         log, node = self._log, self._node
         own = f"{node.config.member_id:x}"
         log.info("starting initial corruption check", local_member_id=own)
-        mine = await in_turns(self._turns, node.machine.store.hash_for_members(0))
+        mine = await in_turns(self._turns, node.machine.store.hash_kv(0))
         peers = await ask_peers(node, mine.hash_revision, self._tls)
         for peer in peers:
             if not peer.ok:
@@ -126,11 +126,11 @@ class Upkeep:
     async def check_present(self) -> None:
         """One round of the periodic check."""
         node = self._node
-        before = await in_turns(self._turns, node.machine.store.hash_for_members(0))
+        before = await in_turns(self._turns, node.machine.store.hash_kv(0))
         peers = await ask_peers(node, before.hash_revision, self._tls)
         if await answer_of(node.read) is not None:
             return
-        after = await in_turns(self._turns, node.machine.store.hash_for_members(0))
+        after = await in_turns(self._turns, node.machine.store.hash_kv(0))
         found = judge_present(node.config.member_id, before, after, peers)
         if found is not None:
             member_id, reason = found

@@ -224,7 +224,7 @@ SINGLE: dict[str, Draw] = {
     "leases": st.just(pb.LeaseLeasesRequest()),
     "status": st.just(pb.StatusRequest()),
     "hash": st.just(pb.HashRequest()),
-    # At a compacted revision etcd 3.7.4 tells the compaction before (issue 18337).
+    # At the revision of a compaction the answer depends on whether that has finished.
     "hash_kv": st.builds(pb.HashKVRequest, revision=pick([0, 0, -1, 2**62])),
     "defragment": st.just(pb.DefragmentRequest()),
     "alarm": st.builds(
