@@ -579,3 +579,22 @@ def test_no_input_raises_and_every_answer_is_one(pieces: list[bytes], cuts: list
 
     sent = asyncio.run(go())
     assert sent == b"" or sent.startswith(b"HTTP/1.1 ")
+
+
+@pytest.mark.parametrize("length", [2, 100], ids=["whole", "unfinished"])
+def test_a_client_that_leaves_behind_a_paused_body_is_noticed(serve: Any, until: Any, length: int) -> None:
+    events: list[str] = []
+
+    def hold(request: HttpRequest, responder: HttpResponder) -> None:
+        request.on_data(lambda data: None)
+        request.pause()
+        responder.on_close(lambda: events.append("lost"))
+
+    async def go() -> None:
+        async with serve(hold) as server:
+            _, writer = await asyncio.open_connection("127.0.0.1", server.port)
+            writer.write(b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n{}" % length)
+            writer.close()
+            await until(lambda: bool(events))
+
+    asyncio.run(go())

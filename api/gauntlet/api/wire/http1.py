@@ -156,7 +156,8 @@ class HttpServerProtocol(asyncio.Protocol):
     def eof_received(self) -> bool:
         self._eof = True
         responder = self._responder
-        if self._state is not State.ANSWER or responder is None or responder.started:
+        unread = self._state is State.BODY and bool(self._buffer)  # the rest of a paused body may be here
+        if not (self._state is State.ANSWER or unread) or responder is None or responder.started:
             return False
         # TLS transports close whatever is said here; plain ones stay open for the answer.
         if self.transport.get_extra_info("ssl_object") is not None:
@@ -401,7 +402,8 @@ class HttpServerProtocol(asyncio.Protocol):
         if self._state in (State.CLOSED, State.SOCKET) or self.transport.is_closing():
             return
         paused = self._request is not None and self._request.body.paused
-        wanted = not paused and len(self._buffer) <= self.limits.ahead_bytes
+        # Also behind a paused body: else work for clients that have gone would pile up.
+        wanted = len(self._buffer) <= self.limits.ahead_bytes
         if wanted == self._reading:
             return
         self._reading = wanted
