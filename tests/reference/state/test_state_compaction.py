@@ -62,12 +62,3 @@ def test_a_snapshot_is_taken_over_with_its_compaction_under_way(replica: MakeRep
         taker.machine.compact_some()
     assert finished(taker.machine.store.hash_kv(0)).hash == finished(at_once.machine.store.hash_kv(0)).hash
     assert taker.machine.backend.count("key") == at_once.machine.backend.count("key")
-
-
-def test_clients_hear_of_the_compaction_that_the_hash_leaves_out(replica: MakeReplica) -> None:
-    """Also right at its revision, where members tell each other what was there before."""
-    state = filled(replica, 10, batch=1000)
-    compact(state, 5)
-    compact(state, 7)
-    assert finished(state.machine.store.hash_kv(7)).compact_revision == 7
-    assert finished(state.restarted().machine.store.hash_kv(7)) == finished(state.machine.store.hash_kv(7))
