@@ -106,7 +106,7 @@ async def _hash(client: EtcdClient, revision: int, keys: tuple[bytes, bytes] | N
             return {"hash": zlib.crc32(b"\n".join(told)), "compact_revision": 0, "keys": len(told)}
         # Asked for the revision of a compaction, only members that remember it tell the hash from before.
         answer = await client.hash_kv(0, timeout=5.0)
-        if (answer.hash_revision or answer.header.revision) != revision:
+        if not answer.compact_revision == answer.header.revision == revision:
             answer = await client.hash_kv(revision, timeout=5.0)
     except RpcError as error:
         return {"error": f"{error.code.name}: {error.message}"}

@@ -62,3 +62,10 @@ def test_a_snapshot_is_taken_over_with_its_compaction_under_way(replica: MakeRep
         taker.machine.compact_some()
     assert finished(taker.machine.store.hash_kv(0)).hash == finished(at_once.machine.store.hash_kv(0)).hash
     assert taker.machine.backend.count("key") == at_once.machine.backend.count("key")
+
+
+def test_a_compaction_at_zero_does_not_hide_the_present_hash(replica: MakeReplica) -> None:
+    state = filled(replica, 10, batch=1000)
+    before = finished(state.machine.store.hash_kv(0))
+    compact(state, 0)
+    assert finished(state.machine.store.hash_kv(0)).hash == before.hash

@@ -217,7 +217,7 @@ class Store:
 
         At the revision of a compaction it is what the compaction found before it, as long as that is
         remembered: members that have not compacted yet say the same."""
-        if (stored := self.hashes.find(at)) is not None:
+        if at and (stored := self.hashes.find(at)) is not None:
             return HashResult(stored.hash, self.current_revision, stored.compact_revision, at)
         now = Past(self)
         if at > 0:
