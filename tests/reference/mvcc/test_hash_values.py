@@ -76,7 +76,10 @@ def ours(steps: str) -> Store:
 @pytest.mark.parametrize("steps", HISTORIES)
 def test_our_hashes(steps: str) -> None:
     store = ours(steps)
-    for revision, expected in HISTORIES[steps].items():
+    hashes = HISTORIES[steps]
+    if steps.endswith("#0"):  # etcd then takes the hash of revision 0 for the present one
+        hashes = hashes | {0: hashes[store.current_revision]}
+    for revision, expected in hashes.items():
         result = finished(store.hash_kv(revision))
         assert (result.hash, result.compact_revision) == expected, revision
 
