@@ -167,6 +167,10 @@ class _Call:
         self._ended = False
         self._timer = None if timeout is None else connection.loop.call_later(timeout, self._expire)
 
+    @property
+    def all_sent(self) -> bool:
+        return self.half_closed and not self.pending
+
     def cancel(self) -> None:
         """End the call, if it is still going on."""
         self.reset(RpcError(Code.CANCELLED, "the stream is closed"))
@@ -199,9 +203,6 @@ class _Call:
         """Nothing is pending any more."""
 
     def headers_received(self, fields: dict[bytes, bytes], ended: bool) -> None:
-        if ended and fields.get(b"grpc-status") == b"0":
-            self.end(RpcError(Code.INTERNAL, "an answer that is cut short") if self._partial else None)
-            return
         status = fields.get(b":status", b"200")
         if status != b"200" and b"grpc-status" not in fields:
             code = _HTTP_CODES.get(status, Code.UNKNOWN)
@@ -214,6 +215,9 @@ class _Call:
 
     def _end_with(self, trailers: dict[bytes, bytes]) -> None:
         given = trailers.get(b"grpc-status", b"")
+        if given == b"0":
+            self.end(RpcError(Code.INTERNAL, "an answer that is cut short") if self._partial else None)
+            return
         text = unquote_to_bytes(trailers.get(b"grpc-message", b"")).decode("utf-8", "replace")
         if not given.isdigit():
             self.end(RpcError(Code.UNKNOWN, "the server ended the call without a status"))
@@ -683,9 +687,9 @@ class ClientConnection:
         stream = self._streams.get(stream_id)
         if stream is None:
             return
-        ended = flags & END_STREAM != 0
+        ended = bool(flags & END_STREAM)
         if ended:
-            if stream.half_closed and not stream.pending:
+            if stream.all_sent:
                 self._drop(stream)
             else:
                 self.forget(stream, ErrorCode.CANCEL)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import struct
+from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -101,7 +102,7 @@ class Load(Described):
         return self.of.key(self.random.randrange(self.of.keys))
 
 
-class _OneRequest(Load):
+class _OneRequest(Load, ABC):
     """Always the same, but for the number in its key. It is encoded once."""
 
     def __init__(self, sizes: Sizes) -> None:
@@ -110,9 +111,9 @@ class _OneRequest(Load):
         before, _, self._after = request.SerializeToString().partition(sizes.key(0))
         self._before = before + sizes.prefix
 
+    @abstractmethod
     def request(self, key: bytes) -> tuple[str, Message]:
         """With its path."""
-        raise NotImplementedError
 
     def operation(self) -> Operation:
         yield self._path, b"%s%08d%s" % (self._before, int(self.random.random() * self.of.keys), self._after)
