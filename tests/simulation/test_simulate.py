@@ -27,13 +27,15 @@ class Broken(Workload):
 """
 DIGESTS = """
 import sys, tempfile
+from dataclasses import replace
 from pathlib import Path
 from gauntlet.harness.hunt.attempt import attempt
 from gauntlet.harness.hunt.draw import with_seed
 from gauntlet.harness.plan import SIMULATED
 for seed in map(int, sys.argv[1:]):
+    plan = replace(SIMULATED, faults="all") if seed % 2 == 0 else SIMULATED
     with tempfile.TemporaryDirectory() as parent:
-        print(seed, attempt(with_seed(SIMULATED, seed), Path(parent) / "run").digest)
+        print(seed, attempt(with_seed(plan, seed), Path(parent) / "run").digest)
 """
 
 
@@ -59,7 +61,9 @@ def test_a_seed_repeats_in_another_process() -> None:
 
 @pytest.mark.campaign
 def test_fifty_seeds_repeat() -> None:
-    assert digests(0, range(100, 150)) == digests(4711, range(100, 150))
+    """GAUNTLET_OTHER_PYTHON is another version of Python with this project installed, for the second run."""
+    other = os.environ.get("GAUNTLET_OTHER_PYTHON", sys.executable)
+    assert digests(0, range(100, 150)) == digests(4711, range(100, 150), other)
 
 
 def test_a_run_leaves_the_directory_of_any_other(tmp_path: Path) -> None:

@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any
 
 from gauntlet.api.errors import RpcError
+from gauntlet.harness.tasks import ended
 from gauntlet.workloads.client import ALL, Client
 
 PATIENCE = 12  # times as long as a member that tells nothing is waited for one that is behind
@@ -106,6 +107,4 @@ class StoreWatch:
                     await asyncio.sleep(_LOOK_AGAIN)
 
     async def close(self) -> None:
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await ended(*self._tasks)

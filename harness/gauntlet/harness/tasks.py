@@ -31,9 +31,10 @@ async def shielded(work: Coroutine[Any, Any, T]) -> T:
 
 async def ended(*tasks: asyncio.Future[Any]) -> None:
     """Cancels what is not done yet and waits until all are; results and errors of theirs are dropped."""
-    for task in tasks:
-        task.cancel()
-    await asyncio.gather(*tasks, return_exceptions=True)
+    running = [task for task in tasks if task.cancel()]
+    dropped = asyncio.gather(*tasks, return_exceptions=True)
+    if running:  # else Python 3.11 would wait and later ones not, and simulated runs would differ
+        await dropped
 
 
 async def readable(pipe: Connection) -> None:

@@ -4,8 +4,7 @@ what, over a network that needs no Toxiproxy."""
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from concurrent.futures import Executor, Future, ThreadPoolExecutor
-from typing import ParamSpec, TypeVar, cast
+from typing import TypeVar, cast
 
 from gauntlet.harness.targets.links import CLIENT, PEER, Link, Links
 from gauntlet.harness.targets.switchboard_client import LinkCount
@@ -13,7 +12,6 @@ from gauntlet.harness.toxiproxy.adapter import ProxyState, ToxicState, Toxiproxy
 from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM, check_attributes
 from gauntlet.simulation.net import LinkState, Network
 
-P = ParamSpec("P")
 R = TypeVar("R")
 
 KNOWN = ("latency", "bandwidth", "timeout", "slicer")
@@ -75,7 +73,6 @@ def _state(link: LinkState) -> ProxyState:
 class SimulatedLinks(Links):
     def __init__(self, network: Network) -> None:
         super().__init__(cast(Toxiproxy, NetworkControl(network)), None)
-        self._thread = cast(ThreadPoolExecutor, AtOnce())
         self._network = network
         for link in network.links.values():
             kind = CLIENT if link.dialer == "client" else PEER
@@ -92,14 +89,5 @@ class SimulatedLinks(Links):
             if link.dialer != "client"
         }
 
-
-class AtOnce(Executor):
-    """Runs a job where it is submitted: no thread."""
-
-    def submit(self, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> Future[R]:
-        future: Future[R] = Future()
-        try:
-            future.set_result(function(*args, **kwargs))
-        except Exception as error:
-            future.set_exception(error)
-        return future
+    async def _carry_out(self, job: Callable[[], R]) -> R:
+        return job()

@@ -81,7 +81,8 @@ class Kubernetes(Workload):
             progress_notify=True,
         )
         try:
-            await asyncio.wait_for(watching, self.pick(1.0, 5.0, 60.0))
+            async with asyncio.timeout(self.pick(1.0, 5.0, 60.0)):
+                await watching
         except TimeoutError:
             return
 

@@ -79,8 +79,8 @@ class Watch(Workload):
                 await stream.send(request)
                 await asyncio.sleep(self.pick(0.0, 0.02, 0.2))
         finally:
-            reading.cancel()
-            await asyncio.gather(reading, return_exceptions=True)
+            if reading.cancel():
+                await asyncio.gather(reading, return_exceptions=True)
             await stream.close()
 
     async def read(self, stream: Stream, made: list[int]) -> None:

@@ -82,8 +82,7 @@ def _job(
 
     @functools.wraps(method)
     async def on_the_thread(links: Links, /, *args: P.args, **kwargs: P.kwargs) -> R:
-        job = functools.partial(method, links, *args, **kwargs)
-        return await asyncio.shield(asyncio.get_running_loop().run_in_executor(links._thread, job))
+        return await links._carry_out(functools.partial(method, links, *args, **kwargs))
 
     return on_the_thread
 
@@ -252,6 +251,9 @@ class Links:
             elif state.toxics:
                 problems.append(f"{name} has {', '.join(toxic.name for toxic in state.toxics)}")
         return problems
+
+    async def _carry_out(self, job: Callable[[], R]) -> R:
+        return await asyncio.shield(asyncio.get_running_loop().run_in_executor(self._thread, job))
 
     async def counts(self) -> dict[tuple[str, str], LinkCount]:
         """What went through each member link; empty where there is no switchboard."""

@@ -5,7 +5,6 @@ What etcd counts and a Python node cannot say honestly is not here; docs/metrics
 
 from __future__ import annotations
 
-import platform
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from gauntlet.api.errors import Code
@@ -75,10 +74,6 @@ class MemberCollector:
         yield labelled(name + "id", "The member's id.", "gauge", ("server_id",), {(own,): 1})
         yield labelled(
             name + "version", "The version it follows.", "gauge", ("server_version",), {(self._version,): 1}
-        )
-        python = f"none ({platform.python_implementation()} {platform.python_version()})"
-        yield labelled(
-            name + "go_version", "What runs it; not Go.", "gauge", ("server_go_version",), {(python,): 1}
         )
         yield counter(name + "leader_changes_seen_total", "Leader changes seen.", node.leadership.changes)
         yield gauge(name + "proposals_committed_total", "The commit index.", node.commit_index)
