@@ -119,16 +119,19 @@ class Good:
         created = await watch.receive(timeout=START)
         assert created is not None
         assert created.created
-        await self._rest(offset)
+        await self._rest_until(offset)
         number = 0
         while not self.stop.is_set():
             number += 1
             await self._round(watch, number)
-            await self._rest(PAUSE)
+            await self._rest_until(offset)
         await watch.close()
         await self.client.close()
 
-    async def _rest(self, seconds: float) -> None:
+    async def _rest_until(self, offset: float) -> None:
+        """Each has its own moment in every PAUSE. Else those who once waited together would stay a crowd,
+        which meets a stall as one or not at all."""
+        seconds = (offset - asyncio.get_running_loop().time()) % PAUSE
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self.stop.wait(), seconds)
 

@@ -21,11 +21,17 @@ import sys
 import time
 from collections.abc import Callable, Coroutine
 from dataclasses import asdict, dataclass, field
+from itertools import count
 
 import hpack
 from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.api.messages import services
 from gauntlet.api.wire import frames
+from gauntlet.api.wire.client_connection import request_head
 from gauntlet.api.wire.hpack_cache import encode_headers
+from gauntlet.api.wire.origin import Origin
+from gauntlet.workloads.requests import Requests, World
+from gauntlet.workloads.workload import Swarm
 
 Fuzzer = Callable[["Worker"], Coroutine[None, None, None]]
 
@@ -40,6 +46,8 @@ WATCH = "/etcdserverpb.Watch/Watch"
 GRANT = "/etcdserverpb.Lease/LeaseGrant"
 KEEP_ALIVE = "/etcdserverpb.Lease/LeaseKeepAlive"
 LARGE_KEY = b"fuzz/large"
+# Calls that change nothing for others, and leave nothing behind that a compaction would not free.
+HARMLESS = ("Range", "Put", "DeleteRange", "Txn", "LeaseRevoke", "LeaseTimeToLive", "MemberList", "Status")
 BULK = 20_000  # keys of 250 bytes
 
 
@@ -74,6 +82,13 @@ class Connection:
                     pass
         except TimeoutError:
             pass
+
+    async def answers(self, calls: int) -> None:
+        """Until so many calls have ended."""
+        while calls:
+            word, flags, _ = frames.HEAD.unpack(await self.reader.readexactly(frames.HEADER_SIZE))
+            await self.reader.readexactly(word >> 8)
+            calls -= word & 0xFF == frames.HEADERS and flags & frames.END_STREAM
 
     def request(self, stream_id: int, path: str, message: bytes, end: bool = True) -> bytes:
         return self.headers(stream_id, path) + self.message(stream_id, message, end)
@@ -474,6 +489,33 @@ def client_hello() -> bytes:
 # Much work for few bytes, all of it well formed.
 
 
+async def drawn_requests(worker: Worker) -> None:
+    """Requests as the workload `api` draws them, many at a time, as fast as they are answered."""
+    rng = worker.rng
+    world = World(b"fuzz/drawn/", b"fuzz/drawn0", [b"fuzz/drawn/%d" % number for number in range(8)])
+    requests = Requests(world, Swarm(rng.getrandbits(32)), rng)
+    methods = rng.choices([method for method in services.values() if method.name in HARMLESS], k=500)
+    drawn = [
+        (
+            request_head(Origin.parse("http://fuzz:1"), method.path, None, ()),
+            requests.fill(method.request()).SerializeToString(),
+        )
+        for method in methods
+    ]
+    small = [(head, body) for head, body in drawn if len(body) < 1000]
+    connection = await worker.http2(((4, frames.LARGEST_WINDOW),))
+    await connection.send(frames.window_update(0, frames.LARGEST_WINDOW - frames.DEFAULT_WINDOW))
+    stream_ids = count(1, 2)
+    for _ in range(25):
+        calls = [
+            frames.frame(frames.HEADERS, frames.END_HEADERS, stream_id, head)
+            + connection.message(stream_id, body)
+            for (head, body), stream_id in zip(rng.choices(small, k=200), stream_ids, strict=False)
+        ]
+        await connection.send(b"".join(calls))
+        await connection.answers(len(calls))
+
+
 async def gzip_members(worker: Worker) -> None:
     """A small message out of a hundred thousand parts."""
     connection = await worker.http2()
@@ -649,7 +691,7 @@ FUZZERS: tuple[Fuzzer, ...] = (
     *(continuation_flood, rapid_reset, cheap_frames, window_games, large_headers, many_streams),
     *(torn_messages, watch_hog, slow_reader, half_closed, garbage_after_preface, mutated_conversation),
     *(http1_garbage, http1_endless, http1_slow, tls_garbage),
-    *(gzip_members, tiny_messages, greedy_reads, greedy_txns, json_tokens, unfinished_json),
+    *(drawn_requests, gzip_members, tiny_messages, greedy_reads, greedy_txns, json_tokens, unfinished_json),
     *(pipelined_answers, endless_trailers, socket_pings, idle_crowd, crowded_connection),
 )
 

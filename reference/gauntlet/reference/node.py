@@ -186,6 +186,8 @@ class Node:
         self.durable_snapshot = self._saved_index
         """The index behind which a restart reads the log."""
         self._uncut_bytes = 0  # added to the log in memory since it was cut for its size
+        self.log_growth = 0
+        """Bytes that the log in memory has gained since the start; negative if it has lost more."""
         self._unsaved_bytes = 0  # in the log, since it began anew
         self._recovering: dict[int, tuple[int, float]] = {}  # followers: which snapshot they were sent, when
         self._stopped = False
@@ -475,9 +477,9 @@ class Node:
         """Applies what is committed, and answers those who wait for it. What is left at `until`, on the
         node's clock, is for another call."""
         if self._long is not None:
-            # Writes wait for its end, all else for its pieces: short ones, but two thirds of the time.
+            # Most requests wait for its end, all else for its pieces: short ones, but most of the time.
             now = self._clock()
-            pause = min(until, now + max(SHORTEST_PIECE, 2 * (now - self._paused_at)))
+            pause = min(until, now + max(SHORTEST_PIECE, 5 * (now - self._paused_at)))
             for _ in self._long:
                 self._paused_at = self._clock()
                 if self._paused_at >= pause:
@@ -497,6 +499,7 @@ class Node:
         if ready.entries:
             self._storage.append(ready.entries)
             taken = payload_size(ready.entries)
+            self.log_growth += taken
             self._uncut_bytes += taken
             self._unsaved_bytes += taken
         self.raft.advance(ready)
@@ -662,7 +665,8 @@ class Node:
             keep_from, self._uncut_bytes = self._kept_from(keep_from, index), 0
         if self._committed:  # raft may look at these again
             keep_from = min(keep_from, self._committed[0].index - 1)
-        if keep_from > self._storage.first_index():
+        if keep_from > (first := self._storage.first_index()):
+            self.log_growth -= payload_size(self._storage.entries(first, keep_from + 1))
             self._storage.compact(keep_from)
 
     def _needed_after_snapshots(self, keep_from: int) -> int:

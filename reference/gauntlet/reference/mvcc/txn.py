@@ -17,8 +17,10 @@ and what its answer has to tell of keys is read later, by whoever needs that ans
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
+from typing import Any, NamedTuple
 
 from gauntlet.api import errors
 from gauntlet.api.errors import Code, RpcError
@@ -30,14 +32,22 @@ from gauntlet.reference.mvcc.store import Change, Past, Store, WriteTxn
 from gauntlet.reference.steps import Steps
 
 View = WriteTxn | Past
-Late = Callable[[], Steps[int]]
-"""Reads something into an answer; gives its size in bytes."""
+Late = Callable[[], Steps["int | list[Late]"]]
+"""Reads something into an answer; gives its size in bytes, or the reads that it consists of."""
 
 # Reading a value may take as long as looking at so many keys.
 _VALUE = 8
 # An answer that tells nothing twice is no larger than the store; this is for what is told of each pair.
 _SPARE = 64 << 20
 TOO_LARGE = RpcError(Code.RESOURCE_EXHAUSTED, "etcdserver: the txn reads more than twice what there is")
+
+
+class _Path(NamedTuple):
+    """The branch that a txn takes. `requests`: each with its kind; for a nested txn its path."""
+
+    succeeded: bool
+    requests: list[tuple[str | None, Any]]
+    writes: bool
 
 
 def write(
@@ -71,9 +81,12 @@ def read(store: Store, request: pb.TxnRequest) -> Steps[pb.TxnResponse]:
 def complete(store: Store, late: Iterable[Late]) -> Steps[None]:
     """Reads what is left for an answer. TOO_LARGE: one value may be asked for a hundred thousand times."""
     left = 2 * store.backend.sizes().in_use + _SPARE
-    for read_some in late:
-        left -= yield from read_some()
-        if left < 0:
+    waiting = deque(late)
+    while waiting:
+        found = yield from waiting.popleft()()
+        if isinstance(found, list):
+            waiting += found
+        elif (left := left - found) < 0:
             raise TOO_LARGE.fresh()
         yield
 
@@ -107,11 +120,9 @@ def _carry_out(
     view: View, request: pb.TxnRequest, lease_exists: LeaseExists, late: list[Late] | None
 ) -> Steps[pb.TxnResponse]:
     judged = yield from compares.judge(view, _range_compares(request))
-    path: list[bool] = []
-    _choose_path(view, request, judged, path)
-    _check_path(view, request, iter(path), lease_exists)
+    path = _choose_path(view, request, judged, lease_exists)
     response = pb.TxnResponse()
-    yield from _execute(view, request, iter(path), response, late)
+    yield from _execute(view, path, response, late)
     response.header.revision = view.current_revision
     return response
 
@@ -125,48 +136,48 @@ def _range_compares(request: pb.TxnRequest) -> Iterator[pb.Compare]:
             yield from _range_compares(op.request_txn)
 
 
-def _choose_path(view: View, request: pb.TxnRequest, judged: dict[Question, bool], path: list[bool]) -> None:
-    """Appends which branch this txn takes, then those its nested txns on that branch take, in order."""
+def _choose_path(
+    view: View, request: pb.TxnRequest, judged: dict[Question, bool], lease_exists: LeaseExists
+) -> _Path:
+    """Raises what an operation on it would."""
     succeeded = all(
         judged[Question.of(compare)] if compare.range_end else operations.holds(view, compare)
         for compare in request.compare
     )
-    path.append(succeeded)
+    requests: list[tuple[str | None, Any]] = []
+    writes = False
     for op in request.success if succeeded else request.failure:
-        if op.HasField("request_txn"):
-            _choose_path(view, op.request_txn, judged, path)
-
-
-def _check_path(view: View, request: pb.TxnRequest, path: Iterator[bool], lease_exists: LeaseExists) -> None:
-    for op in request.success if next(path) else request.failure:
         kind = op.WhichOneof("request")
+        asked: Any = kind and getattr(op, kind)
         if kind == "request_range":
-            at = op.request_range.revision
-            if at > view.current_revision:
-                raise errors.FUTURE_REV.fresh()
-            # Unlike a range of its own, one in a txn takes a negative revision for a compacted one.
-            if at and at < view.compact_revision:
-                raise errors.COMPACTED.fresh()
-        elif kind == "request_put":
-            operations.check_put_in(view, op.request_put, lease_exists)
+            if at := asked.revision:
+                _check_revision(view, at)
         elif kind == "request_txn":
-            _check_path(view, op.request_txn, path, lease_exists)
+            asked = _choose_path(view, asked, judged, lease_exists)
+            writes |= asked.writes
+        else:
+            writes = True
+            if kind == "request_put":
+                operations.check_put_in(view, asked, lease_exists)
+        requests.append((kind, asked))
+    return _Path(succeeded, requests, writes)
 
 
-def _execute(
-    view: View,
-    request: pb.TxnRequest,
-    path: Iterator[bool],
-    response: pb.TxnResponse,
-    late: list[Late] | None,
-) -> Steps[None]:
-    response.succeeded = next(path)
+def _check_revision(view: View, at: int) -> None:
+    """Unlike a range of its own, one in a txn takes a negative revision for a compacted one."""
+    if at > view.current_revision:
+        raise errors.FUTURE_REV.fresh()
+    if at < view.compact_revision:
+        raise errors.COMPACTED.fresh()
+
+
+def _execute(view: View, path: _Path, response: pb.TxnResponse, late: list[Late] | None) -> Steps[None]:
+    response.succeeded = path.succeeded
     response.header.SetInParent()
-    for op in request.success if response.succeeded else request.failure:
-        kind = op.WhichOneof("request")
+    for kind, asked in path.requests:
         result = response.responses.add()
         if kind == "request_range":
-            asked, answer = op.request_range, result.response_range
+            answer = result.response_range
             answer.header.revision = view.current_revision
             if late is None:
                 yield from _read(view, asked, answer)
@@ -174,14 +185,23 @@ def _execute(
                 late.append(partial(_read, _as_it_is(view), asked, answer))
                 yield
         elif kind == "request_txn":
-            yield from _execute(view, op.request_txn, path, result.response_txn, late)
+            if late is None or asked.writes:
+                yield from _execute(view, asked, result.response_txn, late)
+            else:
+                late.append(partial(_reads_of, _as_it_is(view), asked, result.response_txn))
         elif not isinstance(view, WriteTxn):
             raise AssertionError("only a txn that reads is carried out on a view")
         elif kind == "request_put":
-            operations.put_in(view, op.request_put, result.response_put)
+            operations.put_in(view, asked, result.response_put)
             yield
         elif kind == "request_delete_range":
-            yield from _delete(view, op.request_delete_range, result.response_delete_range, late)
+            yield from _delete(view, asked, result.response_delete_range, late)
+
+
+def _reads_of(view: Past, path: _Path, response: pb.TxnResponse) -> Steps[list[Late]]:
+    late: list[Late] = []
+    yield from _execute(view, path, response, late)
+    return late
 
 
 def _as_it_is(view: View) -> Past:

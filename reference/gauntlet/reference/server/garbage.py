@@ -9,6 +9,8 @@ Rules:
   that lives is set aside: at the start, and whenever the store is larger by GROWTH than it ever was.
   Cycles among that, such as the transports of open connections, are not freed; the quota bounds how often.
 - The one exception follows a large snapshot from the leader: then everything is looked at once.
+- Protobuf returns all free memory to the system now and then, in the middle of a request: 16 ms for 260 MB.
+  So there is never much of it. What a shrinking log leaves is returned as soon as it is SHRUNK bytes.
 """
 
 from __future__ import annotations
@@ -19,6 +21,7 @@ from contextlib import suppress
 
 FEW, MANY = 1000, 50_000  # objects
 GROWTH = 10_000  # revisions
+SHRUNK = 4 << 20
 INTERVAL = 0.05  # seconds between two looks
 SOONEST, LATEST = 5.0, 60.0  # seconds between two full collections
 _NEVER = 1 << 30
@@ -30,6 +33,7 @@ class Collector:
     def __init__(self, clock: Callable[[], float], stored: int) -> None:
         self._clock = clock
         self._set_aside = stored
+        self._longest_log = 0  # since memory was last returned
         self._full_at = clock() + SOONEST
         if stored > FEW:
             # The collector forgets a tuple only after those in it, and never one that was set aside unseen.
@@ -43,6 +47,13 @@ class Collector:
         if stored >= GROWTH:
             gc.unfreeze()
             self._set_aside = 0
+
+    def follow_log(self, growth: int) -> None:
+        """To be called every INTERVAL, with the bytes that the log in memory has gained since the start."""
+        if growth <= self._longest_log - SHRUNK:
+            return_free_memory()
+            self._longest_log = growth
+        self._longest_log = max(self._longest_log, growth)
 
     def look(self, stored: int, busy: bool) -> None:
         """To be called every INTERVAL."""
@@ -60,8 +71,7 @@ class Collector:
 
 
 def return_free_memory() -> None:
-    """Gives the system what glibc's allocator holds unused, such as the log that was read at the start.
-    Otherwise some later `free` does, and a request waits for that: 16 ms for 260 MB."""
+    """Gives the system what glibc's allocator holds unused, such as the log that was read at the start."""
     with suppress(ImportError, AttributeError):  # a Python without ctypes, or another C library
         import ctypes
 

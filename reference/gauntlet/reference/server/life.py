@@ -60,7 +60,12 @@ def _collect_garbage(node: Node) -> None:
             collector.look(stored, busy=len(node.proposals) >= BUSY)
         loop.call_later(INTERVAL, look, store)
 
+    def follow_log() -> None:
+        collector.follow_log(node.log_growth)
+        loop.call_later(INTERVAL, follow_log)
+
     look(node.machine.store)
+    loop.call_later(INTERVAL / 2, follow_log)  # in turns, so that their pauses do not add up
 
 
 async def run(config: Config, log: Logger, host: Host) -> int:

@@ -83,7 +83,7 @@ class Applies:
             self._tally.txns += 1
 
     def _operations(self, request: pb.TxnRequest, response: pb.TxnResponse) -> int:
-        """Counts the operations of the branch that was taken, nested ones too."""
+        """Counts the operations of the branch that was taken, nested ones too, unless they are read late."""
         tally, done = self._tally, 0
         taken = request.success if response.succeeded else request.failure
         for asked, answered in zip(taken, response.responses, strict=False):
