@@ -295,7 +295,13 @@ def _has_its_change(operation: Operation, call: Other, response: Any, tally: Tal
 def _compaction(history: Iterable[Operation], tally: Tally) -> None:
     """Of each member by itself: another one may be behind."""
     compacted: dict[Any, tuple[int, Operation]] = {}  # member -> the furthest it had acknowledged
-    remembered = {each.call.revision for each in history if isinstance(each.call, Compact)}
+    remembered = {
+        each.call.revision
+        for each in history
+        if isinstance(each.call, Compact)
+        and (each.is_ok or each.is_unknown)
+        and not isinstance(each.response, Refused)
+    }
     for operation in sorted((each for each in history if each.is_ok), key=_returned):
         member, call = operation.tags.get("member"), operation.call
         if isinstance(call, Compact) and not isinstance(operation.response, Refused):

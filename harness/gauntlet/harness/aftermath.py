@@ -104,9 +104,10 @@ async def _hash(client: EtcdClient, revision: int, keys: tuple[bytes, bytes] | N
             kvs = (await client.get(*keys, revision=revision, timeout=5.0)).kvs
             told = sorted(kv.SerializeToString(deterministic=True) for kv in kvs)
             return {"hash": zlib.crc32(b"\n".join(told)), "compact_revision": 0, "keys": len(told)}
-        # Asked for the revision of a compaction, only members that remember it tell the hash from before.
+        # The present first: asked for the revision of a compaction, only members that remember it tell the
+        # hash from before.
         answer = await client.hash_kv(0, timeout=5.0)
-        if not answer.compact_revision == answer.header.revision == revision:
+        if answer.header.revision != revision or answer.compact_revision == 0:  # then etcd hashes nothing
             answer = await client.hash_kv(revision, timeout=5.0)
     except RpcError as error:
         return {"error": f"{error.code.name}: {error.message}"}

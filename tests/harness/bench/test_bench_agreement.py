@@ -29,8 +29,8 @@ from gauntlet.harness.toxiproxy.toxics import UPSTREAM
 
 pytestmark = [pytest.mark.upstream, pytest.mark.slow]
 
-TURNS = 11
-SECONDS = 1.0  # of a turn
+TURNS = 21
+SECONDS = 0.5  # of a turn
 AGREEMENT = 0.1
 CONNECTIONS = 10
 SIZES = Sizes(keys=1)

@@ -14,12 +14,13 @@ import selectors
 import sys
 import time
 from collections import Counter
-from collections.abc import Coroutine, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from multiprocessing.connection import Connection
 from typing import Final
 
+import uvloop
 from gauntlet.api.errors import RpcError
 from gauntlet.api.wire.http2_client import Http2Channel
 from gauntlet.harness.bench.loads import LOADS, SETUP_SECONDS, Sizes
@@ -78,6 +79,28 @@ def channel(endpoint: str, tls: Tls | None) -> Http2Channel:
     return Http2Channel(f"https://{endpoint}", tls=tls.context(), server_name=tls.server_name)
 
 
+class _Scheduler:
+    """The running loop with an exact clock: uvloop's counts milliseconds, and its timers may be one early."""
+
+    time = staticmethod(time.monotonic)
+
+    def call_at(self, when: float, callback: Callable[[], object]) -> None:
+        def due() -> None:
+            if time.monotonic() < when:
+                self.call_at(when, callback)
+            else:
+                callback()
+
+        asyncio.get_running_loop().call_later(when - time.monotonic(), due)
+
+
+def _event_loop(job: Job) -> asyncio.AbstractEventLoop:
+    """uvloop leaves the server most of the machine. But requests that are planned need finer timers."""
+    if job.load in LOADS and not job.rate:
+        return uvloop.new_event_loop()
+    return asyncio.SelectorEventLoop(selectors.SelectSelector() if job.connections <= FEW else None)
+
+
 async def measure(job: Job, pipe: Connection) -> Measured:
     async with AsyncExitStack() as stack:
         channels = [
@@ -95,7 +118,7 @@ async def measure(job: Job, pipe: Connection) -> Measured:
         loop = Loop(
             load.operation,
             calls,
-            asyncio.get_running_loop(),
+            _Scheduler(),
             window,
             over.set,
             callers=0 if job.rate else job.callers,
@@ -103,7 +126,7 @@ async def measure(job: Job, pipe: Connection) -> Measured:
         )
         cpu = time.process_time()
         try:
-            async with asyncio.timeout_at(window.end + GRACE):
+            async with asyncio.timeout(window.end + GRACE - time.monotonic()):
                 await over.wait()
         except TimeoutError:
             loop.give_up()
@@ -118,11 +141,10 @@ def measured(tally: Tally, cpu: float) -> Measured:
 
 def work(job: Job, pipe: Connection) -> Measured | str:
     """Without garbage collection, which would stand in the way of answers now and then."""
-    selector = selectors.SelectSelector() if job.connections <= FEW else selectors.DefaultSelector()
     gc.collect()
     gc.disable()
     try:
-        with asyncio.Runner(loop_factory=lambda: asyncio.SelectorEventLoop(selector)) as runner:
+        with asyncio.Runner(loop_factory=lambda: _event_loop(job)) as runner:
             return runner.run(_of(job, pipe))
     except (RpcError, OSError) as error:
         return f"{job.load}: {type(error).__name__ if not str(error) else error}"

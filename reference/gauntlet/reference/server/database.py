@@ -22,6 +22,7 @@ from gauntlet.reference.backend import BUCKETS, CONSISTENT_INDEX, META, Changes,
 from gauntlet.reference.formats.bolt.database import Database, Pin, Write, empty_file
 from gauntlet.reference.formats.bolt.pages import PAGE_BYTES, CorruptFileError, Pair
 from gauntlet.reference.formats.bolt.reader import Reader
+from gauntlet.reference.formats.varint import MASK64
 from gauntlet.reference.ports import DiskFailedError
 from gauntlet.reference.server.disk import CorruptDataError, DataDirLockedError
 from gauntlet.reference.server.host import Files
@@ -100,10 +101,8 @@ class MemberDatabase:
             backend = load(reader)
             self._take(file, reader)
             backend.follow(self.sizes)
-            for name in self._files.listdir(self._directory):
-                if name.endswith(".snap.db"):  # the database is further
-                    self._files.unlink(self._directory / name)
-            return backend
+        self.remove_received(MASK64)  # the database is further
+        return backend
 
     def received_file(self, index: int) -> PurePath:
         return self._directory / f"{index:016x}.snap.db"
