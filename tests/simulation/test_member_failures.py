@@ -3,16 +3,24 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.harness.client import EtcdClient
+from gauntlet.harness.hunt.attempt import attempt
+from gauntlet.harness.hunt.draw import with_seed
+from gauntlet.harness.plan import SIMULATED
 from gauntlet.harness.targets.base import MemberDied, TargetOptions
 from gauntlet.reference.driver import Driver
 from gauntlet.reference.node import Node
+from gauntlet.simulation.options import Options
 from gauntlet.simulation.target import SimulatedTarget
 from gauntlet.simulation.testing import simulated_cluster
+from porcupine.search import Verdict
 
 
 def one_member() -> SimulatedTarget:
@@ -79,3 +87,39 @@ def test_a_member_that_starts_far_behind_takes_time_to_catch_up(monkeypatch: pyt
     monkeypatch.setattr(Node, "propose", behind_at_first)
     asyncio.run(main())
     assert len(asked) > 1
+
+
+def test_a_member_that_is_back_at_once_gets_another_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Seed 712848: its power failed with the snapshot unanswered, too briefly for the leader to miss it."""
+
+    async def main() -> None:
+        short_log = Options(snapshot_count=5, catch_up_entries=1)
+        async with SimulatedTarget(
+            "simulated", TargetOptions(Path(), seed=1), short_log, keep=False
+        ) as target:
+            behind = target.cluster.processes["m3"]
+            with monkeypatch.context() as patch:
+                # The leader's streams from it were not up yet either: it would notice their silence.
+                patch.setattr("gauntlet.reference.server.peers.reader.DIAL_PAUSE", 12.0)
+                behind.kill()
+                await asyncio.sleep(5)
+            async with EtcdClient(target.members["m1"].direct, dial=target.dial) as client:
+                for _ in range(20):
+                    await client.put(b"key", b"value")
+            sink = Mock(write=lambda piece, taken: taken())
+            with monkeypatch.context() as patch:
+                patch.setattr(Driver, "begin_snapshot", lambda *_: sink)
+                behind.start()
+                await asyncio.sleep(2)
+            assert sink.finish.called
+            behind.lose_power()
+            behind.start()
+            await target.wait_healthy(15)
+
+    asyncio.run(main())
+
+
+def test_a_member_is_replaced_although_its_links_were_down(tmp_path: Path) -> None:
+    plan = replace(SIMULATED, workload="set", faults="all")
+    outcome = attempt(with_seed(plan, 712945), tmp_path / "run")
+    assert outcome.verdict is Verdict.VALID, outcome

@@ -105,7 +105,7 @@ class Play:
                 await self.stop.unless(clients.turn_auth_on())
             await self.stop.unless(store.start(WATCH_SECONDS))
             self.view.counts = recorder.counts
-            leader = LeaderObserver(direct, self.clock, leaders)
+            leader = LeaderObserver(self.target.witnesses(direct), self.clock, leaders)
             watch = asyncio.create_task(leader.run(), name="leader")
             stack.push_async_callback(ended, watch)
             self.view.leader = leader.current

@@ -7,7 +7,7 @@ from typing import Any
 
 from gauntlet.checkers.check import FAILED
 from gauntlet.checkers.verdict import CheckResult
-from gauntlet.harness.plan import Plan
+from gauntlet.harness.plan import SIMULATED, Plan
 from porcupine.search import Verdict
 
 # What hides the rest comes first: where a member ended by itself, few operations succeed.
@@ -42,7 +42,7 @@ def why_undecided(
         f"fewer operations a second: --rate {_round(plan.rate / 2)}",
     ]
     seen = machine.get("end") or machine.get("begin")
-    if seen and seen["load"][0] > BUSY * seen["cores"]:
+    if seen and plan.target != SIMULATED.target and seen["load"][0] > BUSY * seen["cores"]:
         busy = f"its load average was {seen['load'][0]:.1f} on {seen['cores']} cores"
         advice.insert(0, f"a quieter machine: {busy}")
     return {"reason": reason, "advice": advice}

@@ -79,6 +79,7 @@ class Cluster:
             f"--snapshot-catchup-entries={options.catch_up_entries}",
             f"--heartbeat-interval={options.heartbeat_ms}",
             f"--election-timeout={options.election_ms}",
+            f"--backend-batch-interval={options.commit_ms}ms",
             "--bcrypt-cost=4",
         ]
         return dataclasses.replace(

@@ -32,6 +32,7 @@ class Options:
     doubled_dials: float = 0.0
     disk_ms: float = 2.0  # of a write to the log, at most
     clock_drift: float = 0.0  # how much a clock loses at most, in seconds a second
+    commit_ms: int = 100  # between two commits of the database: how far it is behind the log
 
     @classmethod
     def drawn(cls, random: Random) -> Options:
@@ -54,6 +55,7 @@ class Options:
             doubled_dials=pick((0.0, 0.0, 0.1)),
             disk_ms=pick((0.5, 2.0, 2.0, 20.0)),
             clock_drift=pick((0.0, 0.0001, 0.01)),
+            commit_ms=pick((100, 500, 2000)),
         )
 
     def __str__(self) -> str:

@@ -10,9 +10,11 @@ import asyncio
 import dataclasses
 import json
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import ExitStack, suppress
 
+from gauntlet.api import errors
+from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.channel import Dial, wire_channel
 from gauntlet.harness.rundir import SIMULATION
 from gauntlet.harness.targets.base import (
@@ -26,6 +28,7 @@ from gauntlet.harness.targets.base import (
     DiskCounts,
     Member,
     MemberDied,
+    StatusClient,
     Target,
     TargetError,
     TargetOptions,
@@ -83,6 +86,14 @@ class SimulatedMember(Member):
         if pid != self.pid:
             return None
         return "T" if self.process.paused else "S"
+
+    async def status(self, *, timeout: float | None = None) -> pb.StatusResponse:
+        member = self.process.member
+        if member is None or self.paused:
+            raise errors.STOPPED.fresh()
+        node = member.node
+        header = pb.ResponseHeader(member_id=node.config.member_id)
+        return pb.StatusResponse(header=header, leader=node.leader, raftTerm=node.term)
 
     async def kill(self) -> None:
         self._living().kill()
@@ -198,6 +209,9 @@ class SimulatedTarget(Target):
     @property
     def capabilities(self) -> frozenset[str]:
         return frozenset((NETWORK, PEER_NETWORK, PROCESS, POWER, DISK, FILES, CLOCK))
+
+    def witnesses(self, clients: Mapping[str, StatusClient]) -> Mapping[str, StatusClient]:
+        return {name: self._simulated[name] for name in clients}
 
     async def start(self) -> None:
         cluster = self._cluster = self._make_cluster()

@@ -93,6 +93,8 @@ class Fault(ABC):
     """The size of the smallest cluster that it applies to."""
     takes_down: ClassVar[bool] = False
     """Whether its members stop serving while it lasts."""
+    heals_after: ClassVar[str] = ""
+    """A kind of faults that it outlasts within a phase, because it cannot heal under them."""
     first: ClassVar[bool] = False
     """Whether a plan begins with it, because it finds the most."""
 

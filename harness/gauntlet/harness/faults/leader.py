@@ -9,10 +9,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, Protocol
+from typing import Protocol
 
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.faults.schedule import Clock, Writer
+from gauntlet.harness.targets.base import StatusClient
 
 
 class _Header(Protocol):
@@ -31,11 +32,6 @@ class Status(Protocol):
 
     @property
     def raftTerm(self) -> int: ...
-
-
-class StatusClient(Protocol):
-    async def status(self, *, timeout: float | None = None) -> Any:  # a Status
-        ...
 
 
 @dataclass(frozen=True, slots=True)

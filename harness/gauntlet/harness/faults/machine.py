@@ -100,6 +100,7 @@ class Replacing(ProcessFault):
     kind = "machine"
     needs = FILES
     whom = "one"
+    heals_after = "network"  # a new member that reaches no other ends at once
 
     async def start(self) -> None:
         if self.target.spares:

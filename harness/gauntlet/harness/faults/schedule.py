@@ -13,7 +13,7 @@ Rules:
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Protocol
 
 from gauntlet.harness.errors import HarnessError
@@ -69,7 +69,10 @@ class Schedule:
         """Its records are written when it is over, however it ends."""
         first = len(self.records)
         begin = clock.ns()
-        tasks = [asyncio.create_task(self._one(planned, clock, begin)) for planned in phase.faults]
+        kinds: dict[asyncio.Task[None], str] = {}
+        for planned in phase.faults:
+            kinds[asyncio.create_task(self._one(planned, clock, begin, kinds))] = planned.fault.kind
+        tasks = list(kinds)
         try:
             try:
                 await asyncio.wait(tasks, return_when=asyncio.FIRST_EXCEPTION)
@@ -93,7 +96,10 @@ class Schedule:
         if problems:
             raise TargetError(f"not everything was healed: {'; '.join(problems)}")
 
-    async def _one(self, planned: PlannedFault, clock: Clock, begin: int) -> None:
+    async def _one(
+        self, planned: PlannedFault, clock: Clock, begin: int, kinds: Mapping[asyncio.Task[None], str]
+    ) -> None:
+        """`kinds`: of all faults of its phase."""
         await _until(clock, begin + int(planned.start * 1e9))
         fault = planned.fault(planned.id, planned.params, self._context)
         start = clock.ns()
@@ -103,6 +109,8 @@ class Schedule:
             await fault.start()
             evidence["applied"] = True
             await _until(clock, begin + int(planned.end * 1e9))
+            if outlasted := [task for task, kind in kinds.items() if kind == fault.heals_after != fault.kind]:
+                await asyncio.wait(outlasted)
             evidence["took_effect"] = await fault.took_effect()
         except Refused as refusal:
             evidence["refused"] = str(refusal)

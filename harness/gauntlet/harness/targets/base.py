@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from email.utils import mktime_tz, parsedate_tz
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING, Any, Protocol, Self
 
 from gauntlet.harness.targets import http
 from gauntlet.harness.targets.links import Links
@@ -33,6 +33,11 @@ DISK = "disk"  # writes and syncs can fail, or take long
 FILES = "files"  # what a member that is down has on its disk can be changed
 CLOCK = "clock"
 TRACED = "traced"  # somebody can hold what members do by themselves
+
+
+class StatusClient(Protocol):
+    async def status(self, *, timeout: float | None = None) -> Any:
+        """A StatusResponse with at least the member's id, its leader and its term. RpcError."""
 
 
 class TargetError(ToolError):
@@ -358,6 +363,10 @@ class Target(ABC):
     def check(self) -> None:
         """Raises MemberDied when a member ended by itself since the start."""
         return
+
+    def witnesses(self, clients: Mapping[str, StatusClient]) -> Mapping[str, StatusClient]:
+        """Whom to ask who leads: these clients of the members, unless the target can look inside."""
+        return clients
 
     async def members_changed(self) -> None:
         """Called by members when their processes change; the switchboard must know the pids."""

@@ -49,9 +49,12 @@ class PeerStatus:
             self.active_since = self.last_seen
             log.info("peer %s became active", format_id(self.member_id))
 
-    def deactivate(self, reason: str) -> None:
+    def await_nothing(self) -> None:
         for end in list(self.awaited):
             end()
+
+    def deactivate(self, reason: str) -> None:
+        self.await_nothing()
         if self.active:
             self.active = False
             self.active_since = math.inf

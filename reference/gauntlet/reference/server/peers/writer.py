@@ -55,6 +55,8 @@ class StreamWriter:
 
     def attach(self, responder: HttpResponder) -> None:
         """Use this answer, whose head has been sent, from now on."""
+        if self.working:  # the peer has lost a connection without a word, so perhaps all of them
+            self._status.await_nothing()
         self.close()
         self._encoder = AppendEncoder() if self.kind == "msgapp" else MessageEncoder()
         self._responder = responder
