@@ -15,7 +15,8 @@ import grpc
 import pytest
 from gauntlet.api.messages import authpb
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.tools.cache import cached
+from gauntlet.harness.tools.build import find_go, install
+from gauntlet.harness.tools.cache import ToolError, cached
 from support import DEADLINE, REFERENCE, free_port
 
 TOKEN = "files"
@@ -114,12 +115,22 @@ class Member:
         return {kv.key: kv.value for kv in self.call("KV/Range", request, pb.RangeResponse).kvs}
 
 
-def upstream(tool: str, version: str, program: str, *arguments: object) -> tuple[int, str]:
-    """Exit code and stdout of a program in the cache; skips the test where there is none."""
+def built(tool: str, version: str, program: str) -> Path:
+    """A program of the cache, built if it is not there; without Go the test is skipped."""
+    if cached(tool, version, program) is None:
+        try:
+            find_go(f"{tool} {version}")
+        except ToolError as error:
+            pytest.skip(str(error))
+        install(f"{tool}@{version}", print)
     path = cached(tool, version, program)
-    if path is None:
-        pytest.skip(f"there is no {program}: gauntlet tools install {tool}@{version}")
-    command = [str(path), *map(str, arguments)]
+    assert path is not None
+    return path
+
+
+def upstream(tool: str, version: str, program: str, *arguments: object) -> tuple[int, str]:
+    """Exit code and stdout of a program that is `built`."""
+    command = [str(built(tool, version, program)), *map(str, arguments)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE, check=False)
     return done.returncode, done.stdout
 

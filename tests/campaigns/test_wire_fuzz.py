@@ -1,6 +1,6 @@
 """Hostile and greedy clients of every kind (wire_fuzzers.py) on a leader that serves a hundred good ones.
 
-For half of the time one kind is at work after the other, then all are together.
+One kind is at work after the other, and for the last quarter of the time all are together.
 
 The good ones are not disturbed: no error, no wrong answer, no event lost or out of order, no long wait. The
 leader stays leader, its memory stays bounded and does not grow, and when the hostile ones are gone so are
@@ -44,10 +44,10 @@ ALONE = 8  # rounds before the hostile clients, and behind them
 # Bytes. What the greedy kinds ask for at once: two workers each of slow_reader and window_games, 200 and 100
 # reads of 200,000 bytes; the same again of those that were just aborted, unheard; and what is between.
 GROWTH = 2 * 2 * (200 + 100) * 200_000 + (128 << 20)
-LEAK = 25 << 20  # bytes from the third quarter to the last
+LEAK = 25 << 20  # bytes between the halves of the last quarter
 COMPACT_EVERY = 5.0
 START = 60.0
-ENOUGH = 10  # measurements of memory that make a quarter worth comparing
+ENOUGH = 10  # measurements of memory that are worth comparing
 
 
 @dataclass
@@ -74,7 +74,7 @@ async def cluster(folder: Path) -> AsyncIterator[list[Node]]:
         with path.open("wb") as log:
             process = await asyncio.create_subprocess_exec(
                 *(*support.REFERENCE, "--name", f"m{number}", "--auto-tls"),
-                *("--data-dir", str(folder / f"m{number}"), "--snapshot-count", "2000", "--unsafe-no-fsync"),
+                *("--data-dir", str(folder / f"m{number}"), "--snapshot-count", "2000"),
                 *("--listen-client-urls", urls, "--advertise-client-urls", urls),
                 *("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer),
                 *("--initial-cluster", founders),
@@ -179,14 +179,14 @@ class Gauge:
             self.memory.append(self.rss())
 
     def verdict(self) -> str:
-        """What memory did. Compares the quarters after the first half."""
+        """What memory did. Compares the halves of the time in which all kinds were at work."""
         start, peak = self.memory[0], max(self.memory)
         print("MiB:", *(size >> 20 for size in self.memory))
         assert peak < start + GROWTH, f"memory went from {start:,} to {peak:,} bytes"
-        half = self.memory[len(self.memory) // 2 :]
-        middle = len(half) // 2
+        together = self.memory[len(self.memory) * 3 // 4 :]
+        middle = len(together) // 2
         if middle >= ENOUGH:
-            earlier, later = statistics.median(half[:middle]), statistics.median(half[middle:])
+            earlier, later = statistics.median(together[:middle]), statistics.median(together[middle:])
             assert later < earlier + LEAK, f"memory still grows: median {earlier:,}, then {later:,} bytes"
         return (
             f"memory {start >> 20} MiB at the start, {peak >> 20} at most, {self.memory[-1] >> 20} at the end"

@@ -35,6 +35,8 @@ from gauntlet.workloads.workload import Swarm
 
 Fuzzer = Callable[["Worker"], Coroutine[None, None, None]]
 
+TOGETHER = 0.25  # of the time
+DRAWN_LONGER = 15  # times than other kinds: it makes the requests that reach the store
 WORKERS = 2
 PAUSE = 0.2
 SHARE = 4 << 20
@@ -728,7 +730,7 @@ class Share:
 async def campaign(
     ports: tuple[int, int], seconds: float, chosen: str, names: list[str]
 ) -> dict[str, object]:
-    """For half of the time one kind after the other, then all together."""
+    """One kind after the other, then all together."""
     await seed(Worker(seed, random.Random(chosen), ports))
     kinds = {
         fuzz.__name__: [
@@ -739,10 +741,12 @@ async def campaign(
         if not names or fuzz.__name__ in names
     }
     everybody = [worker for workers in kinds.values() for worker in workers]
+    weights = {name: DRAWN_LONGER if name == drawn_requests.__name__ else 1 for name in kinds}
+    parts = {name: (1 - TOGETHER) * weight / sum(weights.values()) for name, weight in weights.items()}
     phases = {}
     for name, workers in (*kinds.items(), ("all together", everybody)):
         began = time.monotonic()
-        await asyncio.gather(*(worker.run(seconds / 2 * len(workers) / len(everybody)) for worker in workers))
+        await asyncio.gather(*(worker.run(seconds * parts.get(name, TOGETHER)) for worker in workers))
         phases[name] = (began, time.monotonic())
     shares = {name: Share() for name in kinds}
     for worker in everybody:

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import errno
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
 import pytest
+from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.hunt.attempt import attempt
@@ -17,6 +20,8 @@ from gauntlet.harness.plan import SIMULATED
 from gauntlet.harness.targets.base import MemberDied, TargetOptions
 from gauntlet.reference.driver import Driver
 from gauntlet.reference.node import Node
+from gauntlet.reference.server.member import Member
+from gauntlet.reference.server.peers.reader import StreamReader
 from gauntlet.simulation.options import Options
 from gauntlet.simulation.target import SimulatedTarget
 from gauntlet.simulation.testing import simulated_cluster
@@ -123,3 +128,79 @@ def test_a_member_is_replaced_although_its_links_were_down(tmp_path: Path) -> No
     plan = replace(SIMULATED, workload="set", faults="all")
     outcome = attempt(with_seed(plan, 712945), tmp_path / "run")
     assert outcome.verdict is Verdict.VALID, outcome
+
+
+def test_a_broken_disk_excuses_no_defect(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def main() -> None:
+        async with one_member() as target:
+            await target.members["m1"].break_disk(errno.EIO)
+            monkeypatch.setattr(Driver, "_cycle", lambda self: 1 / 0)
+            await asyncio.sleep(10)
+            await target.members["m1"].mend_disk()
+            with pytest.raises(MemberDied, match="division by zero"):
+                target.check()
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("stop", "said"), [(lambda _: 1 / 0, "division by zero"), (lambda _: asyncio.sleep(99), "did not end")]
+)
+def test_a_member_has_to_end_in_order(stop: Any, said: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def main() -> None:
+        async with one_member() as target:
+            monkeypatch.setattr(Member, "stop", stop)
+            await target.members["m1"].terminate()
+            with pytest.raises(MemberDied, match=said):
+                target.check()
+
+    asyncio.run(main())
+
+
+def test_a_task_that_fails_in_the_background_is_a_finding(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def main() -> None:
+        async with simulated_cluster() as cluster:
+            monkeypatch.setattr(StreamReader, "_read_once", lambda *_: 1 / 0)
+            await cluster.kill("m1")
+            await asyncio.sleep(3)
+
+    with pytest.raises(MemberDied, match="division by zero"):
+        asyncio.run(main())
+
+
+def test_a_kill_can_fall_between_a_write_and_its_answer() -> None:
+    async def main() -> None:
+        async with (
+            one_member() as target,
+            EtcdClient(target.members["m1"].direct, dial=target.dial) as client,
+        ):
+            await client.get(b"key")
+            target.cluster.processes["m1"].kill_after(0)
+            with pytest.raises(RpcError, match="connection was lost"):
+                await client.put(b"key", b"value")
+            await target.members["m1"].restart()
+            await target.wait_healthy(5)
+            assert (await client.get(b"key")).count == 1
+
+    asyncio.run(main())
+
+
+def test_a_leader_whose_disk_stalls_is_replaced() -> None:
+    """etcd's stays, and every write times out (its issue 13527)."""
+
+    async def main() -> None:
+        async with SimulatedTarget(
+            "simulated", TargetOptions(Path(), seed=1), Options(), keep=False
+        ) as target:
+            leads = {
+                each.member.node.is_leader: name
+                for name, each in target.cluster.processes.items()
+                if each.member
+            }
+            await target.members[leads[True]].slow_disk(10**9)
+            async with EtcdClient(target.members[leads[False]].direct, dial=target.dial) as client:
+                with suppress(RpcError):
+                    await client.put(b"key", b"stalls it", timeout=5)
+                await client.put(b"key", b"value", timeout=5)
+
+    asyncio.run(main())

@@ -26,7 +26,7 @@ class Broken(Workload):
         1 / 0
 """
 DIGESTS = """
-import sys, tempfile
+import sys, tempfile, zlib
 from dataclasses import replace
 from pathlib import Path
 from gauntlet.harness.hunt.attempt import attempt
@@ -35,7 +35,8 @@ from gauntlet.harness.plan import SIMULATED
 for seed in map(int, sys.argv[1:]):
     plan = replace(SIMULATED, faults="all") if seed % 2 == 0 else SIMULATED
     with tempfile.TemporaryDirectory() as parent:
-        print(seed, attempt(with_seed(plan, seed), Path(parent) / "run").digest)
+        digest = attempt(with_seed(plan, seed), Path(parent) / "run").digest
+        print(seed, digest, zlib.crc32(Path(parent, "run", "history.jsonl").read_bytes()))
 """
 
 
@@ -127,6 +128,13 @@ def test_a_failure_of_the_harness_fails_the_mark() -> None:
         findings.check()
 
 
+def test_runs_that_prove_nothing_are_no_pass() -> None:
+    found = Findings()
+    found.add(Outcome(with_seed(SIMULATED, 7), reasons=("too few answers",)))
+    with pytest.raises(AssertionError, match="1 of 1 runs prove nothing\n  seed 7: too few answers"):
+        found.check()
+
+
 @pytest.mark.gauntlet_seeds(3, first=7, workload="register", duration=4.0)
 def test_a_mark_tries_seeds(gauntlet_campaign: Findings) -> None:
     gauntlet_campaign.check()
@@ -138,4 +146,4 @@ def test_a_mark_tries_seeds(gauntlet_campaign: Findings) -> None:
 def test_a_hundred_seeds_find_nothing(gauntlet_campaign: Findings) -> None:
     gauntlet_campaign.check()
     assert gauntlet_campaign.runs == 100
-    assert gauntlet_campaign.nothing_proved < 50
+    assert len(gauntlet_campaign.undecided) < 10

@@ -107,7 +107,9 @@ async def _hash(client: EtcdClient, revision: int, keys: tuple[bytes, bytes] | N
         # The present first: asked for the revision of a compaction, only members that remember it tell the
         # hash from before.
         answer = await client.hash_kv(0, timeout=5.0)
-        if answer.header.revision != revision or answer.compact_revision == 0:  # then etcd hashes nothing
+        if not (
+            answer.hash_revision == revision or answer.compact_revision == answer.header.revision == revision
+        ):
             answer = await client.hash_kv(revision, timeout=5.0)
     except RpcError as error:
         return {"error": f"{error.code.name}: {error.message}"}

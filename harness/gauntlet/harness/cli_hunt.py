@@ -135,8 +135,8 @@ async def _go(
 def _counts(findings: Findings) -> str:
     known = sum(each.symptom.known for each in findings)
     said = [f"{findings.runs} runs", f"{len(findings.found) - known} findings", f"{known} known bugs"]
-    if findings.nothing_proved:
-        said.append(f"{findings.nothing_proved} runs prove nothing")
+    if findings.undecided:
+        said.append(f"{len(findings.undecided)} runs prove nothing")
     if findings.failed:
         said.append(f"{findings.failed.total()} failed")
     return ", ".join(said)

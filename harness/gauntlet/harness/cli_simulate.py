@@ -18,7 +18,7 @@ from gauntlet.harness.simulate import campaign, keep
 from porcupine.search import Verdict
 from rich.console import Console
 
-FOUND = 1
+FOUND, UNDECIDED = 1, 2
 
 
 def simulate(
@@ -46,15 +46,17 @@ def simulate(
         say=_progress,
     )
     print(f"{found.runs} seeds from {begin} on, {found.seconds / 3600:.2f} virtual hours")
-    if found.nothing_proved:
-        print(f"{found.nothing_proved} runs prove nothing")
+    for line in found.describe_undecided():
+        print(line)
     print("\n".join(found.describe()) or "nothing found")
     for finding in found:
         if directory := keep(finding.example.plan, out).directory:
             print(f"kept in {directory}")
     if found.failed and not found.found:
         raise HarnessError(f"{found.failed.total()} of {found.runs} seeds could not be run")
-    return FOUND if found.found else 0
+    if found.found:
+        return FOUND
+    return UNDECIDED if found.proves_little else 0
 
 
 def _one(plan: Plan, out: Path, story: bool) -> int:
@@ -68,7 +70,7 @@ def _one(plan: Plan, out: Path, story: bool) -> int:
         print(f"simulated    {outcome.seconds:.3f} virtual seconds, hash {outcome.digest}")
     if outcome.symptoms:
         return FOUND
-    return 0 if outcome.verdict is Verdict.VALID else 2
+    return 0 if outcome.verdict is Verdict.VALID else UNDECIDED
 
 
 class Teller(Observer):

@@ -641,6 +641,7 @@ class Node:
 
     def _install(self, snapshot: Snapshot) -> None:
         """The leader's state takes the place of this member's own."""
+        self.log_growth -= self._bytes_up_to(self._storage.last_index())
         self._storage.apply_snapshot(Snapshot(snapshot.index, snapshot.term, snapshot.conf_state))
         self._committed, self._long = [], None
         self.machine.open(snapshot.data)
@@ -665,9 +666,13 @@ class Node:
             keep_from, self._uncut_bytes = self._kept_from(keep_from, index), 0
         if self._committed:  # raft may look at these again
             keep_from = min(keep_from, self._committed[0].index - 1)
-        if keep_from > (first := self._storage.first_index()):
-            self.log_growth -= payload_size(self._storage.entries(first, keep_from + 1))
+        if keep_from > self._storage.first_index():
+            self.log_growth -= self._bytes_up_to(keep_from)
             self._storage.compact(keep_from)
+
+    def _bytes_up_to(self, index: int) -> int:
+        first = self._storage.first_index()
+        return payload_size(self._storage.entries(first, index + 1)) if first <= index else 0
 
     def _needed_after_snapshots(self, keep_from: int) -> int:
         """`keep_from`, or an earlier entry behind which a follower goes on that was sent a snapshot. Under

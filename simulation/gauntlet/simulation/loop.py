@@ -14,6 +14,7 @@ Rules:
 from __future__ import annotations
 
 import asyncio
+import weakref
 from asyncio import events
 from collections import deque
 from collections.abc import Callable, Coroutine
@@ -30,6 +31,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 CALLBACKS = 200_000
+UNHEARD = 1.0  # seconds
 
 
 class Killed(BaseException):
@@ -205,8 +207,18 @@ class Loop(asyncio.AbstractEventLoop):
     def create_task(self, coro: Coroutine[Any, Any, T], **options: Any) -> asyncio.Task[T]:  # type: ignore[override]
         task = asyncio.Task(coro, loop=self, **options)
         self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        task.add_done_callback(self._task_ended)
         return task
+
+    def _task_ended(self, task: asyncio.Task[Any]) -> None:
+        self._tasks.discard(task)
+        if task._log_traceback:
+            self.call_later(UNHEARD, self._report_if_unheard, weakref.ref(task))
+
+    def _report_if_unheard(self, failed: weakref.ref[asyncio.Task[Any]]) -> None:
+        """asyncio tells of a failure when the task is freed, and so never while somebody keeps it."""
+        if (task := failed()) is not None and task._log_traceback:
+            self._on_error("a task failed, and nobody asked", task.exception())
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
         if not self.dead:

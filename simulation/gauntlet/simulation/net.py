@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import math
 import socket
 from collections import deque
 from collections.abc import Callable
@@ -75,9 +76,16 @@ class Machine:
         self.powered = True
         self.bound: set[Address] = set()
         self.connections: dict[Transport, None] = {}  # the ends that are open here
+        self.sends_left: float = math.inf
+        self.on_silence: Callable[[], None] = lambda: None  # in place of each send that is one too many
+
+    @property
+    def silenced(self) -> bool:
+        return self.sends_left < 0
 
     def process_ended(self) -> None:
         """Its system closes what the process had open, if there is power for it."""
+        self.sends_left = math.inf
         for address in list(self.bound):
             self.network.listeners.pop(address, None)
         self.bound.clear()
@@ -348,6 +356,10 @@ class Transport(asyncio.Transport):
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
         if self._closing or self._sent_end or not data:
+            return
+        self.machine.sends_left -= 1
+        if self.machine.sends_left < 0:
+            self.machine.on_silence()
             return
         data = bytes(data)
         self._unread += len(data)

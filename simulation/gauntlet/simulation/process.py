@@ -19,9 +19,9 @@ from typing import Any, cast
 
 from gauntlet.reference.server.config import Config
 from gauntlet.reference.server.host import Clock, Host
-from gauntlet.reference.server.life import live_in
+from gauntlet.reference.server.life import REFUSALS, live_in
 from gauntlet.reference.server.log import Logger
-from gauntlet.reference.server.member import Member
+from gauntlet.reference.server.member import DEFECT, Member
 from gauntlet.simulation.clock import MachineClock
 from gauntlet.simulation.files import Directory, FileSystem, ProcessFiles, Trigger
 from gauntlet.simulation.loop import Killed, Loop
@@ -121,7 +121,7 @@ class _Life:
     def __init__(self, process: Process, number: int) -> None:
         self.process = process
         self.name = f"{process.name} life {number}"
-        self.files = ProcessFiles(process.files, self._die)
+        self.files = ProcessFiles(process.files, self.die)
         self.loop = Loop(  # type: ignore[abstract]  # asyncio asks for no more than this
             process.world,
             process.machine,
@@ -158,6 +158,8 @@ class _Life:
             )
         except Exception as error:  # whatever it is, it ends the process
             reason = f"{type(error).__name__}: {error}"
+            if not isinstance(error, (*REFUSALS, OSError)):
+                reason = f"{DEFECT}: {reason}"
         process.left(reason)
 
     def _make_worker(self, name: str, on_failure: Callable[[Exception], None], /) -> Worker:
@@ -165,7 +167,7 @@ class _Life:
         self.workers.append(worker)
         return worker
 
-    def _die(self) -> None:
+    def die(self) -> None:
         self.loop.dying = True
 
     def end(self) -> None:
@@ -199,7 +201,7 @@ class Process:
         self.log = LogFile()
         self.logger = Logger(config.log_level, [self.log], config.log_format, None, self.clock.wall)
         self.ended: str | None = None
-        self.errors: list[str] = []  # that nothing in the node handled
+        self.errors: list[str] = []  # that nothing in the node handled, and that no fault excuses
         self.slow_ms = 0  # that every write may take longer
         self.slowed = 0
         self.lives = 0
@@ -244,6 +246,11 @@ class Process:
         self._tell("is killed")
         self._end()
 
+    def kill_after(self, sends: int) -> None:
+        """It is killed when it is to send something once more than so often."""
+        if self._life is not None:
+            self.machine.sends_left, self.machine.on_silence = sends, self._life.die
+
     def lose_power(self) -> None:
         """The machine is off until the next `start`, and has only what was synced."""
         self._tell("loses its power")
@@ -282,17 +289,23 @@ class Process:
         """The process has come to its own end."""
         life = self._life
         assert life is not None
-        if not life.told_to_end:
+        if reason is not None and reason.startswith(DEFECT):
+            self.errors.append(reason)
+        if reason is not None or not life.told_to_end:
             self.ended = reason or "it was removed from the cluster"
         self._tell(f"ends: {reason or 'as it was told to'}")
         self._end()
 
     def died(self) -> None:
-        """In the middle of something, because the power failed."""
-        self.lose_power()
+        """In the middle of something, because it was killed there or the power failed."""
+        if self.machine.silenced:
+            self.kill()
+        else:
+            self.lose_power()
 
     def storm(self, what: str) -> None:
         self.ended = what
+        self.errors.append(what)
         self._tell(what)
         self._end()
 

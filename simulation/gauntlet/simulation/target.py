@@ -48,14 +48,16 @@ from gauntlet.simulation.story import Story
 from gauntlet.simulation.world import World
 
 MOST_MISSED = 100  # entries: a thousand cost five seconds of CPU
+AIM_SECONDS = 0.1
 POWER_TRIES = 20  # looks, 50 ms apart, at whether the power has failed by itself
 
 
 class SimulatedMember(Member):
-    def __init__(self, process: Process, host: str, join: Callable[[str, str], None]) -> None:
+    def __init__(self, process: Process, host: str, join: Callable[[str, str], None], aims: bool) -> None:
         super().__init__(process.name, f"{host}:{LINK_PORT}", f"{host}:{CLIENT_PORT}", None)
         self.peer_url = peer_url(host)
         self._join = join
+        self._aims = aims
         self.process = process
         self.version = VERSION
         held = process.config.snapshot_count + process.config.catch_up_entries
@@ -96,7 +98,15 @@ class SimulatedMember(Member):
         return pb.StatusResponse(header=header, leader=node.leader, raftTerm=node.term)
 
     async def kill(self) -> None:
-        self._living().kill()
+        """Where the seed decides about the machines, every other time between two sends."""
+        process = self._living()
+        try:
+            if self._aims and self._random.random() < 0.5:
+                process.kill_after(self._random.randrange(4))
+                await asyncio.sleep(AIM_SECONDS)
+        finally:
+            if process.running:
+                process.kill()
 
     async def restart(self) -> None:
         if self.process.running:
@@ -112,12 +122,15 @@ class SimulatedMember(Member):
 
     async def terminate(self, grace: float = 10.0) -> int:
         process = self._living()
+        slowed = process.slowed
         process.terminate()
         with suppress(TimeoutError):
             async with asyncio.timeout(grace):
                 while process.running:  # noqa: ASYNC110 - there is no event for it
                     await asyncio.sleep(0.01)
         if process.running:
+            if not process.paused and process.slowed == slowed:
+                process.errors.append(f"it did not end within {grace:g} s of being told to")
             process.kill()
         return 0
 
@@ -222,7 +235,7 @@ class SimulatedTarget(Target):
         self._links = SimulatedLinks(cluster.network)
         cluster.start()
         for number, process in enumerate(cluster.processes.values(), 1):
-            member = SimulatedMember(process, address(number), cluster.join)
+            member = SimulatedMember(process, address(number), cluster.join, aims=self._chosen is None)
             self._simulated[process.name] = member
             if process.name in self.spare_names:
                 self.spares[process.name] = member

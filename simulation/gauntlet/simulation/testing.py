@@ -125,7 +125,7 @@ async def simulated_cluster(
 ) -> AsyncIterator[SimulatedCluster]:
     """A cluster that serves. `flags` are etcd's, for every member; `options` say how its machines are.
 
-    AssertionError when a member ended by itself although the test did nothing to it.
+    MemberDied when a member ended by itself although the test did nothing to it.
     """
     settings = TargetOptions(directory=Path(), nodes=members, seed=seed, flags=tuple(flags))
     target = SimulatedTarget("simulated", settings, options or Options(), keep=False)

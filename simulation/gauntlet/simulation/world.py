@@ -7,7 +7,7 @@ Rules:
    their turns, in the order they were woken.
 3. All chance comes from the seed, by a stream of its own for every purpose: another draw here changes nothing
    there.
-4. Everything that could tell two runs apart is noted (what was sent, written, logged), and `digest` is its
+4. Everything that could tell two runs apart is noted (what arrives, what is written), and `digest` is its
    hash. So equal digests mean equal runs.
 """
 

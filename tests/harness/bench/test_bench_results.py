@@ -261,3 +261,24 @@ def test_members_get_even_shares_of_connections(processes: int) -> None:
     parts = shares(Job("put", Sizes(), ("a", "b", "c"), None, 10, 10), processes)
     asked = [part.endpoints[each % len(part.endpoints)] for part in parts for each in range(part.connections)]
     assert "".join(sorted(asked)) == "aaaabbbccc"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "options",
+    [
+        "--load restart,hash,commit,join",
+        "--load failover,put --nodes 3 --to spread --processes 2 --delay 20",
+    ],
+)
+def test_what_else_can_be_measured(options: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    short = "--keys 100 --in-flight 10 --rates none --rounds 1 --seconds 0.5 --save now.json"
+    assert cli.call(f"bench --target reference {options} {short}".split()) == 0
+    figures = {each.cell.load: each.figures for each in Results.load(tmp_path / "now.json").samples}
+    assert set(figures) == set(options.split()[1].split(","))
+    if put := figures.pop("put", None):
+        assert put["p50"] > 20
+        assert put["written"] > 256
+        assert put["syncs"] > 0
+    assert all(each["seconds"] > 0 for each in figures.values())

@@ -103,7 +103,7 @@ def test_a_member_that_came_back_late_counts_once_it_did_so_again() -> None:
 def test_runs_that_failed_say_nothing_of_the_cluster() -> None:
     findings = Findings()
     assert findings.add(Outcome(Plan(), failed="no port left")) == []
-    assert (findings.failed["no port left"], findings.nothing_proved) == (1, 0)
+    assert (findings.failed["no port left"], findings.undecided) == (1, [])
     with pytest.raises(AssertionError, match="the harness failed in 1 of 1 runs"):
         findings.check()
     findings.add(run(STALE))

@@ -24,6 +24,7 @@ from v2_servers import witness
     [
         ("proxy:", "is not proxy:TARGET"),
         ("proxy:proxy:reference", "not itself a proxy"),
+        ("proxy:reference --workload lease", 0),
         ("proxy:gateway:simulated", "no address"),
         ("proxy:tcp:reference", "tcp:reference"),
         ("proxy:grpc@new:reference", "new"),

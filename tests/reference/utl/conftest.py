@@ -6,8 +6,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 import pytest
-from gauntlet.harness.tools.cache import cached
-from released_etcd import Etcd, fill
+from released_etcd import Etcd, built, fill
 from support import free_port
 
 VERSIONS = ("3.7.4", "3.6.17", "3.5.36")
@@ -20,9 +19,7 @@ def releases(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Etcd]:
 
     def release(version: str) -> Etcd:
         if version not in made:
-            program = cached("etcd", version, "etcd")
-            if program is None:
-                pytest.skip(f"there is no etcd {version}: gauntlet tools install etcd@{version}")
+            program = built("etcd", version, "etcd")
             data = tmp_path_factory.mktemp("etcd") / "data"
             etcd = Etcd(version, program.parent, data, f"http://127.0.0.1:{free_port()}")
             with etcd.start(data, "--snapshot-count", "100") as member:

@@ -8,6 +8,7 @@ Rules:
 3. After each phase the cluster gets a deadline to serve again; the next one begins when it does.
 4. A fault that is refused when its time comes is recorded with the reason and has no span.
 5. Whether a fault was applied and whether it took effect are two things; it is for the verdict to count.
+6. A fault that cannot heal under another (`Fault.heals_after`) lasts until that is over.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from gauntlet.harness.faults.plan import FaultPlan, Phase, PlannedFault
 from gauntlet.harness.targets.base import TargetError
 from gauntlet.harness.tasks import ended, shielded
 
+_HEALING = 2.0  # seconds that it may take
 _HEAL_TRIES = 3
 
 
@@ -69,10 +71,10 @@ class Schedule:
         """Its records are written when it is over, however it ends."""
         first = len(self.records)
         begin = clock.ns()
-        kinds: dict[asyncio.Task[None], str] = {}
+        running: dict[asyncio.Task[None], PlannedFault] = {}
         for planned in phase.faults:
-            kinds[asyncio.create_task(self._one(planned, clock, begin, kinds))] = planned.fault.kind
-        tasks = list(kinds)
+            running[asyncio.create_task(self._one(planned, clock, begin, running))] = planned
+        tasks = list(running)
         try:
             try:
                 await asyncio.wait(tasks, return_when=asyncio.FIRST_EXCEPTION)
@@ -97,9 +99,12 @@ class Schedule:
             raise TargetError(f"not everything was healed: {'; '.join(problems)}")
 
     async def _one(
-        self, planned: PlannedFault, clock: Clock, begin: int, kinds: Mapping[asyncio.Task[None], str]
+        self,
+        planned: PlannedFault,
+        clock: Clock,
+        begin: int,
+        phase: Mapping[asyncio.Task[None], PlannedFault],
     ) -> None:
-        """`kinds`: of all faults of its phase."""
         await _until(clock, begin + int(planned.start * 1e9))
         fault = planned.fault(planned.id, planned.params, self._context)
         start = clock.ns()
@@ -109,7 +114,7 @@ class Schedule:
             await fault.start()
             evidence["applied"] = True
             await _until(clock, begin + int(planned.end * 1e9))
-            if outlasted := [task for task, kind in kinds.items() if kind == fault.heals_after != fault.kind]:
+            if outlasted := [task for task, other in phase.items() if _outlasts(planned, other)]:
                 await asyncio.wait(outlasted)
             evidence["took_effect"] = await fault.took_effect()
         except Refused as refusal:
@@ -149,6 +154,10 @@ class Schedule:
                 "evidence": {**evidence, "proof": "; ".join(fault.proof)},
             }
             self.records.append(record)
+
+
+def _outlasts(one: PlannedFault, other: PlannedFault) -> bool:
+    return other.fault.kind == one.fault.heals_after != one.fault.kind and other.start < one.end + _HEALING
 
 
 def _words(fault: Fault) -> str:

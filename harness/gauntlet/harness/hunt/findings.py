@@ -24,6 +24,7 @@ from porcupine.search import Verdict
 _TITLES = {bug.reference: bug.title for bug in KNOWN_BUGS}
 SPOILING = frozenset(bug.reference for bug in KNOWN_BUGS if bug.asks is not None)
 
+NAMED = 5
 FAILING = 4  # runs without any that could be carried out, after which one gives up
 
 
@@ -67,7 +68,7 @@ class Findings:
     `first_failed` has an example of each."""
 
     runs: int = 0
-    nothing_proved: int = 0
+    undecided: list[Outcome] = field(default_factory=list)
     failed: Counter[str] = field(default_factory=Counter)
     first_failed: dict[str, Outcome] = field(default_factory=dict)
     seconds: float = 0.0
@@ -81,10 +82,23 @@ class Findings:
         """Could none of several runs be carried out?"""
         return self.runs == self.failed.total() >= FAILING
 
+    @property
+    def proves_little(self) -> bool:
+        """Whether most runs were undecided."""
+        return 2 * len(self.undecided) > self.runs
+
     def check(self) -> None:
-        """AssertionError with every finding or failure of the harness, and the command that repeats it."""
+        """AssertionError with every finding or failure of the harness, and the command that repeats it; also
+        where most runs were undecided."""
         if self.found or self.failed:
             raise AssertionError("\n".join(self.describe()))
+        if self.proves_little:
+            raise AssertionError("\n".join(self.describe_undecided()))
+
+    def describe_undecided(self) -> list[str]:
+        """How many runs prove nothing, and why the first few do not."""
+        head = f"{len(self.undecided)} of {self.runs} runs prove nothing"
+        return [head, *(f"  {each}" for each in self.undecided[:NAMED])] if self.undecided else []
 
     def describe(self) -> list[str]:
         """Two lines for each finding or failure: an example, and the command that repeats it."""
@@ -111,7 +125,8 @@ class Findings:
             self.failed[outcome.failed] += 1
             self.first_failed.setdefault(outcome.failed, outcome)
             return []
-        self.nothing_proved += outcome.verdict is not Verdict.VALID and not outcome.symptoms
+        if outcome.verdict is not Verdict.VALID and not outcome.symptoms:
+            self.undecided.append(outcome)
         met = self._explaining(outcome.symptoms)
         besides = [each for each in outcome.symptoms if each not in met and not each.known]
         fresh = []

@@ -83,6 +83,8 @@ def evidence(results: Mapping[str, Any]) -> Iterator[tuple[Symptom, dict[str, An
             yield Symptom(KNOWN, bug), {**met["first"], "check": name}
         if name == "members" and details.get("unhealthy"):
             yield Symptom(name, NOT_AGAIN), {"text": details["unhealthy"]["error"], "check": name}
+        if name == "faults" and details.get("broke_off"):
+            yield Symptom("members", NOT_AGAIN), {"text": details["broke_off"], "check": name}
         if check["verdict"] != Verdict.INVALID.value:
             continue
         if name == "members" and (logged.get("findings") or logged.get("known_bugs")):

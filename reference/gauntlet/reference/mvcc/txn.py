@@ -189,6 +189,7 @@ def _execute(view: View, path: _Path, response: pb.TxnResponse, late: list[Late]
                 yield from _execute(view, asked, result.response_txn, late)
             else:
                 late.append(partial(_reads_of, _as_it_is(view), asked, result.response_txn))
+                yield
         elif not isinstance(view, WriteTxn):
             raise AssertionError("only a txn that reads is carried out on a view")
         elif kind == "request_put":

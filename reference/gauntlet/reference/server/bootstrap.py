@@ -24,7 +24,7 @@ from gauntlet.reference.raft.storage import MemoryStorage
 from gauntlet.reference.raft.types import ConfState, Entry, EntryType, HardState, Snapshot
 from gauntlet.reference.server.config import Config
 from gauntlet.reference.server.database import MemberDatabase
-from gauntlet.reference.server.disk import CorruptDataError, FileDisk
+from gauntlet.reference.server.disk import WAY_OUT, CorruptDataError, FileDisk
 from gauntlet.reference.server.flags import UsageError
 from gauntlet.reference.server.force import force_alone
 from gauntlet.reference.server.host import Host
@@ -111,7 +111,7 @@ def _check_together(recovered: Recovered, backend: MemoryBackend) -> None:
     last = first + len(recovered.entries)
     if not first <= index <= last:
         raise CorruptDataError(
-            f"the log has entries {first + 1} to {last}, and the database stands at {index}"
+            f"the log has entries {first + 1} to {last}, and the database stands at {index} {WAY_OUT}"
         )
     recovered.hard_state.commit = max(recovered.hard_state.commit, index)
 

@@ -39,6 +39,8 @@ from gauntlet.reference.server.metrics.tally import DiskTally
 
 log = logging.getLogger(__name__)
 
+WAY_OUT = "(replace the member, or restore from its database: see docs/recovery.md)"
+
 
 class DataDirError(Exception):
     """The data directory cannot be used. The message is one clear line."""
@@ -232,7 +234,7 @@ class FileDisk:
                 try:
                     replay.check()
                 except wal.WalError as error:
-                    raise CorruptDataError(f"corrupt log: {self.wal_dir}: {error}") from error
+                    raise CorruptDataError(f"corrupt log: {self.wal_dir}: {error} {WAY_OUT}") from error
                 return snapshot, replay, reader
         number, index = self._segments[0]
         missing = f"log segment {number - 1:016x} is missing: " if number else ""
@@ -270,7 +272,7 @@ class FileDisk:
             except wal.TornWalError as torn:
                 self._keep_torn(path, content, torn)
             except (wal.CorruptWalError, DecodeError) as error:
-                raise CorruptDataError(f"corrupt log: {path}: {error}") from error
+                raise CorruptDataError(f"corrupt log: {path}: {error} {WAY_OUT}") from error
             crc = reader.crc
         return reader
 

@@ -29,6 +29,7 @@ from gauntlet.reference.server.system import real_host
 from gauntlet.reference.server.tls import Contexts
 
 EXIT_FAILED = 1
+REFUSALS = (UsageError, ClusterConfigError, DiscoveryError, DataDirError, DiskFailedError)
 BUSY = 50  # proposals that wait
 
 
@@ -38,10 +39,7 @@ def live(config: Config, log: Logger) -> int:
     sys.setswitchinterval(0.0005)
     try:
         return asyncio.run(run(config, log, real_host()))
-    except (
-        *(UsageError, ClusterConfigError, DiscoveryError),
-        *(DataDirError, DiskFailedError),
-    ) as error:
+    except REFUSALS as error:
         print(f"gauntlet-etcd: {error}", file=sys.stderr)
     except OSError as error:
         print(f"gauntlet-etcd: {error.strerror or error}", file=sys.stderr)
@@ -114,8 +112,7 @@ async def live_in(
     """A member's life in this loop, until `stop` is set or it ends by itself: why it failed, or None.
 
     `on_member` is given the member before it starts; `stop` is heeded from then on. What keeps a member from
-    starting is raised: UsageError, DataDirError, DiskFailedError, ClusterConfigError, DiscoveryError,
-    OSError.
+    starting is raised: one of REFUSALS, or OSError.
     """
     loop = asyncio.get_running_loop()
     ended: asyncio.Future[str | None] = loop.create_future()

@@ -1,4 +1,5 @@
-"""A log file that starts anew when it is full, as --enable-log-rotation asks.
+"""Where a log goes when there is no more room: a pipe that nobody reads, a file that starts anew
+(--enable-log-rotation).
 
 Rules (those of the rotation etcd uses): a full file is renamed to `name-<time>.ext`, perhaps compressed, and
 a new one begun; of the old ones only so many are kept, and none older than so many days.
@@ -9,7 +10,10 @@ from __future__ import annotations
 import gzip
 import io
 import os
+import select
+import threading
 import time
+from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -18,6 +22,29 @@ from gauntlet.reference.server.settings import LogRotation
 MEGABYTE = 1024 * 1024
 DAY = 86_400.0
 STAMP = "%Y-%m-%dT%H-%M-%S.%f"
+PATIENCE_MS = 50  # with a reader that has kept up so far
+
+
+class Pipe(io.TextIOBase):
+    """A pipe or socket whose reader cannot stop the member, as it does etcd (its issue 22214). What is not
+    taken goes out with a later line; beyond a megabyte, lines are dropped."""
+
+    def __init__(self, fd: int) -> None:
+        self._fd = fd
+        self._waiting = bytearray()
+        self._lock = threading.RLock()
+        self._room = select.poll()
+        self._room.register(fd, select.POLLOUT)
+
+    def write(self, text: str) -> int:
+        waiting = self._waiting
+        with self._lock, suppress(OSError):  # the reader has gone
+            patience = 0 if waiting else PATIENCE_MS
+            if len(waiting) < MEGABYTE:
+                waiting += text.encode(errors="backslashreplace")
+            while waiting and self._room.poll(patience):
+                del waiting[: os.write(self._fd, waiting[: select.PIPE_BUF])]
+        return len(text)
 
 
 class RotatingFile(io.TextIOBase):

@@ -50,6 +50,8 @@ from gauntlet.reference.server.versions import VersionMonitor
 APPLIED_AT_ONCE = 256 * 1024
 """Bytes of committed entries that are applied before anybody else is heard: some 20 ms of work."""
 
+DEFECT = "the member failed"  # begins the reason for an end that is its own fault
+
 
 class Member:
     """Made on the loop it runs on. `start` returns once the member serves clients."""
@@ -335,8 +337,8 @@ class Member:
         if error is None or isinstance(error, DiskFailedError | CorruptDataError):
             self._on_end(None if error is None else str(error))
             return
-        self.log.error("the member failed", error=repr(error), stacktrace="".join(format_exception(error)))
-        self._on_end(f"the member failed: {error!r}")
+        self.log.error(DEFECT, error=repr(error), stacktrace="".join(format_exception(error)))
+        self._on_end(f"{DEFECT}: {error!r}")
 
 
 def local_host(config: Config) -> str:

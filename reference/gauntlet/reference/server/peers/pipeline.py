@@ -149,7 +149,7 @@ class Requests:
                 yield piece
                 database.read(read.put_nowait)
                 piece = await read.get()
-            self._status.awaited.add(connection.abort)
+            self._status.awaited[connection.abort] = None
 
         tally = self._status.snapshots
         loop = asyncio.get_running_loop()
@@ -172,7 +172,7 @@ class Requests:
                     answer_timeout=SNAPSHOT_ANSWER_TIMEOUT + database.size / SLOWEST_READING,
                 )
             finally:
-                self._status.awaited.discard(connection.abort)
+                self._status.awaited.pop(connection.abort, None)
                 connection.abort()
             self._judge(answer)
             ok = True

@@ -38,7 +38,7 @@ class PeerStatus:
     """Those sent to it."""
     streams: set[str] = field(default_factory=set)
     """Streams that are up: `message in`, `msgapp out` and so on."""
-    awaited: set[Callable[[], None]] = field(default_factory=set)
+    awaited: dict[Callable[[], None], None] = field(default_factory=dict)
     """Each ends a request that has been sent whole. A machine that lost its power never answers it, and
     nobody would notice: the links that carry something do."""
 
