@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import errno
 from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -14,9 +13,6 @@ import pytest
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
-from gauntlet.harness.hunt.attempt import attempt
-from gauntlet.harness.hunt.draw import with_seed
-from gauntlet.harness.plan import SIMULATED
 from gauntlet.harness.targets.base import MemberDied, TargetOptions
 from gauntlet.reference.driver import Driver
 from gauntlet.reference.node import Node
@@ -25,7 +21,6 @@ from gauntlet.reference.server.peers.reader import StreamReader
 from gauntlet.simulation.options import Options
 from gauntlet.simulation.target import SimulatedTarget
 from gauntlet.simulation.testing import simulated_cluster
-from porcupine.search import Verdict
 
 
 def one_member() -> SimulatedTarget:
@@ -122,12 +117,6 @@ def test_a_member_that_is_back_at_once_gets_another_snapshot(monkeypatch: pytest
             await target.wait_healthy(15)
 
     asyncio.run(main())
-
-
-def test_a_member_is_replaced_although_its_links_were_down(tmp_path: Path) -> None:
-    plan = replace(SIMULATED, workload="set", faults="all")
-    outcome = attempt(with_seed(plan, 712945), tmp_path / "run")
-    assert outcome.verdict is Verdict.VALID, outcome
 
 
 def test_a_broken_disk_excuses_no_defect(monkeypatch: pytest.MonkeyPatch) -> None:

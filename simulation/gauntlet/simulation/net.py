@@ -196,6 +196,10 @@ class LinkState:
         toxic = self.toxics.pop(name)
         if toxic.type == "timeout":
             self.reset()
+        elif toxic.type == "bandwidth":
+            self._free[toxic.stream] = 0
+            for end in self._ends:
+                (end if end.stream == toxic.stream else end.peer).hurry()
         elif toxic.type == "latency":
             held, self._held = self._held, []
             for end, packet in held:
@@ -322,6 +326,7 @@ class Transport(asyncio.Transport):
         self._closing = self._lost = self._sent_end = False
         self._reading_paused = self._writing_paused = self._reading = False
         self._inbox: deque[bytes | str] = deque()
+        self._under_way: deque[list[bytes | str]] = deque()
         self._packet: list[bytes | str] = []  # the last one sent
         self._departed = -1  # when it was
         self._arrives = 0  # when it does; the next one comes no sooner
@@ -442,7 +447,18 @@ class Transport(asyncio.Transport):
         if grid:
             moment += -moment % grid
         moment = self._arrives = max(moment, self._arrives)
-        self._world.at(moment, self.peer.arrive, packet)
+        self._under_way.append(packet)
+        self._world.at(moment, self._deliver, packet)
+
+    def _deliver(self, packet: list[bytes | str]) -> None:
+        if self._under_way and self._under_way[0] is packet:  # else it was hurried
+            self.peer.arrive(self._under_way.popleft())
+
+    def hurry(self) -> None:
+        """All that is under way arrives now."""
+        self._arrives, self._departed = 0, -1
+        while self._under_way:
+            self.peer.arrive(self._under_way.popleft())
 
     def arrive(self, packet: list[bytes | str]) -> None:
         if not self.machine.powered:

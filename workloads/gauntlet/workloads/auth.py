@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import authpb
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.workloads import client
@@ -27,14 +28,22 @@ class Auth(Workload):
         self.is_root = self.place.shared.setdefault("root", self.place.number) == self.place.number
         if self.is_root:
             for role in ROLES:
-                await self.administer("RoleAdd", pb.AuthRoleAddRequest(name=role))
+                await self.make("RoleAdd", pb.AuthRoleAddRequest(name=role))
             for user in USERS:
-                await self.administer("UserAdd", pb.AuthUserAddRequest(name=user, password=user))
+                await self.make("UserAdd", pb.AuthUserAddRequest(name=user, password=user))
             self.place.shared["ready"] = True
         else:
             self.pick(*(USERS if self.place.shared.get("ready") else ()))
             name = USERS[self.place.number % len(USERS)]
             await self.etcd.login(name, name)
+
+    async def make(self, call: str, request: Any) -> None:
+        """A beginning that a fault broke off has made some already."""
+        try:
+            await self.administer(call, request)
+        except RpcError as error:
+            if "already exists" not in error.message:
+                raise
 
     async def administer(self, call: str, request: Any) -> None:
         await self.etcd.call(f"Auth/{call}", request)

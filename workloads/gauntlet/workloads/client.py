@@ -341,14 +341,15 @@ class Client:
             name, password = self.user, self._password
             try:
                 await self.login(name, password)
-            except RpcError:
+            except (RpcError, asyncio.CancelledError):
                 self.be(name, password)
                 raise
 
     async def log_in_again(self) -> None:
         """For a new token, where it is anybody."""
         if self.user:
-            await self.login(self.user, self._password)
+            self._token_refused = True
+            await self._log_in_again()
 
     def logout(self) -> None:
         """Forgets the user and the token, so that later calls are anonymous."""
