@@ -24,7 +24,6 @@ from v2_servers import witness
     [
         ("proxy:", "is not proxy:TARGET"),
         ("proxy:proxy:reference", "not itself a proxy"),
-        ("proxy:reference --workload lease", 0),
         ("proxy:gateway:simulated", "no address"),
         ("proxy:tcp:reference", "tcp:reference"),
         ("proxy:grpc@new:reference", "new"),
@@ -88,6 +87,7 @@ def test_endpoints_with_tls(kind: str, tmp_path: Path) -> None:
     [
         ("proxy:reference --workload register", 0),
         ("proxy:reference --workload watch", 0),
+        ("proxy:reference --workload lease", 0),
         ("proxy:gateway:reference --workload lease", 0),
         ("proxy:grpc@DEBIAN:reference --workload register", 0),
         ("proxy:reference --workload register --flag=--experimental-leasing-prefix=/owners/", 1),
