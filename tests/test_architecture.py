@@ -93,7 +93,7 @@ BESIDE_THE_HOST: dict[str, set[str]] = {
     f"{SERVER}.upkeep": {"os"},
     f"{SERVER}.metrics.process": {"os"},
     # What people read. A simulated member is given a stream to log to, and meets no file or pipe.
-    f"{SERVER}.log": {"datetime", "os", "time"},
+    f"{SERVER}.log": {"datetime", "time"},
     f"{SERVER}.log_files": {"datetime", "os", "pathlib.Path", "select", "threading", "time"},
     # TLS and keys, and how a member finds the others through DNS or another cluster.
     f"{SERVER}.tls": {"os", "pathlib.Path", "socket"},

@@ -18,6 +18,8 @@ from bolt_files import contents
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
+from gauntlet.harness.targets import unsynced
+from gauntlet.simulation.files import ProcessFiles
 from gauntlet.simulation.options import Options
 from gauntlet.simulation.testing import simulated_cluster
 from released_etcd import sound
@@ -61,17 +63,37 @@ async def losses(seed: int, number: int, check: Callable[[bytes], object]) -> Co
         return process.files.fates
 
 
-def test_twenty_losses() -> None:
+@pytest.fixture(params=["any sync", "the database"])
+def torn(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> float:
+    """Where the power fails, and the least share of losses that tear a write. Aimed at the database, every
+    loss tears that."""
+    if request.param == "any sync":
+        return 0.01
+    sync = ProcessFiles.fsync
+
+    def aimed(files: ProcessFiles, fd: int) -> None:
+        system = files._system
+        database = dict(system.files()).get(DATABASE)
+        if system.syncs_left == 0 and not (files._open.get(fd) is database and database.can_tear):
+            system.syncs_left = 1
+        sync(files, fd)
+
+    monkeypatch.setattr(ProcessFiles, "fsync", aimed)
+    monkeypatch.setattr(unsynced, "FATES", ("torn",))
+    return 1.0
+
+
+def test_twenty_losses(torn: float) -> None:
     fates = asyncio.run(losses(0, 20, contents))
-    assert fates["torn"], fates
+    assert fates["torn"] >= 20 * torn, fates
 
 
 @pytest.mark.upstream
 @pytest.mark.parametrize("seed", range(1, 21))
-def test_a_thousand_losses_with_bbolt_check(seed: int, tmp_path: Path) -> None:
+def test_a_thousand_losses_with_bbolt_check(seed: int, torn: float, tmp_path: Path) -> None:
     def check(database: bytes) -> None:
         (tmp_path / "db").write_bytes(database)
         sound(tmp_path / "db")
 
     fates = asyncio.run(losses(seed, 50, check))
-    assert fates["torn"], fates
+    assert fates["torn"] >= 50 * torn, fates

@@ -87,10 +87,11 @@ def _judge(before: Results, now: Results, threshold: float) -> int:
                 print(f"in the baseline, but not measured now: {target}, {cell.words()}")
     worse = regressions(before, now, threshold)
     for each in worse:
-        print(f"worse than the baseline: {_words(each)}")
+        doubt = "" if each.sure else "; the rounds overlap, so it may be chance: measure longer"
+        print(f"worse than the baseline: {_words(each)}{doubt}")
     if not worse:
         print(f"nothing is worse than in the baseline by more than {threshold:.0%}")
-    return WORSE if worse else 0
+    return WORSE if any(each.sure for each in worse) else 0
 
 
 def _words(found: Regression) -> str:

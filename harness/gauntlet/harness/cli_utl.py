@@ -221,6 +221,12 @@ def migrate(data_dir: Path, target_version: str, force: bool) -> int:
     return _do("commands", "migrate", data_dir, target_version, force, _patience())
 
 
+@utl.command("version")
+def version() -> int:
+    """Print the version of etcdutl that this follows."""
+    return _do("commands", "version")
+
+
 @utl.command("salvage")
 @_FILE
 @click.argument("new", metavar="NEW", type=_a_path)

@@ -9,10 +9,13 @@ from __future__ import annotations
 
 import hashlib
 import json
+import re
+import string
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
+from ipaddress import IPv6Address
 from typing import Any
-from urllib.parse import urlsplit
+from urllib.parse import SplitResult, urlsplit
 
 from gauntlet.api.go_text import go_json
 from gauntlet.reference.raft.types import ConfChange, ConfChangeType
@@ -60,7 +63,7 @@ def check_urls(urls: Sequence[str]) -> list[str]:
     """The URLs trimmed and sorted. ClusterConfigError with etcd's words when one cannot be listened on."""
     if not urls:
         raise ClusterConfigError("no valid URLs given")
-    return sorted(_check_url(url.strip()) for url in urls)
+    return sorted(_check_url(url.strip(string.whitespace)) for url in urls)
 
 
 def _check_url(url: str) -> str:
@@ -69,6 +72,8 @@ def _check_url(url: str) -> str:
         port = parts.port
     except ValueError:
         raise ClusterConfigError(f'URL address does not have the form "host:port": {url}') from None
+    if (why := _unreadable(url, parts)) is not None:
+        raise ClusterConfigError(f"parse {url!r}: {why}")
     if parts.scheme in ("unix", "unixs"):
         return url
     if parts.scheme not in ("http", "https"):
@@ -78,6 +83,26 @@ def _check_url(url: str) -> str:
     if parts.path:
         raise ClusterConfigError(f"URL must not contain a path: {url}")
     return url
+
+
+def _unreadable(url: str, parts: SplitResult) -> str | None:
+    """Why Go's URL parser, which is stricter than Python's, would refuse it. A member of etcd ends when it
+    finds such a URL in the log."""
+    if re.search(r"[\x00-\x1f\x7f]", url):
+        return "invalid control character in URL"
+    if re.search("%(?![0-9A-Fa-f]{2})", f"{parts.netloc}{parts.path}#{parts.fragment}"):
+        return "invalid URL escape"
+    user, _, address = parts.netloc.rpartition("@")
+    if not re.fullmatch(r"[A-Za-z0-9._:~!$&'()*+,;=%@-]*", user):
+        return "invalid userinfo"
+    if literal := re.fullmatch(r"\[([0-9A-Fa-f:.]+)(%25[\w.~-]+)?\](:\d*)?", address, re.ASCII):
+        try:
+            IPv6Address(literal[1])
+        except ValueError:
+            return "invalid IP-literal"
+    elif re.search(r"[ \[\\^`{|}]|%(?!25)[0-7]", address):
+        return "invalid character in host name"
+    return None
 
 
 # ---- JSON as etcd writes it

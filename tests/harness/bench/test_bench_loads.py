@@ -97,10 +97,21 @@ def test_every_load_is_served(tmp_path: Path) -> None:
         for name in ("range", "serializable", "range100", "pages")
     }
     assert all(len(answer.kvs) == 1 for answer in ranges["range"] + ranges["serializable"])
-    assert all(len(answer.kvs) == 100 or not answer.more for answer in ranges["range100"])
+    assert all(len(answer.kvs) == answer.count == 100 for answer in ranges["range100"])
     pages = [len(answer.kvs) for answer in ranges["pages"]]
     assert pages[:6] == [500, 500, 200, 500, 500, 200]  # one whole list after the other
     swaps = [pb.TxnResponse.FromString(answer) for path, _, answer in said["txn"] if path == TXN]
     assert [swap.succeeded for swap in swaps] == [True] * OPERATIONS
     assert len(said["lock"]) == 2 * OPERATIONS
     assert len(said["watch"]) == OPERATIONS
+
+
+def test_a_swap_counts_when_it_has_succeeded() -> None:
+    steps = LOADS["txn"](SIZES).operation()
+    next(steps)
+    conflict = pb.TxnResponse()
+    conflict.responses.add().response_range.kvs.add(mod_revision=7)
+    _, again = steps.send(conflict.SerializeToString())
+    assert pb.TxnRequest.FromString(again).compare[0].mod_revision == 7
+    with pytest.raises(StopIteration):
+        steps.send(pb.TxnResponse(succeeded=True).SerializeToString())

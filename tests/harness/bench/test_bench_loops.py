@@ -129,3 +129,13 @@ def test_the_next_request_of_an_operation_follows_from_the_answer() -> None:
     time.pass_until(10.0)
     assert seen == [("/Lock", b"a"), ("/Unlock", b"a+")] * 2
     assert loop.tally.latencies == [2.0]
+
+
+def test_a_late_client_is_not_done_before_it_has_sent_all() -> None:
+    time, sent = Time(), []
+    server = Server(time)
+    Loop(one_request, [server], time, WINDOW, lambda: sent.append(len(server.asked)), rate=10)
+    time.pass_until(4.5)
+    time.now = 5.1  # with an answer and the next requests both overdue
+    time.pass_until(10.0)
+    assert sent == [50]

@@ -20,7 +20,13 @@ SIZES = (("keys", 1000), ("value_size", 256))
 MACHINE = {"at": "2026-01-01T00:00:00", "cores": 2, "load": [0.1, 0.1, 0.1]}
 ABOUT = {
     "command": "gauntlet bench",
-    "versions": {"gauntlet": "1", "python": "3", "platform": "p", "commit": "abc", "targets": {}},
+    "versions": {
+        "gauntlet": "1",
+        "python": "3",
+        "platform": "p",
+        "commit": "abc",
+        "targets": {"etcd:/bin/etcd": "3.4.23"},
+    },
     "machine": {"begin": MACHINE, "end": MACHINE, "fdatasync_ms": 0.1},
     "rounds": 3,
     "seconds": 1.0,
@@ -69,7 +75,22 @@ def test_ratios_are_taken_within_a_round() -> None:
 )
 def test_one_target_is_held_against_its_own_figures(now: tuple[float, ...], worse: bool) -> None:
     before = results({"a": rates(1000, 1005, 990)})
-    assert bool(regressions(before, results({"a": rates(*now)}), 0.1)) is worse
+    assert any(each.sure for each in regressions(before, results({"a": rates(*now)}), 0.1)) is worse
+
+
+def test_what_is_worse_in_rounds_that_overlap_is_told(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    results({"a": rates(800, 1000, 1250)}).save(tmp_path / "old")
+    results({"a": rates(520, 650, 810)}).save(tmp_path / "new")
+    assert cli.call(["bench", "--show", str(tmp_path / "new"), "--baseline", str(tmp_path / "old")]) == 0
+    said = capsys.readouterr().out
+    assert "(35% worse); the rounds overlap" in said
+    assert "nothing is worse" not in said
+
+
+def test_a_page_says_which_versions_were_measured() -> None:
+    assert "etcd:/bin/etcd says it is 3.4.23" in as_markdown(results({"etcd:/bin/etcd": rates(1)}))
 
 
 def test_several_targets_are_compared_by_their_ratios() -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 from contextlib import suppress
 from itertools import count
 from random import Random
@@ -91,3 +92,19 @@ def test_a_database_that_lost_a_page_is_not_defragmented() -> None:
     damaged = files.read(path)
     assert "is damaged" in str(machine.database.defragment())
     assert files.read(path) == damaged
+
+
+def test_a_defragmentation_without_room_leaves_nothing_behind() -> None:
+    machine = Machine()
+    machine.database.commit(state(1).take_changes())
+    before = machine.files.listdir(machine.disk.snap_dir)
+    machine.system.failing = errno.ENOSPC
+    assert "stays as it is" in str(machine.database.defragment())
+    assert machine.files.listdir(machine.disk.snap_dir) == before
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_a_new_data_directory_is_durable_in_the_one_above(seed: int) -> None:
+    machine = Machine(seed)
+    machine.lose_power()
+    assert machine.disk.has_log

@@ -45,7 +45,9 @@ def refusal(tmp_path: Path) -> Callable[[list[dict[str, Any]]], str | None]:
         try:
             reason: str | None = validator.refusal(file, EVENTS)
         except validator.Unavailable as error:
-            pytest.skip(str(error))
+            pytest.fail(
+                str(error), pytrace=False
+            )  # only `tox -e traces` gets here, and has nothing else to do
         return reason
 
     return check

@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import fcntl
 import os
 import signal
 import subprocess
 from pathlib import Path
 
+import grpc
 import pytest
+import requests
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness import cli
 from gauntlet.reference.server.log import Logger
+from gauntlet.reference.server.settings import LogRotation
 from released_etcd import Member
-from support import DEADLINE, REFERENCE, free_port
+from support import DEADLINE, REFERENCE, free_port, wait_until
 
 RECOVERY = Path(__file__).parents[3] / "docs" / "recovery.md"
 
@@ -64,3 +68,81 @@ def test_a_log_that_nobody_reads_holds_nothing_up(monkeypatch: pytest.MonkeyPatc
     lines = read.splitlines()[:-1]
     assert 100 < len(lines) < 300
     assert all(line.startswith(b'{"level"') and line.count(b"}") == 1 for line in lines)
+
+
+@pytest.mark.parametrize("rotation", [None, LogRotation(max_size=1)])
+def test_a_log_without_room_ends_nothing(rotation: LogRotation | None) -> None:
+    log = Logger(outputs=["/dev/full"], rotation=rotation)
+    log.info("lost")
+    log.close()
+
+
+def test_a_closed_terminal_ends_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    window, terminal = os.openpty()
+    with open(terminal, "w") as stderr:
+        monkeypatch.setattr("sys.stderr", stderr)
+        log = Logger()
+        os.close(window)
+        log.info("lost")
+
+
+def test_a_member_that_fails_ends_although_nobody_reads_why(tmp_path: Path) -> None:
+    reading, writing = os.pipe()
+    os.write(writing, bytes(fcntl.fcntl(writing, fcntl.F_GETPIPE_SZ)))
+    (tmp_path / "file").touch()
+    client, peer = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
+    flags = [
+        f"--listen-peer-urls={peer}",
+        f"--listen-client-urls={client}",
+        f"--advertise-client-urls={client}",
+    ]
+    with open(reading), open(writing, "w") as stderr:
+        command = [*REFERENCE, f"--data-dir={tmp_path}/file/data", *flags]
+        assert subprocess.run(command, stderr=stderr, timeout=DEADLINE, check=False).returncode == 1
+
+
+def test_rotation_leaves_other_files_alone(tmp_path: Path) -> None:
+    others = [tmp_path / "etcd-1.log", tmp_path / "etcd-audit.log"]
+    for path in others:
+        path.touch()
+    log = Logger(outputs=[str(tmp_path / "etcd.log")], rotation=LogRotation(max_size=1, max_backups=1))
+    for _ in range(3):
+        log.info("x" * 600_000)
+    assert all(path.exists() for path in others)
+    assert len(list(tmp_path.glob("etcd-2*.log"))) == 1
+
+
+def test_names_that_the_database_cannot_hold_are_refused(tmp_path: Path) -> None:
+    with Member(REFERENCE, f"http://127.0.0.1:{free_port()}", tmp_path / "data", ()) as member:
+        member.call("Auth/RoleAdd", pb.AuthRoleAddRequest(name="n" * 32768), pb.AuthRoleAddResponse)
+        for method, request in (("RoleAdd", pb.AuthRoleAddRequest), ("UserAdd", pb.AuthUserAddRequest)):
+            with pytest.raises(grpc.RpcError, match="request is too large"):
+                member.call(f"Auth/{method}", request(name="n" * 32767 + "\u00e4"), pb.AuthRoleAddResponse)
+
+
+def test_sizes_are_those_of_the_file(tmp_path: Path) -> None:
+    """And the limit of a batch commits it, long before its time."""
+    data, flags = tmp_path / "data", ("--backend-batch-interval=1h", "--backend-batch-limit=10")
+    with Member(REFERENCE, f"http://127.0.0.1:{free_port()}", data, flags) as member:
+
+        def sizes() -> tuple[int, int]:
+            status = member.call("Maintenance/Status", pb.StatusRequest(), pb.StatusResponse)
+            return status.dbSize, status.dbSizeInUse
+
+        def put(value: bytes) -> int:
+            return member.call("KV/Put", pb.PutRequest(key=b"k", value=value), pb.PutResponse).header.revision
+
+        last = max(put(bytes(100_000)) for _ in range(30))
+        wait_until(lambda: sizes()[1] > 2_000_000, "commits")
+        member.call("KV/Compact", pb.CompactionRequest(revision=last, physical=True), pb.CompactionResponse)
+        wait_until(lambda: put(b"") and sizes()[1] < 500_000, "free pages")
+        assert sizes()[0] > 2_000_000
+        member.call("Maintenance/Defragment", pb.DefragmentRequest(), pb.DefragmentResponse)
+        size, in_use = sizes()
+        assert in_use <= size == (data / "member/snap/db").stat().st_size < 500_000
+        page = requests.get(f"http://{member.endpoint}/metrics", timeout=DEADLINE).text
+    told = dict(line.split() for line in page.splitlines() if line.startswith("etcd_mvcc_db_total_size"))
+    assert {name: float(value) for name, value in told.items()} == {
+        "etcd_mvcc_db_total_size_in_bytes": size,
+        "etcd_mvcc_db_total_size_in_use_in_bytes": in_use,
+    }

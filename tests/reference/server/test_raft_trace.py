@@ -21,8 +21,6 @@ def test_a_running_cluster_follows_the_specification(
     cluster = start_cluster("reference", ports(6), "--pre-vote=false", f"--experimental-raft-trace={trace}")
     cluster.stop()
     done = subprocess.run([sys.executable, VALIDATOR, trace], capture_output=True, text=True, check=False)
-    if done.returncode == 2:
-        pytest.skip(done.stderr)
-    assert done.stdout == f"{trace}: allowed\n"
+    assert done.stdout == f"{trace}: allowed\n", done.stderr
     names = trace.read_text(encoding="utf-8")
     assert all(f'"{name}"' in names for name in ("BecomeLeader", "Replicate", "Commit", "ApplyConfChange"))

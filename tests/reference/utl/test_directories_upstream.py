@@ -26,15 +26,18 @@ def test_members_take_turns_on_a_directory(etcd: Etcd, how: signal.Signals, tmp_
     """Whoever starts has everything, and the same hash, after a clean stop and after a kill."""
     data = etcd.copy(tmp_path)
     with etcd.start(data) as member:
+        member.how = how
+        # An alarm from before is still up, and refuses more until somebody lowers it.
+        alarm = pb.AlarmRequest(action=pb.AlarmRequest.DEACTIVATE, memberID=5, alarm=pb.NOSPACE)
+        member.call("Maintenance/Alarm", alarm, pb.AlarmResponse)
+        for number in range(20):  # only in the log, after a kill
+            put(member, b"first %d" % number)
         wanted, hashed = member.everything(), member.hash_kv().hash
     for turn in range(4 if etcd.version.startswith("3.7") else 1):  # older ones refuse what a newer one had
         with etcd.start(data) if turn % 2 else etcd.start_ours(data, "--snapshot-count=30") as member:
             member.how = how
             assert member.everything() == wanted, f"turn {turn}"
             assert member.hash_kv().hash == hashed, f"turn {turn}"
-            # An alarm from before is still up, and refuses more until somebody lowers it.
-            alarm = pb.AlarmRequest(action=pb.AlarmRequest.DEACTIVATE, memberID=5, alarm=pb.NOSPACE)
-            member.call("Maintenance/Alarm", alarm, pb.AlarmResponse)
             for number in range(50):
                 put(member, b"turn %d %d" % (turn, number % 20))
             compact = pb.CompactionRequest(revision=member.hash_kv().header.revision - 10, physical=True)
@@ -66,7 +69,6 @@ def test_a_directory_of_ours_is_etcds(etcd: Etcd, tmp_path: Path) -> None:
 
 def test_a_snapshot_of_ours_restores_into_etcd_and_the_reverse(etcd: Etcd, tmp_path: Path) -> None:
     data, saved = tmp_path / "ours", tmp_path / "saved"
-    etcdctl = etcd.programs / "etcdctl"
     flags = (
         "--name",
         "m",
@@ -75,12 +77,23 @@ def test_a_snapshot_of_ours_restores_into_etcd_and_the_reverse(etcd: Etcd, tmp_p
         "--initial-advertise-peer-urls",
         etcd.peer,
     )
+
+    def save(member: Member, file: object) -> None:
+        command = [
+            str(etcd.programs / "etcdctl"),
+            "--endpoints",
+            member.endpoint,
+            "snapshot",
+            "save",
+            str(file),
+        ]
+        subprocess.run(command, check=True, timeout=DEADLINE, capture_output=True)
+
     with etcd.start_ours(data) as member:
         fill(member)
         if etcd.version.startswith("3.6"):  # refuses a store of 3.7, whoever made it
             downgrade(member, "3.6.0")
-        command = [str(etcdctl), "--endpoints", member.endpoint, "snapshot", "save", str(saved)]
-        subprocess.run(command, check=True, timeout=DEADLINE, capture_output=True)
+        save(member, saved)
         wanted, hashed = member.everything(), member.hash_kv().hash
     theirs, ours = tmp_path / "theirs", tmp_path / "again"
     done = etcd.utl("snapshot", "restore", saved, "--data-dir", theirs, *flags)
@@ -88,9 +101,12 @@ def test_a_snapshot_of_ours_restores_into_etcd_and_the_reverse(etcd: Etcd, tmp_p
     with etcd.start(theirs) as member:
         assert (member.everything(), member.hash_kv().hash) == (wanted, hashed)
         assert cli.call(["utl", "snapshot", "save", f"{saved}2", "--endpoints", member.endpoint]) == 0
-    assert cli.call(["utl", "snapshot", "restore", f"{saved}2", "--data-dir", str(ours), *flags]) == 0
-    with etcd.start_ours(ours) as member:
-        assert (member.everything(), member.hash_kv().hash) == (wanted, hashed)
+        save(member, f"{saved}3")
+    assert cli.call(["utl", "snapshot", "restore", f"{saved}2", "--data-dir", f"{ours}2", *flags]) == 0
+    assert etcd.utl("snapshot", "restore", f"{saved}3", "--data-dir", f"{ours}3", *flags).returncode == 0
+    for restored in (f"{ours}2", f"{ours}3"):  # by our tools, and by etcd's
+        with etcd.start_ours(Path(restored)) as member:
+            assert (member.everything(), member.hash_kv().hash) == (wanted, hashed)
 
 
 @pytest.mark.parametrize("version", ["3.7.4", "3.6.17", "3.5.36"])
@@ -110,7 +126,8 @@ def test_etcdutl_works_on_a_directory_of_ours(
     commands = [["defrag"]]
     if version != "3.5.36":  # which has neither
         assert utl("hashkv", database).stdout.startswith(f"{hashed.hash}, ")
-        commands.append(["migrate", "--target-version", "3.6", "--force"])
+        # 3.6 does not know the version that it would have to start from.
+        commands.append(["migrate", "--target-version", "3.6", *["--force"] * (version != "3.7.4")])
     for words in commands:
         done = utl(*words, "--data-dir", data)
         assert done.returncode == 0, done.stderr

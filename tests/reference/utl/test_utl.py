@@ -112,6 +112,8 @@ def test_a_snapshot_becomes_a_directory(database: Path, tmp_path: Path, utl: Utl
             "--initial-cluster has",
         ),
         (("--skip-hash-check", "--bump-revision", "5"), "--mark-compacted required"),
+        (("--skip-hash-check", "--bump-revision=-3"), "must not be negative"),
+        (("--skip-hash-check", "--mark-compacted", f"--bump-revision={2**63}"), "leaves no revisions"),
     ],
 )
 def test_nothing_is_made_of_what_makes_no_member(
@@ -137,6 +139,8 @@ def test_a_lost_leaf_costs_its_revisions(database: Path, tmp_path: Path, utl: Ut
     code, _, said = utl("snapshot", "status", database)
     assert code == 1
     assert f"gauntlet utl salvage {database} NEW" in said
+    assert utl("snapshot", "restore", database, "--skip-hash-check", "--data-dir", tmp_path / "data")[0] == 1
+    assert not (tmp_path / "data").exists()
     code, out, _ = utl("salvage", database, tmp_path / "new")
     assert code == 0
     assert "Lost with page" in out

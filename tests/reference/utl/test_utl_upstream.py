@@ -9,6 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness import cli
 from gauntlet.reference.formats.bolt.reader import Reader
 from released_etcd import Etcd, sound, upstream
@@ -168,11 +169,18 @@ def test_restored_with_higher_revisions(newest: Etcd, tmp_path: Path, utl: Calla
         dump = ("dump-db", "iterate-bucket", "--decode")
         assert utl(*dump, ours, bucket) == utl(*dump, theirs, bucket)
     answers = []
-    for data in (ours, theirs):
-        with newest.start(data) as member:
-            answers.append((member.hash_kv().header.revision, member.everything()))
+    node = Path(shutil.copytree(theirs, tmp_path / "node"))
+    for start, data in ((newest.start, ours), (newest.start, theirs), (newest.start_ours, node)):
+        with start(data) as member:
+            member.call("KV/DeleteRange", pb.DeleteRangeRequest(key=b"large"), pb.DeleteRangeResponse)
+            hashed = member.hash_kv()
+            answers.append((hashed.header.revision, hashed.hash, member.everything()))
         shutil.rmtree(data)
-    assert answers[0] == answers[1]
+    assert answers[0] == answers[1] == answers[2]
+
+
+def test_version(newest: Etcd, utl: Callable[..., Said]) -> None:
+    assert utl("version") == (0, newest.utl("version").stdout)
 
 
 def test_a_damaged_database(newest: Etcd, tmp_path: Path, utl: Callable[..., Said], capsys: Capture) -> None:

@@ -140,11 +140,16 @@ class Serializable(_OneRequest):
         return RANGE, pb.RangeRequest(key=key, serializable=True)
 
 
-class Range100(_OneRequest):
+class Range100(Load):
     """A hundred keys are read, linearizably."""
 
-    def request(self, key: bytes) -> tuple[str, Message]:
-        return RANGE, pb.RangeRequest(key=key, range_end=self.of.end, limit=100)
+    def operation(self) -> Operation:
+        """By the range's end. With a limit, etcd would count all the keys behind them."""
+        first = self.random.randrange(max(1, self.of.keys - 99))
+        yield (
+            RANGE,
+            pb.RangeRequest(key=self.of.key(first), range_end=self.of.key(first + 100)).SerializeToString(),
+        )
 
 
 class Pages(Load):
@@ -163,7 +168,8 @@ class Pages(Load):
 
 
 class Txn(Load):
-    """One key is written if it is unchanged since this client saw it: compare-and-swap."""
+    """One key is written if it is unchanged since this client saw it: compare-and-swap. After a conflict it
+    is tried again, and counts when it has succeeded."""
 
     def __init__(self, sizes: Sizes) -> None:
         super().__init__(sizes)
@@ -186,18 +192,19 @@ class Txn(Load):
         yield from self.swap(key, pb.RequestOp(request_put=pb.PutRequest(key=key, value=self.value)))
 
     def swap(self, key: bytes, change: pb.RequestOp) -> Operation:
-        """The form that API servers use. After a conflict the client has what there is."""
-        unchanged = pb.Compare(
-            key=key, target=pb.Compare.MOD, result=pb.Compare.EQUAL, mod_revision=self.known.get(key, 0)
-        )
+        """As API servers do it: after a conflict the client has what there is, and tries again."""
         look = pb.RequestOp(request_range=pb.RangeRequest(key=key))
-        request = pb.TxnRequest(compare=[unchanged], success=[change], failure=[look])
-        answer = pb.TxnResponse.FromString((yield TXN, request.SerializeToString()))
-        if not answer.succeeded:
+        while True:
+            unchanged = pb.Compare(
+                key=key, target=pb.Compare.MOD, result=pb.Compare.EQUAL, mod_revision=self.known.get(key, 0)
+            )
+            request = pb.TxnRequest(compare=[unchanged], success=[change], failure=[look])
+            answer = pb.TxnResponse.FromString((yield TXN, request.SerializeToString()))
+            if answer.succeeded:
+                self.known[key] = answer.header.revision if change.HasField("request_put") else 0
+                return
             kvs = answer.responses[0].response_range.kvs
             self.known[key] = kvs[0].mod_revision if kvs else 0
-        else:
-            self.known[key] = answer.header.revision if change.HasField("request_put") else 0
 
 
 class Kubernetes(Txn):

@@ -112,6 +112,7 @@ class Loop:
         self._over = over
         self._rate = rate
         self._started = 0
+        self._planning = bool(rate)  # are operations of the plan still to start?
         if rate:
             scheduler.call_at(window.start, self._due)
         for number in range(callers):
@@ -130,7 +131,7 @@ class Loop:
             _Caller(self, calls, now)
 
     def check(self) -> None:
-        if not self.under_way and self.scheduler.time() >= self._window.end:
+        if not (self.under_way or self._planning) and self.scheduler.time() >= self._window.end:
             self._over()
 
     def _due(self) -> None:
@@ -139,10 +140,12 @@ class Loop:
         while (planned := window.start + self._started / self._rate) <= now and planned < window.end:
             if len(self.under_way) >= MOST:
                 self.tally.errors[NOT_SENT] += ceil((window.end - planned) * self._rate)
+                self._planning = False
                 return
             _Caller(self, self._calls[self._started % len(self._calls)], planned)
             self._started += 1
-        if planned < window.end:
+        self._planning = planned < window.end
+        if self._planning:
             self.scheduler.call_at(planned, self._due)
 
 

@@ -172,6 +172,13 @@ class Regression(NamedTuple):
         more = self.now.middle / self.before.middle - 1 if self.before.middle else 1.0
         return more if FIGURES[self.figure].lower else -more
 
+    @property
+    def sure(self) -> bool:
+        """Is every round worse than any before? Else it may be chance."""
+        return (
+            self.now.low > self.before.high if FIGURES[self.figure].lower else self.now.high < self.before.low
+        )
+
 
 def judged_targets(before: Results, now: Results) -> Sequence[str]:
     """All, or all but the first where both have the same one and others beside it."""
@@ -180,8 +187,8 @@ def judged_targets(before: Results, now: Results) -> Sequence[str]:
 
 
 def regressions(before: Results, now: Results, threshold: float) -> list[Regression]:
-    """What is worse than it was by more than the threshold, and in every round worse than in any before: else
-    it may be chance. So are errors in every round where there were none.
+    """What is worse than it was by more than the threshold, in the median of the rounds. So are errors in
+    every round where there were none.
 
     Where there are several targets in both, ratios to the first are compared, which hold on another machine
     too, and the first is not judged. One target alone is held against its own figures.
@@ -201,8 +208,7 @@ def regressions(before: Results, now: Results, threshold: float) -> list[Regress
                 old, new = look(before, cell, target, name), look(now, cell, target, name)
                 if old is None or new is None or not old.middle:
                     continue
-                apart = new.low > old.high if figure.lower else new.high < old.low
                 regression = Regression(cell, target, name, old, new)
-                if apart and regression.worse > threshold:
+                if regression.worse > threshold:
                     found.append(regression)
     return found

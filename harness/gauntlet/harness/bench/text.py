@@ -91,10 +91,10 @@ def how_to_read(results: Results) -> list[str]:
             'For watch, "per second" counts events, while callers and planned rates count writes. Each'
             " client process writes a key of its own, with so many watchers."
         )
-    if any(target.startswith("reference") for target in results.targets):
+    if "reference" in results.targets:
         said.append(
-            "Every target writes and syncs its log before it answers, and keeps its store in a database."
-            " The reference node has it in memory besides."
+            "Like etcd with its default flags, the reference node writes and syncs its log before it"
+            " answers, and keeps its store in a database. It has the store in memory besides."
         )
     return [*(f"Not measured: {failure}" for failure in results.about["failures"]), *said]
 
@@ -104,11 +104,13 @@ def machine_of(results: Results) -> str:
     about = results.about
     begin, end = about["machine"]["begin"], about["machine"]["end"]
     versions = about["versions"]
+    told = [f"; {target} says it is {version}" for target, version in versions["targets"].items() if version]
     return (
         f"{begin['at'][:10]}, {begin['cores']} cores, load average {begin['load'][0]:g} before and"
         f" {end['load'][0]:g} after, fdatasync of 4 KiB {about['machine']['fdatasync_ms']:g} ms;"
         f" {versions['platform']}, Python {versions['python']}, Gauntlet {versions['gauntlet']}"
         f" {versions['commit']}".rstrip()
+        + "".join(told)
         + (BUSY if begin["load"][0] > begin["cores"] / 4 else "")
     )
 

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from random import Random
 
 SECTOR = 512
+FATES = ("lost", "kept", "cut", "torn")
 
 
 class File:
@@ -58,7 +59,7 @@ class File:
         pieces = [piece for change in self._unsynced for piece in _by_sector(*change)]
         self._unsynced.clear()
         if pieces:
-            fate = random.choice(("lost", "kept", "cut", "torn"))
+            fate = random.choice(FATES)
             fates[fate] += 1
             if fate == "lost":
                 pieces = []

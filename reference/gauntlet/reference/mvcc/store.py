@@ -244,8 +244,10 @@ class Store:
                 leases[key] = lease
             elif leases:
                 leases.pop(key, None)
-            # A tombstone holds only its key, and so has the version 0.
-            yield key, (rev, kv.create_revision, kv.version, raw)
+            # A tombstone has no version. Nor has the empty pair by which a restore bumps the revision, which
+            # etcd takes for a put, and so counts in its hashes.
+            version = kv.version or int(not revision.is_tombstone(rev))
+            yield key, (rev, kv.create_revision, version, raw)
         self.current_revision = revision.main_of(rev)
 
     def _read_revision(self, name: bytes) -> int | None:

@@ -24,6 +24,7 @@ from gauntlet.reference.server.host import Host
 from gauntlet.reference.server.join import has_log, look_around
 from gauntlet.reference.server.listeners import Listeners
 from gauntlet.reference.server.log import Logger
+from gauntlet.reference.server.log_files import standard
 from gauntlet.reference.server.member import Member
 from gauntlet.reference.server.system import real_host
 from gauntlet.reference.server.tls import Contexts
@@ -40,9 +41,13 @@ def live(config: Config, log: Logger) -> int:
     try:
         return asyncio.run(run(config, log, real_host()))
     except REFUSALS as error:
-        print(f"gauntlet-etcd: {error}", file=sys.stderr)
+        return _failed(error)
     except OSError as error:
-        print(f"gauntlet-etcd: {error.strerror or error}", file=sys.stderr)
+        return _failed(error.strerror or error)
+
+
+def _failed(reason: object) -> int:
+    standard(sys.stderr).write(f"gauntlet-etcd: {reason}\n")
     return EXIT_FAILED
 
 
@@ -88,10 +93,7 @@ async def run(config: Config, log: Logger, host: Host) -> int:
             raise
         log.warn("discovery cluster is full, falling back to proxy")
         await run_proxy(config, log, host)
-    if reason is None:
-        return 0
-    print(f"gauntlet-etcd: {reason}", file=sys.stderr)
-    return EXIT_FAILED
+    return 0 if reason is None else _failed(reason)
 
 
 async def run_proxy(config: Config, log: Logger, host: Host) -> NoReturn:

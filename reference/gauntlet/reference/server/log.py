@@ -8,8 +8,6 @@ from __future__ import annotations
 
 import json
 import logging
-import os
-import stat
 import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -17,7 +15,7 @@ from datetime import UTC, datetime
 from types import FrameType
 from typing import TextIO
 
-from gauntlet.reference.server.log_files import Pipe, RotatingFile
+from gauntlet.reference.server.log_files import Output, RotatingFile, appending, standard
 from gauntlet.reference.server.settings import LogRotation
 
 LEVELS = {"debug": 0, "info": 1, "warn": 2, "error": 3, "dpanic": 4, "panic": 5, "fatal": 6}
@@ -126,27 +124,21 @@ def header_log(environment: Mapping[str, str], wall: Callable[[], float]) -> Cal
     if "http2debug=2" not in environment.get("GODEBUG", ""):
         return None
 
+    stderr = standard(sys.stderr)
+
     def write(line: str) -> None:
-        print(datetime.fromtimestamp(wall()).strftime("%Y/%m/%d %H:%M:%S"), line, file=sys.stderr)
+        stderr.write(f"{datetime.fromtimestamp(wall()):%Y/%m/%d %H:%M:%S} {line}\n")
 
     return write
 
 
-def _open(output: str | TextIO, rotation: LogRotation | None) -> TextIO | RotatingFile | Pipe:
+def _open(output: str | TextIO, rotation: LogRotation | None) -> TextIO | Output:
     if not isinstance(output, str):
         return output
     if output in ("default", "stderr"):
-        return _standard(sys.stderr)
+        return standard(sys.stderr)
     if output == "stdout":
-        return _standard(sys.stdout)
-    if rotation is not None:
-        return RotatingFile(output, rotation)
-    return open(output, "a", encoding="utf-8")
-
-
-def _standard(stream: TextIO) -> TextIO | Pipe:
-    try:
-        mode = os.fstat(stream.fileno()).st_mode
-    except OSError:  # it is no file
-        return stream
-    return Pipe(stream.fileno()) if stat.S_ISFIFO(mode) or stat.S_ISSOCK(mode) else stream
+        return standard(sys.stdout)
+    return (
+        Output(appending(output)) if rotation is None else RotatingFile(appending(output), output, rotation)
+    )

@@ -7,6 +7,9 @@ Rules (etcd 3.7):
   both times. It is in no entry and in no log line.
 - Of a connection one password at a time is hashed or compared, and none for who has gone.
 - A password that was checked against an auth store which changed meanwhile is checked again.
+
+Unlike etcd: a name that is too long for a key of the database is refused. It would end every member of etcd
+in the cluster, and etcd's tools could not copy the file.
 """
 
 from __future__ import annotations
@@ -24,6 +27,8 @@ from gauntlet.reference.node import Node
 from gauntlet.reference.services.base import Service
 from gauntlet.reference.services.guard import Guard
 
+LONGEST_NAME = 32768  # bytes
+
 Hashed = Callable[[bytes | RpcError], None]
 Compared = Callable[[bool], None]
 
@@ -37,13 +42,17 @@ _PLAIN = {
     "UserDelete": "auth_user_delete",
     "UserGrantRole": "auth_user_grant_role",
     "UserRevokeRole": "auth_user_revoke_role",
-    "RoleAdd": "auth_role_add",
     "RoleGet": "auth_role_get",
     "RoleList": "auth_role_list",
     "RoleDelete": "auth_role_delete",
     "RoleGrantPermission": "auth_role_grant_permission",
     "RoleRevokePermission": "auth_role_revoke_permission",
 }
+
+
+def _check_name(name: str) -> None:
+    if len(name.encode()) > LONGEST_NAME:
+        raise errors.REQUEST_TOO_LARGE.fresh()
 
 
 class Passwords(Protocol):
@@ -66,6 +75,7 @@ class AuthService(Service):
         """By the name of the method."""
         found: dict[str, UnaryHandler] = {name: self._plain(field) for name, field in _PLAIN.items()}
         found["Authenticate"] = self.authenticate
+        found["RoleAdd"] = self.role_add
         found["UserAdd"] = self.user_add
         found["UserChangePassword"] = self.user_change_password
         return found
@@ -76,7 +86,13 @@ class AuthService(Service):
 
         return handler
 
+    def role_add(self, context: Context, request: pb.AuthRoleAddRequest, reply: Reply) -> None:
+        _check_name(request.name)
+        self.propose(context, "auth_role_add", request, reply)
+
     def user_add(self, context: Context, request: pb.AuthUserAddRequest, reply: Reply) -> None:
+        _check_name(request.name)
+
         def proceed() -> None:
             self.propose(context, "auth_user_add", request, reply)
 

@@ -119,11 +119,11 @@ class ClusterService(Service):
 
         def proceed() -> None:
             try:
-                if self._cluster.member(request.ID) is not None:
-                    # etcd takes any, and every member ends when it applies the change (issue 9173).
-                    membership.check_urls(request.peerURLs)
+                # etcd takes any, and every member ends when it applies the change (issue 9173).
+                membership.check_urls(request.peerURLs)
             except ClusterConfigError:
-                reply(errors.MEMBER_BAD_URLS)
+                known = self._cluster.member(request.ID) is not None
+                reply(errors.MEMBER_BAD_URLS if known else errors.MEMBER_NOT_FOUND)
             else:
                 self._change(context, change, pb.MemberUpdateResponse(), reply)
 

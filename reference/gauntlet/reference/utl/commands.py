@@ -23,6 +23,7 @@ from gauntlet.reference.membership import ClusterConfigError
 from gauntlet.reference.mvcc import revision
 from gauntlet.reference.mvcc.store import Store
 from gauntlet.reference.server.disk import DataDirError
+from gauntlet.reference.server.release import VERSION
 from gauntlet.reference.steps import finished
 from gauntlet.reference.utl.file import (
     DatabaseFile,
@@ -222,3 +223,7 @@ def rewrite(path: Path, page_bytes: int, contents: Mapping[str, Iterable[Pair]],
         new.fill(page_bytes, contents)
     os.rename(making, path)
     sync_directory(path.parent)
+
+
+def version() -> None:
+    print(f"etcdutl version: {VERSION}\nAPI version: {VERSION.rpartition('.')[0]}")

@@ -29,12 +29,13 @@ from gauntlet.reference.server.initial_cluster import first_members, parse_initi
 from gauntlet.reference.server.system import SystemFiles, first_address
 from gauntlet.reference.server.urls import UrlComparison
 from gauntlet.reference.utl.commands import BAD_ARGUMENTS
-from gauntlet.reference.utl.file import DatabaseFile, UtlError, complain
+from gauntlet.reference.utl.file import DatabaseFile, UtlError, whole
 
 _DIGEST = hashlib.sha256().digest_size
 _SECTOR = 512
 _CHUNK = 1 << 20
 _TERM = 1
+_LAST_BUMPED = 1 << 62  # revisions are signed numbers of 64 bits
 
 
 def restore(
@@ -52,6 +53,8 @@ def restore(
     patience: float,
 ) -> None:
     """Nothing is made when the snapshot is not whole, or the flags make no member."""
+    if bump_revision < 0:
+        raise UtlError(f"--bump-revision must not be negative: {bump_revision}", BAD_ARGUMENTS)
     if mark_compacted != (bump_revision > 0):
         raise UtlError("--mark-compacted required if --revision-bump > 0", BAD_ARGUMENTS)
     members = _members(name, initial_cluster, initial_cluster_token, initial_advertise_peer_urls.split(","))
@@ -62,13 +65,16 @@ def restore(
     if wal_dir is not None and wal_dir.exists():
         raise UtlError(f'wal-dir "{wal_dir}" exists')
     size = _checked_size(snapshot, skip_hash_check)
+    with DatabaseFile(snapshot, patience) as file:
+        keys = whole(snapshot, file).pairs(buckets.KEY)
+        bumped = bump_revision and max((revision.main_of(key) for key, _ in keys), default=1) + bump_revision
+    if bumped > _LAST_BUMPED:
+        raise UtlError(f"--bump-revision leaves no revisions to go on with: {bump_revision}", BAD_ARGUMENTS)
     disk = FileDisk(
         SystemFiles(), time.monotonic, data_dir, wal_dir=wal_dir, segment_bytes=SEGMENT_BYTES, max_wals=0
     )
     try:
-        cluster, state = _write_database(
-            snapshot, size, Path(disk.snap_dir, "db"), members, bump_revision, patience
-        )
+        cluster, state = _write_database(snapshot, size, Path(disk.snap_dir, "db"), members, bumped, patience)
         entries = [
             Entry(_TERM, index, EntryType.CONF_CHANGE, encode_conf_change(membership.add_change(member)))
             for index, member in enumerate(members, 1)
@@ -114,9 +120,10 @@ def _checked_size(snapshot: Path, skip_hash_check: bool) -> int:
 
 
 def _write_database(
-    snapshot: Path, size: int, path: Path, members: list[Member], bump: int, patience: float
+    snapshot: Path, size: int, path: Path, members: list[Member], bumped: int, patience: float
 ) -> tuple[Cluster, ConfState]:
-    """Copies the database, and puts the new members in the place of the old ones."""
+    """Copies the database, and puts the new members in the place of the old ones. `bumped`: the revision
+    from which it goes on, 0 for its own."""
     with snapshot.open("rb") as source, path.open("xb") as copy:
         while left := size - source.tell():
             copy.write(source.read(min(_CHUNK, left)))
@@ -140,10 +147,8 @@ def _write_database(
             buckets.TERM: _TERM.to_bytes(8, "big"),
             CONF_STATE: encode_conf_state(state),
         }
-        if bump:
-            newest = max((revision.main_of(key) for key, _ in reader.pairs(buckets.KEY)), default=1) + bump
-            batch[buckets.KEY] = {revision.key_of(newest): b""}
-            meta[SCHEDULED] = revision.key_of(newest)
-        complain(path, reader)
+        if bumped:
+            batch[buckets.KEY] = {revision.key_of(bumped): b""}
+            meta[SCHEDULED] = revision.key_of(bumped)
         file.carry_out(Database(file.read, whole=reader).commit({**batch, buckets.META: meta}))
     return cluster, state

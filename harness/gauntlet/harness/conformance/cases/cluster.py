@@ -65,6 +65,9 @@ refusal(
 refusal(
     "to_add_a_url_with_a_path", pb.MemberAddRequest(peerURLs=["http://127.0.0.1:1/x"]), errors.MEMBER_BAD_URLS
 )
+refusal(
+    "to_add_a_url_with_a_variable", pb.MemberAddRequest(peerURLs=["http://${HOST}:1"]), errors.MEMBER_BAD_URLS
+)
 refusal("to_remove_an_unknown_member", pb.MemberRemoveRequest(ID=4711), errors.MEMBER_NOT_FOUND)
 refusal(
     "to_update_an_unknown_member", pb.MemberUpdateRequest(ID=4711, peerURLs=NOBODY), errors.MEMBER_NOT_FOUND
