@@ -81,6 +81,16 @@ def test_a_stale_answer_is_told_in_the_same_words() -> None:
     assert explanation["headline"] == sentence, explanation["text"]
 
 
+def test_a_watch_may_be_the_only_witness() -> None:
+    slow = {**put("m3", 2, "b", 3), "return_ns": 20 * SECOND}
+    explanation = judge_one("etcd", watched(put("m1", 1, "a", 2), slow, get("m2", 9.5, A, 2))).explanation
+    assert explanation is not None
+    assert (
+        explanation["headline"]
+        == "m2 answered from revision 2, 0.5 s after a watch on m1 had shown revision 3"
+    )
+
+
 def test_what_everybody_could_have_known_for_longest_is_shown_first() -> None:
     """Of two stale answers, the earlier one by 0.1 s behind, the later one by 5 s."""
     records = [put("m1", 1, "a", 2), put("m3", 2, "b", 3), get("m3", 2.11, A, 2), get("m2", 7.01, A, 2)]

@@ -47,6 +47,8 @@ class Finding:
     """(what was expected, what was got)."""
     late_ns: int = 0
     """For how long everybody could have known better. What is plainest to see is shown first of its label."""
+    brief: str = ""
+    """The contradiction in a short sentence, where its operations alone do not show it."""
 
     def to_json(self, faults: Sequence[Mapping[str, Any]] = ()) -> dict[str, Any]:
         """The form of `CheckResult.explanation`."""
@@ -64,6 +66,7 @@ class Finding:
             "at_ns": self.at_ns,
             "part": self.part,
             "revision": self.revision,
+            **({"brief": self.brief} if self.brief else {}),
         }
 
     def _expectations(self) -> list[dict[str, Any]]:

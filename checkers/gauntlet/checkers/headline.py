@@ -3,7 +3,7 @@
     m2 answered '3.16', 2.7 s after '5.27' had replaced it
 
 It says only what the named operations themselves show. Where they show nothing that its label has a sentence
-for, it is the label with the last of them and the first.
+for, it is the finding's own short sentence, or else the label with the last of them and the first.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from itertools import pairwise
 from typing import Any, Final
 
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.etcd.words import STALE_ANSWER, TAKEN_TWICE, TWO_WRITES, text
+from gauntlet.checkers.etcd.words import STALE_ANSWER, TAKEN_TWICE, TWO_WRITES, gap, text
 from porcupine.history import Operation
 
 LONGEST_VALUE: Final = 24  # characters
@@ -49,7 +49,7 @@ def headline(explanation: Mapping[str, Any], named: Sequence[Operation], history
     for rule in _OF_A_READ if label.startswith("range ") else _RULES.get(label, ()):
         for sentence in rule(said, history):
             return sentence
-    return _plainly(explanation)
+    return explanation.get("brief") or _plainly(explanation)
 
 
 def _on_keys(operation: Operation) -> Operation | None:
@@ -108,10 +108,7 @@ def _when(earlier: _Said, later: _Said, word: str = "after") -> str:
     first, second = earlier.operation, later.operation
     if first.return_time_ns is None or first.tags.get("times"):  # numbers of lines or events, no clock
         return word
-    gap = second.call_time_ns - first.return_time_ns
-    if gap >= 99_500_000:
-        return f"{gap / 1e9:.1f} s {word}"
-    return f"{gap / 1e6:.2g} ms {word}" if gap >= 100_000 else f"just {word}"
+    return gap(second.call_time_ns - first.return_time_ns, word)
 
 
 # ---- One rule for each kind of contradiction; a rule that finds nothing to say leaves it to the next. ----

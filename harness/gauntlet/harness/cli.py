@@ -25,6 +25,7 @@ from gauntlet.harness.cli_ctl import ctl
 from gauntlet.harness.cli_errors import fail, in_a_line
 from gauntlet.harness.cli_utl import utl
 from gauntlet.harness.config import read_config
+from gauntlet.harness.errors import unknown
 from gauntlet.harness.interrupt import EXIT_CODE
 from gauntlet.harness.plan import MUTANTS, SIMULATED, Plan
 from gauntlet.harness.rundir import RUNS
@@ -790,4 +791,11 @@ def _wrong_usage(error: click.UsageError) -> str:
     where = f"see {context.command_path} --help"
     if param is not None and context.get_parameter_source(param.name) is ParameterSource.DEFAULT_MAP:
         where = f"in {read_config().path}"
-    return f"{error.format_message()} ({where})"
+    if isinstance(error, click.NoSuchOption):
+        options = [
+            name for each in context.command.get_params(context) for name in each.opts if name[0] == "-"
+        ]
+        return unknown("option", error.option_name, options, f"{context.command_path} --help")
+    said = re.sub(r"a valid integer( range)?\.", "a whole number", error.format_message())
+    said = re.sub(r"a valid float( range)?\.", "a number", said)
+    return f"{said} ({where})"

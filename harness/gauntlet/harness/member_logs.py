@@ -18,6 +18,7 @@ from gauntlet.checkers.guarantees import Finding, Known, Tally
 from gauntlet.checkers.verdict import CheckResult
 
 NAME: Final = "logs"
+_HARNESS: Final = ("switchboard", "toxiproxy")  # whose logs lie among those of the members
 _BAD: Final = re.compile(
     r'"level":"(?:panic|fatal)"|^panic: |^fatal error: |^\[signal SIG|WARNING: DATA RACE'
     r"|^Traceback \(most recent call last\)"
@@ -42,7 +43,10 @@ def check_logs(members: Path, known: Known | None = None) -> CheckResult:
     for log in logs:
         with log.open(encoding="utf-8", errors="replace") as lines:
             for finding in findings(log.stem, _elections(lines, leaders, tally)):
-                tally.fail(finding)
+                if log.stem in _HARNESS:
+                    tally.doubt("logs", f"a part of the harness failed, not the cluster: {finding.text}")
+                else:
+                    tally.fail(finding)
     nothing = None if logs else "there are no members' logs to read"
     return tally.result(NAME, f"{len(logs)} logs", {}, nothing=nothing)
 

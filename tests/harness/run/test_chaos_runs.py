@@ -31,6 +31,23 @@ def test_the_reference_under_all_faults(tmp_path: Path) -> None:
     check_whole(conclusive_run(dataclasses.replace(SHORT, toxiproxy="embedded"), tmp_path))
 
 
+AS_IN_3_11_2 = """
+from asyncio.selector_events import _SelectorTransport
+def add_reader(self, *arguments):
+    if not self._closing:
+        self._loop._add_reader(*arguments)
+_SelectorTransport._add_reader = add_reader
+"""
+
+
+def test_links_work_on_the_python_of_debian_12(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its asyncio begins to read a new connection although that was paused."""
+    (tmp_path / "sitecustomize.py").write_text(AS_IN_3_11_2)
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=":")
+    quiet = {"workload": "register", "faults": "none", "duration": 1, "rate": 100, "toxiproxy": "embedded"}
+    conclusive_run(SHORT.changed(quiet), tmp_path).check()
+
+
 @pytest.mark.upstream
 def test_real_etcd_under_all_faults(tmp_path: Path, etcd_target: str) -> None:
     check_whole(conclusive_run(dataclasses.replace(SHORT, target=etcd_target), tmp_path))

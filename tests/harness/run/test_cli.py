@@ -32,8 +32,10 @@ def _elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     [
         ("nonsense", "nonsense"),
         ("run --nonsense", "--nonsense"),
-        ("run --nodes three", "'--nodes': 'three' is not a valid integer. (see gauntlet run --help)"),
-        ("run --rate fast", "'--rate': 'fast' is not a valid float"),
+        ("run --nodes three", "'--nodes': 'three' is not a whole number (see gauntlet run --help)"),
+        ("run --rate fast", "'--rate': 'fast' is not a number"),
+        ("run --durtion 3", "unknown option '--durtion': did you mean --duration?"),
+        ("run --target proxy:gatway:reference", "did you mean gateway?"),
         ("run --nodes 0", "--nodes must be at least 1"),
         ("run --duration 0", "--duration must be"),
         ("run --timeout nan", "--timeout"),

@@ -253,6 +253,13 @@ def test_a_term_has_one_leader(tmp_path: Path) -> None:
     assert "two leaders in a term" in found.summary
 
 
+def test_a_crash_of_the_harness_is_not_blamed_on_the_cluster(tmp_path: Path) -> None:
+    (tmp_path / "switchboard.log").write_text("Traceback (most recent call last):\nAssertionError\n")
+    found = check_logs(tmp_path)
+    assert found.verdict is Verdict.UNKNOWN
+    assert "the harness failed" in found.summary
+
+
 def test_who_joins_too_early_is_no_finding() -> None:
     fatal = '{"level":"fatal","msg":"discovery failed","error":"%s"}\n'
     early = fatal % "error validating peerURLs {ClusterID:1}: member count is unequal"

@@ -139,6 +139,8 @@ NO_SETTING = {
     ("arguments", "words"),
     [
         (["--nobody"], "flag provided but not defined: -nobody"),
+        (["--data-dri=x"], "not defined: -data-dri: did you mean --data-dir?"),
+        (["gatway"], "did you mean gateway?"),
         (["--name"], "flag needs an argument: -name"),
         (["name"], "'name' is not a valid flag"),
         (["--max-txn-ops=many"], "invalid value 'many' for flag --max-txn-ops: not a whole number"),

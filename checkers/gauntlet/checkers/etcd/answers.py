@@ -28,7 +28,7 @@ from gauntlet.checkers.etcd.expected import Difference, agrees, carry_out, check
 from gauntlet.checkers.etcd.shown import Shown
 from gauntlet.checkers.etcd.sights import puts
 from gauntlet.checkers.etcd.versions import Change, Store, View, within
-from gauntlet.checkers.etcd.words import STALE_ANSWER, TAKEN_TWICE, TWO_WRITES, operation_words, text
+from gauntlet.checkers.etcd.words import STALE_ANSWER, TAKEN_TWICE, TWO_WRITES, gap, operation_words, text
 from gauntlet.checkers.guarantees import Finding, Tally, seconds
 from porcupine.history import Operation
 
@@ -163,12 +163,14 @@ class Answers:
         who = by if isinstance(by, str) else _who(by)
         proof = () if isinstance(by, str) else (by,)
         if newest > revision:
-            late = f"{(operation.call_time_ns - at) / 1e9:.3f} s after {who} had shown revision {newest}"
+            late = f"{gap(operation.call_time_ns - at)} {who} had shown revision {newest}"
             why = f"{_who(operation)} was answered from revision {revision}, {late}"
             missed = self._missed(operation, revision, newest)
             since = operation.call_time_ns - (missed[-1].return_time_ns or 0) if missed else 0
             named = (*(missed or proof), operation)
-            self._fail("real_time", STALE_ANSWER, why, *named, revision=revision, late_ns=since)
+            member = operation.tags.get("member") or "the store"
+            brief = "" if proof else f"{member} answered from revision {revision}, {late}"
+            self._fail("real_time", STALE_ANSWER, why, *named, revision=revision, late_ns=since, brief=brief)
         elif wrote:
             why = f"{_who(operation)} was given revision {revision}, which {who} had shown before the call"
             self._fail("real_time", TAKEN_TWICE, why, *proof, operation, revision=revision)
@@ -242,11 +244,13 @@ class Answers:
         due: tuple[str, str] | None = None,
         revision: int | None = None,
         late_ns: int = 0,
+        brief: str = "",
     ) -> None:
         at_ns = max((each.return_time_ns or each.call_time_ns for each in operations), default=0)
         ids = [each.id for each in operations]
         self.tally.fail(
-            Finding(guarantee, label, f"{why}.", (), ids, at_ns, None, revision, due, late_ns), *operations
+            Finding(guarantee, label, f"{why}.", (), ids, at_ns, None, revision, due, late_ns, brief),
+            *operations,
         )
 
 

@@ -163,3 +163,10 @@ def _compare(compare: Compare) -> str:
 def _several(words: Sequence[str]) -> str:
     more = f"; and {len(words) - SHOWN} more" if len(words) > SHOWN else ""
     return "; ".join(words[:SHOWN]) + more if words else "nothing"
+
+
+def gap(ns: int, word: str = "after") -> str:
+    """``2.7 s after``, ``3 ms after``, ``just after``."""
+    if ns >= 99_500_000:
+        return f"{ns / 1e9:.1f} s {word}"
+    return f"{ns / 1e6:.2g} ms {word}" if ns >= 100_000 else f"just {word}"

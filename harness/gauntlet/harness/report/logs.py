@@ -100,7 +100,11 @@ class Logs:
             line = json.loads(raw)
         except ValueError:  # half a line, of a member that was killed as it wrote
             return raw.decode(errors="replace")[:LONGEST_LINE]
-        more = [f"{name}: {value}" for name, value in line.items() if name not in _UNTOLD and value != ""]
+        more = [
+            f"{name}: {value if isinstance(value, str) else json.dumps(value)}"
+            for name, value in line.items()
+            if name not in _UNTOLD and value != ""
+        ]
         said = str(line.get("msg", ""))
         said += f" ({', '.join(more)})" if more else ""
         for number, name in self.names.items():

@@ -46,7 +46,7 @@ def _numbers(run: RunFiles) -> str:
     numbers = [
         (f"{len(log):,}", "operations"),
         (f"{log.outcome.count(0):,}", "answered"),
-        (f"{len(log.clients.known):,}", "clients"),
+        (f"{len(log.clients.known):,}", "clients in all"),
         (f"{len(log.keys.known):,}", "keys"),
     ]
     states = [evidence(fault)[0] for fault in run.faults]

@@ -101,7 +101,7 @@ def _bar(
         "outcome": record["outcome"],
         "member": str(record.get("member") or ""),
         "key": "" if record.get("key") is None else str(record["key"])[:LONGEST_TEXT],
-        "text": describe(record)[:LONGEST_TEXT],
+        "text": said if len(said := describe(record)) <= LONGEST_TEXT else f"{said[: LONGEST_TEXT - 3]}...",
         "same": log.key[index] in keys,
         "number": number,
         "small": log.id[index] in shrunk,

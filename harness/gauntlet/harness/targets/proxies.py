@@ -13,14 +13,17 @@ members, not proxies. The harness's own observers bypass the proxies, and spare 
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack, closing
 from dataclasses import replace
+from difflib import get_close_matches
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
 
 from gauntlet.api.errors import PERMISSION_DENIED, USER_EMPTY, RpcError
+from gauntlet.harness.errors import unknown
 from gauntlet.harness.target_spec import PROXY, without_proxy
 from gauntlet.harness.targets.base import (
     NETWORK,
@@ -42,6 +45,7 @@ if TYPE_CHECKING:
 
 _HOST = "127.0.0.1"
 _GRACE_SECONDS = 3.0
+_KINDS = ("grpc", "gateway")
 # Flags that go to the gRPC proxies. A limit on a client's connection belongs where that connection ends.
 _OWN_FLAGS = (
     "--max-concurrent-streams=",
@@ -64,6 +68,9 @@ class ProxiedTarget(Target):
                 f"{name!r} is not proxy:TARGET, proxy:KIND:TARGET or proxy:KIND@VERSION:TARGET,"
                 " where KIND is grpc or gateway, and TARGET is not itself a proxy"
             )
+        kind = re.split("[:@]", behind)[0]
+        if not spec["kind"] and get_close_matches(kind, _KINDS):
+            raise TargetSpecError(unknown("kind of proxy", kind, _KINDS))
         self.passes_http = spec["kind"] == "gateway"
         self._flags = [flag for flag in options.flags if flag.startswith(_OWN_FLAGS) and not self.passes_http]
         others = tuple(flag for flag in options.flags if flag not in self._flags)

@@ -148,7 +148,8 @@ class _End(asyncio.Protocol):
         transport.set_write_buffer_limits(high=_HIGH_WATER)
         raw: socket.socket = transport.get_extra_info("socket")
         raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        transport.pause_reading()
+        # Not from here: Python 3.11.2, Debian 12's, begins to read after this method, paused or not.
+        asyncio.get_running_loop().call_soon(transport.pause_reading)
         if self._board is not None:
             self.peer = transport.get_extra_info("peername")[:2]
             self.ours = transport.get_extra_info("sockname")[:2]

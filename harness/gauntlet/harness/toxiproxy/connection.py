@@ -259,7 +259,7 @@ class Connection:
 
     def _accepted(self, transport: asyncio.Transport) -> None:
         self.up.source = self.down.destination = transport
-        transport.pause_reading()
+        self._loop.call_soon(transport.pause_reading)  # Python 3.11.2 would undo a pause from here
         self._task = self._loop.create_task(self._dial(transport))
 
     async def _dial(self, client: asyncio.Transport) -> None:

@@ -423,6 +423,9 @@ def unknown_variables(environment: Mapping[str, str]) -> list[str]:
     return sorted(name for name in environment if name.startswith("ETCD_") and name not in known)
 
 
+PROXY_COMMANDS: Final = ("gateway", "grpc-proxy")
+
+
 def overridden(arguments: Iterable[str], environment: Mapping[str, str]) -> list[str]:
     """Variables that count for nothing because the same flag is on the command line."""
     named = {argument.lstrip("-").partition("=")[0] for argument in arguments if argument.startswith("-")}
@@ -448,7 +451,9 @@ def parse(
     while queue:
         argument = queue.pop(0)
         if not argument.startswith("-") or argument in ("-", "--"):
-            raise UsageError(f"{argument!r} is not a valid flag")
+            raise UsageError(
+                f"{argument!r} is not a valid flag{_meant(argument, (*PROXY_COMMANDS, 'start'))}"
+            )
         name, has_value, value = argument.lstrip("-").partition("=")
         name = "help" if name == "h" else name
         if name in IGNORED and table is FLAGS:
@@ -457,7 +462,7 @@ def parse(
             continue
         known = table.get(name)
         if known is None:
-            raise UsageError(f"flag provided but not defined: -{name}")
+            raise UsageError(f"flag provided but not defined: -{name}{_meant(name, table, '--')}")
         if not has_value:
             if known.kind == "bool":
                 value = "true"
@@ -469,3 +474,10 @@ def parse(
             value = f"{given[name]},{value}"
         given[name] = check(known, value, f"flag --{name}")
     return given
+
+
+def _meant(word: str, known: Iterable[str], dashes: str = "") -> str:
+    """To follow etcd's own complaint."""
+    from difflib import get_close_matches  # only a mistyped name waits for it
+
+    return "".join(f": did you mean {dashes}{near}?" for near in get_close_matches(word, known, 1, 0.75))

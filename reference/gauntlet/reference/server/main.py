@@ -12,7 +12,7 @@ import signal
 import sys
 from collections.abc import Sequence
 
-from gauntlet.reference.server.flags import FLAGS, UsageError, describe, parse
+from gauntlet.reference.server.flags import FLAGS, PROXY_COMMANDS, UsageError, describe, parse
 from gauntlet.reference.server.release import VERSION
 
 EXIT_USAGE = 2
@@ -24,7 +24,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Runs a member until it is told to stop. Errors are one line on stderr."""
     arguments = sys.argv[1:] if arguments is None else arguments
     try:
-        if arguments and arguments[0] in ("gateway", "grpc-proxy"):
+        if arguments and arguments[0] in PROXY_COMMANDS:
+            _end_at_ctrl_c()
             status: int = importlib.import_module(PROXIES).main(arguments[0], arguments[1:])
             return status
         given = parse(arguments, os.environ)
@@ -32,9 +33,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
             return say(version_text())
         if given.get("help") == "true":
             return say(usage())
-        # Ctrl-C ends the process, as it ends etcd, until there is a member that can end in order.
-        if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
-            signal.signal(signal.SIGINT, signal.SIG_DFL)
+        _end_at_ctrl_c()
         # Until the member has loaded its store (life.py).
         gc.disable()
         from gauntlet.reference.server.announce import prepare
@@ -46,6 +45,12 @@ def main(arguments: Sequence[str] | None = None) -> int:
     from gauntlet.reference.server.life import live
 
     return live(config, log)
+
+
+def _end_at_ctrl_c() -> None:
+    """As etcd does, until there is something that can end in order."""
+    if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
+        signal.signal(signal.SIGINT, signal.SIG_DFL)
 
 
 def say(text: str) -> int:

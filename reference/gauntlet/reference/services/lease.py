@@ -166,39 +166,38 @@ class LeaseService(Service):
 
     def local_renew(self, lease_id: int, then: Renewed) -> None:
         """Renews in this member's lessor. A lease not there yet may be in an entry not applied yet."""
+        self.node.ensure_leadership(partial(self._renew_if_leading, lease_id, then))
+
+    def _renew_if_leading(self, lease_id: int, then: Renewed, leading: bool) -> None:
         node = self.node
-        lessor = node.machine.lessor
+        if not leading:
+            then(errors.NOT_LEADER)
+        elif node.config.fast_keep_alive and node.machine.lessor.lookup(lease_id) is not None:
+            self._renew_applied(lease_id, then, None)
+        else:
+            node.when_applied(partial(self._renew_applied, lease_id, then))
 
-        def applied(error: RpcError | None) -> None:
-            if error is not None:
-                then(error)
-            elif lessor.needs_clearing(lease_id, node.now()):
-                node.lease_expirer.clear(lease_id, lambda result: renew(result.error))
-            else:
-                renew()
-
-        def renew(error: RpcError | None = None) -> None:
-            if error is not None:
-                then(error)
-                return
-            try:
-                ttl = lessor.renew(lease_id, node.now())
-            except RevokePendingError:
-                lessor.when_revoked(lease_id, then)
-            except RpcError as refusal:
-                then(refusal)
-            else:
-                then(ttl)
-
-        def lead(leading: bool) -> None:
-            if not leading:
-                then(errors.NOT_LEADER)
-            elif node.config.fast_keep_alive and lessor.lookup(lease_id) is not None:
-                applied(None)
-            else:
-                node.when_applied(applied)
-
-        node.ensure_leadership(lead)
+    def _renew_applied(
+        self, lease_id: int, then: Renewed, error: RpcError | None, cleared: bool = False
+    ) -> None:
+        if error is not None:
+            then(error)
+            return
+        node = self.node
+        lessor, now = node.machine.lessor, node.now()
+        if not cleared and lessor.needs_clearing(lease_id, now):
+            node.lease_expirer.clear(
+                lease_id, lambda done: self._renew_applied(lease_id, then, done.error, True)
+            )
+            return
+        try:
+            ttl = lessor.renew(lease_id, now)
+        except RevokePendingError:
+            lessor.when_revoked(lease_id, then)
+        except RpcError as refusal:
+            then(refusal)
+        else:
+            then(ttl)
 
     def keep_alive(self, stream: ServerStream) -> KeepAliveStream:
         return KeepAliveStream(self, stream)
