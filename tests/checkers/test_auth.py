@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from gauntlet.checkers.auth import check_auth
-from history_lines import Line, answer, call, message, run_of
+from history_lines import Line, answer, call, kv, message, run_of, watcher
 from porcupine.search import Verdict
 
 
@@ -35,7 +35,16 @@ def role(*permissions: Line) -> Line:
     return auth("RoleGet", 2, {"perm": list(permissions)}, role="reader")
 
 
+WATCH = [
+    of_ann(line)
+    for line in watcher(
+        {"key": "a"}, (1, {"created": True}), (2, answer(2, events=[{"kv": kv("a", "1", 2, 2, 1)}]))
+    )
+]
+KEYS = of_ann(call("Lease/LeaseTimeToLive", 2, {"ID": 7, "keys": True}, answer(2, ID=7, TTL=5, keys=["a"])))
+
 WRONG = {
+    "watched without the right": [READER, WATCH],
     "answered without the right": [READER, READ],
     "refused despite the right": [READER, allow(0.5), REFUSED],
     "told of a right that was gone": [allow(0.5), TAKEN, role({"key": "a"})],
@@ -48,6 +57,8 @@ WRONG = {
     "logged in with an old password": [ANN, CHANGED, auth("Authenticate", 2, name="ann", password="one")],
 }
 RIGHT = {
+    "watched with the right": [READER, allow(0.5), WATCH],
+    "told the keys of a lease with the right": [READER, allow(0.5), KEYS],
     "answered with the right": [READER, allow(0.5), READ],
     "refused without the right": [READER, REFUSED],
     "a permission is replaced by the next": [
@@ -86,3 +97,24 @@ def test_a_user_who_is_gone_is_not_listed() -> None:
     gone = [ANN, auth("UserDelete", 1, name="ann"), auth("UserList", 2, {"users": ["ann"]})]
     assert check_auth(run_of(*gone)).verdict is Verdict.INVALID
     assert check_auth(run_of(ANN, auth("UserList", 2))).verdict is Verdict.INVALID
+
+
+def test_the_keys_of_a_lease_are_told_only_to_their_readers() -> None:
+    assert check_auth(run_of(READER, allow(0.5, "WRITE"), KEYS)).verdict is Verdict.INVALID
+
+
+@pytest.mark.parametrize(("kind", "verdict"), [("READ", Verdict.INVALID), ("WRITE", Verdict.VALID)])
+def test_a_lease_is_revoked_only_by_who_may_write_its_keys(kind: str, verdict: Verdict) -> None:
+    events = [{"kv": kv("a", "1", 2, 2, 1, 7)}, {"type": "DELETE", "kv": {"key": "a", "mod_revision": 3}}]
+    everything = {"key": "\0", "range_end": "\0", "start_revision": 2}
+    store = watcher(everything, (0, {"created": True}), (3, answer(3, events=events)))
+    revoke = of_ann(call("Lease/LeaseRevoke", 2, {"ID": 7}, answer(3)))
+    assert check_auth(run_of(READER, allow(0.5, kind), store, revoke)).verdict is verdict
+
+
+@pytest.mark.parametrize(("later", "verdict"), [(1, Verdict.INVALID), (2, Verdict.VALID)])
+def test_an_invalid_token_stays_invalid(later: int, verdict: Verdict) -> None:
+    early = of_ann(call("KV/Range", 1, {"key": "a"}, error="etcdserver: invalid auth token"))
+    run = run_of(READER, allow(0.5), {**early, "token": 1}, {**READ, "token": later})
+    run.direct = True
+    assert check_auth(run).verdict is verdict

@@ -22,8 +22,10 @@ from gauntlet.reference.mvcc.watch import WatchHub
 from gauntlet.reference.server.main import main
 from gauntlet.reference.services.cluster import ClusterService
 from gauntlet.reference.services.election import Campaign, ElectionService
+from gauntlet.reference.services.lease import LeaseService
 from gauntlet.reference.services.lock import Locking
 from gauntlet.reference.services.maintenance import MaintenanceService
+from gauntlet.reference.services.watch import WatchStream
 from gauntlet.reference.steps import Steps, finished
 
 NAMES: dict[str, Callable[[], None]] = {}
@@ -327,6 +329,17 @@ def reads_unchecked() -> None:
 @mutant
 def deletes_unchecked() -> None:
     Permissions.check_delete_range = lambda self, caller, request: None
+
+
+@mutant
+def watches_unchecked() -> None:
+    WatchStream._create = WatchStream._start
+
+
+@mutant
+def leases_unchecked() -> None:
+    Permissions.check_lease_reads = Permissions.check_lease_writes = lambda self, caller, lease_id: None
+    LeaseService._tell_keys = lambda self, context, response, reply: reply(response)
 
 
 # ---- what members say of themselves ----

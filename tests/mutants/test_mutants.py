@@ -53,6 +53,8 @@ RULES = {
         "inner_txn_unchecked": "auth",
         "reads_unchecked": "auth",
         "deletes_unchecked": "auth",
+        "watches_unchecked": "auth",
+        "leases_unchecked": "auth",
     },
     "cluster": {
         "hash_of_something_else": "register",
@@ -215,7 +217,9 @@ def test_every_check_finds_all_its_broken_rules(check: str, name: str, tmp_path:
     """On real processes, with the options of everybody who names the workload."""
     target = f"etcd:{launcher(tmp_path, HERE / 'one_rule.py', name)}"
     command = [sys.executable, "-m", "gauntlet.harness", "run", "--target", target, "--seed", str(SEEDS[1])]
+    started = time.monotonic()
     assert is_found(check, name, command, tmp_path / "run")
+    assert time.monotonic() - started < LIMIT
 
 
 @pytest.mark.chaos

@@ -20,7 +20,7 @@ def test_a_bug_belongs_to_versions() -> None:
     assert new - old == {"etcd#14758", "etcd#22209"}
     assert old - new == {"etcd#18667", "txn refused for its reads"}
     older = {bug.reference for bug in affecting(["3.6.8"])}
-    assert older - old == {"CVE-2026-33343", "etcd#21681", "etcd#21694"}
+    assert older - old == {"CVE-2026-33343", "etcd#21681", "etcd#21694", "GHSA-xg4h-6gfc-h4m8"}
     assert affecting(["2.3.0", "nonsense"]) == []
 
 

@@ -6,38 +6,44 @@ answer. So at any time a right is certain, possible or impossible:
 
 1. denied: nobody is answered whose rights could not have allowed it: a read needs READ on all of its range, a
    write needs WRITE, and READ too where it returns what was there; of a txn every comparison and every
-   operation of both branches counts, those of inner txns as well.
+   operation of both branches counts, those of inner txns as well. A watch needs READ on its range. Who is
+   told the keys of a lease needs READ on them, and who revokes it WRITE.
 2. granted: nobody whose rights certainly allowed it is refused.
 3. administration: only who has the role root changes users, roles and members, or asks for what only root may
    know. A permission is for at least one key.
 4. told: who asks for users, roles and permissions, or whether authentication is on, is told of all that was
    certainly there, and of nothing that certainly was not.
 5. passwords: nobody logs in with a password that another one had replaced, or as a user who is gone.
+6. tokens: a token counts at every member from the moment it was given. A member may lose one, but none that
+   it calls invalid is taken by it later.
 
-Serializable reads are answered by one member alone, which may not know yet what was changed: they break rule
-1 only when the right was never given. A put with a lease also needs the right to write all keys of that
-lease, so that its refusal says little.
+Serializable reads, watches and questions about a lease are allowed by one member alone, which may not know
+yet what was changed: they break rule 1 only when the right was never given, and their refusal says little. So
+does that of a put with a lease, which also needs the right to write all keys of that lease.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, cast
 
 from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.etcd.check import known_store
 from gauntlet.checkers.guarantees import Finding, Tally
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.presence import Moment, Presence, moment
+from gauntlet.checkers.stats import Windows
 from gauntlet.checkers.story import describe
 from gauntlet.checkers.verdict import CheckResult
+from gauntlet.checkers.watch.records import Watcher, order
 from porcupine.history import Operation
 
 NAME: Final = "auth"
-GUARANTEES: Final = ("denied", "granted", "administration", "told", "passwords")
+GUARANTEES: Final = ("denied", "granted", "administration", "told", "passwords", "tokens")
 ROOT: Final = "root"
 USER, ROLE = "user", "role"
 READ, WRITE = "READ", "WRITE"
-REFUSED: Final = "permission denied"
+REFUSED, INVALID_TOKEN = "permission denied", "invalid auth token"
 
 ONLY_ROOT: Final = frozenset(
     {
@@ -175,7 +181,11 @@ def check_auth(run: Run) -> CheckResult:
     rights = Rights(run.history)
     judged = [each for each in run.history if each.tags.get("user") not in (None, ROOT)]
     for operation in judged:
-        _judge(operation, rights, tally)
+        _judge(operation, list(_needs_of(operation, run)), rights, tally)
+    for watcher in run.watches:
+        if watcher.user not in (None, ROOT):
+            _judge_watch(watcher, rights, tally)
+    _tokens(run, tally)
     for operation in run.history:
         if operation.is_ok and isinstance(operation.call, c.Other) and operation.call.rpc.startswith("Auth/"):
             _told(operation, operation.call, rights, tally)
@@ -189,9 +199,8 @@ def check_auth(run: Run) -> CheckResult:
     return tally.result(NAME, f"{len(judged)} calls of users", details, run.faults, nothing)
 
 
-def _judge(operation: Operation, rights: Rights, tally: Tally) -> None:
+def _judge(operation: Operation, needs: Sequence[Needed], rights: Rights, tally: Tally) -> None:
     call: Any = operation.call
-    needs = list(_needs(call))
     only_root = isinstance(call, c.Other) and call.rpc in ONLY_ROOT
     if not needs and not only_root:
         return
@@ -200,7 +209,7 @@ def _judge(operation: Operation, rights: Rights, tally: Tally) -> None:
     required: Sequence[Needed | None] = [None] if only_root else needs
     guarantee = "administration" if only_root else "denied"
     if _was_refused(operation):
-        if (isinstance(call, c.Put) and call.lease) or _is_serializable(call):
+        if _attaches(call) or _by_one_member(call):
             return
         tally.saw("granted")
         if all(rights.certain(user, each, begun, back) for each in required):
@@ -208,13 +217,50 @@ def _judge(operation: Operation, rights: Rights, tally: Tally) -> None:
             _fail(tally, "granted", "refused despite the right", text, operation)
     elif operation.is_ok:
         tally.saw(guarantee)
-        lagging = _is_serializable(call)
+        lagging = _by_one_member(call)
         missing = [each for each in required if not rights.possible(user, each, begun, back, lagging)]
         if missing:
             text = f"{describe(operation)} of user {user} was answered without {_words(missing)}"
             kept = all(rights.possible(user, each, begun, back, lagging, kept=True) for each in missing)
             label = "answered by a right that was replaced" if kept else "answered without the right"
+            if isinstance(call, c.TimeToLive) and not kept:
+                label = "told keys of a lease without the right"
             _fail(tally, guarantee, label, text, operation)
+
+
+def _judge_watch(watcher: Watcher, rights: Rights, tally: Tally) -> None:
+    """One that was told events was allowed."""
+    told = next((each for each in watcher.deliveries if each.events), None)
+    if told is None:
+        return
+    tally.saw("denied")
+    needed = Needed(READ, _plain(order(watcher.request.key), order(watcher.request.range_end)))
+    if not rights.possible(str(watcher.user), needed, watcher.call_ns, told.at_ns, lagging=True):
+        text = f"{watcher} of user {watcher.user} was told {told.events[0]} without {_words([needed])}."
+        label = f"watched{' to the end' * (needed.span[1] == c.FROM_KEY)} without the right"
+        tally.fail(Finding("denied", label, text, at_ns=told.at_ns))
+
+
+def _tokens(run: Run, tally: Tally) -> None:
+    """Rule 6. Under faults a member may give up waiting for the entry that made the token."""
+    faults = Windows(run.faults)
+    refused: dict[tuple[Any, Any], Operation] = {}
+    for operation in run.history:
+        shown = operation.tags.get("member"), operation.tags.get("token")
+        if not shown[1] or not run.direct:
+            continue
+        if _was_refused(operation, INVALID_TOKEN):
+            if not faults.touches(operation.call_time_ns, operation.return_time_ns or 0):
+                refused.setdefault(shown, operation)
+        elif isinstance(operation.call, c.REQUESTS) and (operation.is_ok or _was_refused(operation)):
+            tally.saw("tokens")
+            before = refused.get(shown)
+            if before is not None and (before.return_time_ns or 0) <= operation.call_time_ns:
+                text = (
+                    f"{shown[0]} called the token of user {operation.tags['user']} invalid for"
+                    f" {describe(before)}, and took the same for {describe(operation)}."
+                )
+                tally.accuse("tokens", "token refused, and then taken", text, refused.pop(shown), operation)
 
 
 def _told(operation: Operation, call: c.Other, rights: Rights, tally: Tally) -> None:
@@ -282,6 +328,32 @@ def _fail(tally: Tally, guarantee: str, label: str, text: str, operation: Operat
     tally.fail(Finding(guarantee, label, f"{text}.", (), [operation.id], at_ns), operation)
 
 
+def _needs_of(operation: Operation, run: Run) -> Iterator[Needed]:
+    """By the request; about a lease, by the keys that the answer told or took."""
+    answer = operation.response
+    if isinstance(answer, c.TimeToLiveAnswer):
+        yield from (Needed(READ, _plain(key, b"")) for key in answer.keys or ())
+    elif isinstance(answer, c.RevokeAnswer):
+        yield from (Needed(WRITE, _plain(key, b"")) for key in _revoked(operation, answer.revision or 0, run))
+    else:
+        yield from _needs(operation.call)
+
+
+def _revoked(operation: Operation, revision: int, run: Run) -> list[bytes]:
+    """The keys that went with the lease, where no delete can have taken them at that revision."""
+    known, lease = known_store(run), cast(c.Revoke, operation.call).id
+    if not (known.tells(revision - 1) and known.tells(revision)):
+        return []
+    gone = [each.key for each in known.store.changes.get(revision, ()) if each.kv is None]
+    keys = [
+        key for key in gone if (kv := known.store.get(key, revision - 1)) is not None and kv.lease == lease
+    ]
+    deletes = (each for each in run.history if isinstance(each.call, (c.Delete, c.Txn)))
+    if keys and any(each.is_unknown or getattr(each.response, "revision", 0) == revision for each in deletes):
+        return []
+    return keys
+
+
 def _needs(call: Any) -> Iterator[Needed]:
     match call:
         case c.Range():
@@ -323,13 +395,19 @@ def _covered(wanted: Span, spans: Iterable[Span]) -> bool:
     return False
 
 
-def _is_serializable(call: Any) -> bool:
-    return isinstance(call, (c.Range, c.Txn)) and c.is_serializable(call)
+def _by_one_member(call: Any) -> bool:
+    return isinstance(call, c.TimeToLive) or (isinstance(call, (c.Range, c.Txn)) and c.is_serializable(call))
 
 
-def _was_refused(operation: Operation) -> bool:
+def _attaches(call: Any) -> bool:
+    if isinstance(call, c.Txn):
+        return any(map(_attaches, (*call.success, *call.failure)))
+    return isinstance(call, c.Put) and bool(call.lease)
+
+
+def _was_refused(operation: Operation, why: str = REFUSED) -> bool:
     error: Any = operation.tags.get("error")
-    return not operation.is_ok and isinstance(error, Mapping) and REFUSED in str(error.get("message"))
+    return not operation.is_ok and isinstance(error, Mapping) and why in str(error.get("message"))
 
 
 def _may_have_happened(operation: Operation) -> bool:

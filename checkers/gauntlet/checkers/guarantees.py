@@ -184,6 +184,8 @@ class Tally:
         held = [each for each in self.names if self.state(each) == "valid"]
         remarks = self.counts.get("remarks", 0)
         more = f"; {remarks} remarks on what is not promised" if remarks else ""
+        if idle := [each for each in self.names if self.state(each) == "not exercised"]:
+            more += f"; not exercised: {', '.join(idle)}"
         if self.known_bugs:
             more += f"; known bugs met: {', '.join(self.known_bugs)}"
         return f"kept: {', '.join(held) or 'what was looked at'}{more}"

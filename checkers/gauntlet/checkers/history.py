@@ -8,8 +8,8 @@ One JSON object a line, in the order in which things ended. A unary call is one 
 - `request` and `response` are etcd's messages: fields by their names in the protocol, those with a zero value
   left out. Bytes are text where they are UTF-8, and otherwise ``{"base64": text}``. An enum is its name.
 - `outcome`: ``ok``; ``failed``, it did not happen and never will; ``unknown``, it may have. Where it is not
-  ok, `error` has a `code` and a `message`. Times are ns since the run began. `user`: who was logged in.
-  `gateway`: it went through the JSON gateway.
+  ok, `error` has a `code` and a `message`. Times are ns since the run began. `user`: who was logged in,
+  and `token`: a number for the token that was shown. `gateway`: it went through the JSON gateway.
 
 Each message of a stream is a line, with the `stream` it belongs to and the time `at_ns`::
 
@@ -195,7 +195,7 @@ def _operation(record: Fields) -> Operation:
     )
 
 
-_TAGS: Final = ("member", "user", "error", "gateway")
+_TAGS: Final = ("member", "user", "token", "error", "gateway")
 
 
 def _tags(record: Fields) -> dict[str, Any]:
@@ -529,6 +529,7 @@ class _Watches(_Stream):
                 watcher = Watcher(
                     record["client"], name, record.get("member", ""), _watch(create), at, number
                 )
+                watcher.user = record.get("user")
                 self.asked.append(watcher)
                 self.found.watchers.append(watcher)
             cancel = record["request"].get("cancel_request")

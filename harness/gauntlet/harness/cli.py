@@ -182,7 +182,10 @@ def _defaults_of_the_project(context: click.Context, _param: click.Parameter, ig
 @judged_too
 @load("--duration", metavar="SECONDS", default=_DEFAULT.duration, help="How long the load lasts.")
 @load(
-    "--rate", metavar="N", default=_DEFAULT.rate, help="Calls a second at the most, of all clients together."
+    "--rate",
+    metavar="N",
+    default=_DEFAULT.rate,
+    help="Steps a second at the most, of all clients together. Most steps are one call.",
 )
 @load("--clients", metavar="N", default=_DEFAULT.clients, help="Clients, spread evenly over the members.")
 @load("--keys", metavar="N", default=_DEFAULT.keys, help="Keys they share.")
@@ -338,7 +341,7 @@ def init(**values: Any) -> int:
 @cluster("--env", metavar="NAME=VALUE", multiple=True, help="One more variable for members. Repeatable.")
 @load("--workload", metavar="NAME", help="What clients do.", **_offered(completion.workloads))
 @load("--duration", metavar="SECONDS", type=float, help="How long the load of a run lasts.")
-@load("--rate", metavar="N", type=float, help="Calls a second at the most.")
+@load("--rate", metavar="N", type=float, help="Steps a second at the most.")
 @load("--clients", metavar="N", type=int, help="Clients, spread evenly over the members.")
 @load("--keys", metavar="N", type=int, help="Keys they share.")
 @load("--timeout", metavar="SECONDS", type=float, help="When a client gives an operation up.")
@@ -390,7 +393,7 @@ def hunt(**values: Any) -> int:
 @load("--duration", metavar="SECONDS", default=SIMULATED.duration, help="How long the load lasts (virtual).")
 @load("--until", metavar="SECONDS", default=SIMULATED.until, help=UNTIL)
 @load("--calls", metavar="NAMES", default=SIMULATED.calls, help=CALLS)
-@load("--rate", metavar="N", default=SIMULATED.rate, help="Calls a virtual second at the most.")
+@load("--rate", metavar="N", default=SIMULATED.rate, help="Steps a virtual second at the most.")
 @load("--clients", metavar="N", default=SIMULATED.clients, help="Clients, spread evenly over the members.")
 @load("--keys", metavar="N", default=SIMULATED.keys, help="Keys they share.")
 @load("--timeout", metavar="SECONDS", default=SIMULATED.timeout, help="When a client gives a call up.")

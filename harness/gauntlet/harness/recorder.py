@@ -28,7 +28,7 @@ class RunClock:
 
 
 class Pace:
-    """Lets calls through at no more than a steady rate, shared by all clients; a late one is not made up
+    """Lets steps through at no more than a steady rate, shared by all clients; a late one is not made up
     for."""
 
     def __init__(self, per_second: float) -> None:

@@ -77,8 +77,8 @@ class Lines:
         store = Store()
         for token in sorted(self.tokens):
             store.take(token, [self.tokens[token]])
-        history = run_of(*made).history
-        return recipes(history, store), [each for each in history if isinstance(each.call, CALLS)]
+        run = run_of(*made)
+        return recipes(run, store), [each for each in run.history if isinstance(each.call, CALLS)]
 
 
 @pytest.fixture

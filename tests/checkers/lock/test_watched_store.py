@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from gauntlet.checkers.registry import by_name
 from gauntlet.checkers.verdict import CheckResult
-from history_lines import Line, answer, call, kv, run_of, watcher
+from history_lines import SECOND, Line, answer, call, kv, run_of, watcher
 from porcupine.search import Verdict
 
 ONE, TWO = kv("q/1", "one", 2, 2, 1, 1), kv("q/2", "two", 3, 3, 1, 2)
@@ -61,7 +61,15 @@ def refused(at: float) -> Line:
     return call("Election/Leader", at, {"name": "q"}, error="election: no leader", outcome="failed")
 
 
+def by_recipe(asked: list[Any], response: list[Any], at: float = 6) -> Line:
+    times = {"call_ns": round(at * SECOND), "return_ns": round((at + 0.1) * SECOND)}
+    about = {"client": 9, "object": "recipe", "key": "q"}
+    return {**about, "call": asked, **times, "outcome": "ok", "response": response}
+
+
 RIGHT = {
+    "by the recipe": ("lock", by_recipe(["lock", 2], [5, "q/2", 3])),
+    "elected by the recipe": ("election", by_recipe(["campaign", 2, "two"], [3, "q/2", 3])),
     "in its turn": ("lock", lock(5, 2)),
     "elected in its turn": ("election", campaign(3, 2, 6)),
     "the leader of then": ("election", asked(3, ONE)),
@@ -135,3 +143,17 @@ def test_a_key_that_a_revocation_leaves_behind_is_found_though_nobody_reads_it()
     revoked = call("Lease/LeaseRevoke", 4.5, {"ID": 1}, answer(4))
     result = lease(GRANTS[0], *PUTS, LATE, store(*KEYS, (5, gone("k0", 4))), revoked)
     assert result.details["labels"] == {"key outlived its lease": 1}
+
+
+def test_the_recipe_and_the_service_stand_in_one_queue() -> None:
+    result = judged("lock", lock(2, 1, at=1), by_recipe(["lock", 2], [4, "q/2", 3], at=4))
+    assert set(result.details["labels"]) == {"granted out of order", "two holders at once"}
+
+
+@pytest.mark.parametrize(("overwritten", "lost"), [(6, 0), (7, 1)])
+def test_an_unfenced_update_that_is_lost_is_a_remark(overwritten: int, lost: int) -> None:
+    read = call("KV/Range", 11, {"key": "x"}, answer(6, kvs=[kv("x", "", 6, 6, 1)], count=1), client=9)
+    before = kv("x", "", overwritten, 6, overwritten - 5)
+    write = call("KV/Put", 12, {"key": "x", "prev_kv": True}, answer(8, prev_kv=before), client=9)
+    result = judged("lock", by_recipe(["lock", 2], [5, "q/2", 3]), read, write)
+    assert (result.verdict, result.details["unfenced_updates_lost"]) == (Verdict.VALID, lost)

@@ -1,17 +1,20 @@
 """The load generator beside others that people trust, in turns on one member.
 
 It wants a machine that does nothing else; the tool `h2load` is in Debian's package nghttp2-client, and etcd's
-own is built by Go. That one takes about as much CPU as the server, and on two cores measures a fifth to a
-third less than h2load. So it is compared behind a slow link, where nobody waits for a core.
+own is built by Go. That one takes about as much CPU as a single member, and on two cores would measure
+itself. So it is compared behind a slow link, where nobody waits for a core, and on a core of its own against
+three members of etcd that share the other one.
 """
 
 from __future__ import annotations
 
 import asyncio
+import os
 import re
 import shutil
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import AsyncExitStack
 from pathlib import Path
 from statistics import median
 
@@ -75,12 +78,33 @@ def etcds(_folder: Path) -> Tool:
     return load
 
 
-@pytest.mark.parametrize("store", ["reference", "etcd:3.7.4"])
+@pytest.fixture
+def pin() -> Iterator[Callable[[int], None]]:
+    """pin(n): what is started from now on stays on the n-th core."""
+    cores = sorted(os.sched_getaffinity(0))
+    yield lambda number: os.sched_setaffinity(0, {cores[number]})
+    os.sched_setaffinity(0, cores)
+
+
 @pytest.mark.parametrize(
-    ("find", "callers", "delay_ms"), [(h2load, 10, 0), (h2load, 1000, 0), (etcds, 10, 20)]
+    ("find", "callers", "delay_ms", "nodes", "store"),
+    [
+        *(
+            (*case, 1, store)
+            for case in ((h2load, 10, 0), (h2load, 1000, 0), (etcds, 10, 20))
+            for store in ("reference", "etcd:3.7.4")
+        ),
+        (etcds, 100, 0, 3, "etcd:3.7.4"),
+    ],
 )
 def test_it_agrees(
-    find: Callable[[Path], Tool], callers: int, delay_ms: int, store: str, tmp_path: Path
+    find: Callable[[Path], Tool],
+    callers: int,
+    delay_ms: int,
+    nodes: int,
+    store: str,
+    pin: Callable[[int], None],
+    tmp_path: Path,
 ) -> None:
     if (busy := psutil.cpu_percent(interval=1.0)) > 20:  # the load average would remember the last case
         pytest.skip(f"this machine has other work to do: it is {busy:.0f} % busy")
@@ -91,8 +115,14 @@ def test_it_agrees(
         """There is nothing to prepare."""
 
     async def run() -> None:
-        options = TargetOptions(tmp_path / "members", nodes=1, proxied=bool(delay_ms))
-        async with create_target(store, options) as target, Generators(1, tmp_path) as generators:
+        options = TargetOptions(tmp_path / "members", nodes=nodes, proxied=bool(delay_ms))
+        async with AsyncExitStack() as stack:
+            if nodes > 1:
+                pin(0)
+            target = await stack.enter_async_context(create_target(store, options))
+            if nodes > 1:
+                pin(1)
+            generators = await stack.enter_async_context(Generators(1, tmp_path))
             if delay_ms:
                 slow = Toxic("latency", UPSTREAM, {"latency": delay_ms})
                 await target.links.poison("delay", target.links.all(), [slow])
@@ -100,7 +130,7 @@ def test_it_agrees(
             job = Job("put", SIZES, (address,), None, CONNECTIONS, callers)
             for _ in range(TURNS):
                 ours.append((await generators.measure(job, SECONDS, ready)).rate)
-                theirs.append(await asyncio.to_thread(tool, address, callers, int(ours[-1] * SECONDS)))
+                theirs.append(tool(address, callers, int(ours[-1] * SECONDS)))
 
     asyncio.run(run())
     ratio = median(one / other for one, other in zip(ours, theirs, strict=True))

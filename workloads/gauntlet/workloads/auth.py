@@ -2,30 +2,43 @@
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Sequence
 from typing import Any, Final
 
-from gauntlet.api.errors import RpcError
+from gauntlet.api.errors import INVALID_AUTH_TOKEN, RpcError
 from gauntlet.api.messages import authpb
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.workloads import client
 from gauntlet.workloads.client import Client
-from gauntlet.workloads.workload import Workload, beside, step
+from gauntlet.workloads.workload import Swarm, Workload, beside, step
 
 USERS: Final = ("ann", "ben", "cleo")
 ROLES: Final = ("reader", "writer", "keeper")
+# Any file does as the secret. This one is the same on every machine, and in every container.
+SIGNED_TOKENS: Final = "--auth-token=jwt,sign-method=HS256,priv-key=/proc/sys/kernel/ostype"
+
+
+def signed(swarm: Swarm) -> bool:
+    return bool(swarm.share("signed tokens", (0.0, 0.0, 1.0)))
 
 
 class Auth(Workload):
-    """Users, roles and permissions change while clients with different rights read, write, watch and
-    administer."""
+    """Users, roles and permissions change while clients with different rights read, write, watch, use
+    leases and administer, with simple or signed tokens."""
 
     checks = ("auth", "etcd", "watch")
     mixes = False  # on this cluster everybody has to log in
     makes_users = needs_auth = True
 
+    @classmethod
+    def flags(cls, swarm: Swarm) -> Sequence[str]:
+        return [*super().flags(swarm), *[SIGNED_TOKENS] * signed(swarm)]
+
     async def begin(self) -> None:
         """The first client administers, as root; the others are users, whom it makes first."""
         self.is_root = self.place.shared.setdefault("root", self.place.number) == self.place.number
+        self.leases: list[int] = self.place.shared.setdefault("leases", [])
         if self.is_root:
             for role in ROLES:
                 await self.make("RoleAdd", pb.AuthRoleAddRequest(name=role))
@@ -46,6 +59,11 @@ class Auth(Workload):
                 raise
 
     async def administer(self, call: str, request: Any) -> None:
+        """Every change ends all signed tokens, root's too. So they come in bursts then."""
+        if signed(self.swarm):
+            if self.place.shared.get("ready") and self.one_in(8):
+                await asyncio.sleep(1.0)
+            await self.etcd.log_in_again()
         await self.etcd.call(f"Auth/{call}", request)
 
     def some_keys(self) -> dict[str, Any]:
@@ -149,10 +167,38 @@ class Auth(Workload):
         keys = self.some_keys()
         await self.etcd.range(**keys, serializable=self.often("serializable"))
 
+    @step(1)
+    async def read_elsewhere(self) -> None:
+        """With a token that another member gave, maybe a moment ago. If it is refused, it is shown again."""
+        self.only(root=False)
+        if self.often("a new token"):
+            await self.etcd.log_in_again()
+        for _ in range(2):
+            self.elsewhere.use_token_of(self.etcd)
+            try:
+                await self.elsewhere.range(**self.some_keys())
+                return
+            except RpcError as error:
+                if error != INVALID_AUTH_TOKEN:
+                    raise
+
     @step(6)
     async def write(self) -> None:
         self.only(root=False)
-        await self.etcd.put(self.a_key(), self.fresh(), prev_kv=self.often("prev_kv"))
+        lease = self.pick(0, *self.leases) if self.often("with a lease") else 0
+        await self.etcd.put(self.a_key(), self.fresh(), lease=lease, prev_kv=self.often("prev_kv"))
+
+    @step(2)
+    async def use_a_lease(self) -> None:
+        """Anybody's, whose keys it may have no right to."""
+        self.only(root=False)
+        if len(self.leases) < 3:
+            self.leases.append(await self.etcd.grant(600))
+        elif self.one_in(4):
+            lease = self.leases.pop(0)
+            await self.etcd.revoke(lease)
+        else:
+            await self.etcd.time_to_live(self.pick(*self.leases), keys=True)
 
     @step(1)
     async def delete(self) -> None:
@@ -192,9 +238,10 @@ class Auth(Workload):
         if not etcd.user or self.one_in(4):
             name = self.pick(*(USERS if self.place.shared.get("ready") else ()))
             await etcd.login(name, name)
-        stream = await etcd.open(
-            "Watch/Watch", pb.WatchRequest(create_request=pb.WatchCreateRequest(**self.some_keys()))
-        )
+        wanted = pb.WatchCreateRequest(**self.some_keys())
+        if self.often("watch to the end"):
+            wanted.range_end = client.ALL
+        stream = await etcd.open("Watch/Watch", pb.WatchRequest(create_request=wanted))
         try:
             for _ in range(20):
                 await stream.receive(1.0)

@@ -106,6 +106,7 @@ class Client:
         self.user = ""  # who it is logged in as
         self.only: frozenset[str] = frozenset()  # the kinds of calls that it may make; empty: all
         self._password = ""
+        self._token_id = 0  # tells its token from others in the history
         self._token_refused = False
         self._connection = connection
         self._history = history
@@ -133,7 +134,7 @@ class Client:
             "outcome": "failed" if reads_only(rpc, request) else "unknown",
         }
         if self.user:
-            line["user"] = self.user
+            line["user"], line["token"] = self.user, self._token_id
         if self.by_gateway:
             line["gateway"] = True
         try:
@@ -331,6 +332,12 @@ class Client:
         self.logout()
         answer = await self.call("Auth/Authenticate", pb.AuthenticateRequest(name=name, password=password))
         self.user, self._password, self._connection.token = name, password, answer.token
+        self._token_id = self._history.number()
+
+    def use_token_of(self, other: Client) -> None:
+        """Goes on as the other's user, without a login at this member."""
+        self.user, self._password, self._token_refused = other.user, other._password, other._token_refused
+        self._connection.token, self._token_id = other._connection.token, other._token_id
 
     def be(self, name: str, password: str) -> None:
         """The next call begins with the login of this user."""

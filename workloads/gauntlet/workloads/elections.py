@@ -5,34 +5,35 @@ from __future__ import annotations
 import asyncio
 
 from gauntlet.api.messages import v3electionpb as pb
-from gauntlet.workloads.client import Client, compare, get, put
+from gauntlet.workloads.client import Client, get, put
+from gauntlet.workloads.recipes import ByRecipe, ByService
 from gauntlet.workloads.workload import Workload, beside, step
 
 
 class Election(Workload):
-    """Clients campaign, proclaim and write as leaders, and resign, while others ask who leads and observe."""
+    """Clients campaign, proclaim and write as leaders, and resign, by the election service or as etcd's Go
+    client does, while others ask who leads and observe."""
 
-    checks = ("election", "lease", "etcd")
-    patience = 10.0  # seconds that a candidate waits to be elected
+    checks = ("election", "lease", "etcd", "watch")
 
     def an_election(self) -> bytes:
         return self.pick(*self.keys[:2]).encode()
 
     @step(1)
     async def stand(self) -> None:
-        name, lease = self.an_election(), await self.etcd.grant(self.pick(2, 5, 60))
-        request = pb.CampaignRequest(name=name, lease=lease, value=self.fresh().encode())
-        leader = (await self.etcd.call("Election/Campaign", request, timeout=self.patience)).leader
-        leads, guarded = compare(leader.key, "create", "=", leader.rev), name + b"-guarded"
+        name, ttl = self.pick(*self.keys[:2]), self.pick(2, 5, 60)
+        way = ByRecipe if self.often("by the recipe") else ByService
+        mine, guarded = way(self.etcd, name, await self.etcd.grant(ttl)), f"{name}-guarded"
+        await mine.campaign(self.fresh())
         for _ in range(self.random.randrange(4)):
-            await self.etcd.call(
-                "Election/Proclaim", pb.ProclaimRequest(leader=leader, value=self.fresh().encode())
-            )
-            await self.etcd.txn([leads], [put(guarded, self.fresh())], [get(guarded)])
+            await mine.proclaim(self.fresh())
+            await self.etcd.txn([mine.holds], [put(guarded, self.fresh())], [get(guarded)])
             await asyncio.sleep(self.pick(0.0, 0.05, 0.3))
-        if self.often("leave it to the lease"):
-            return
-        await self.etcd.call("Election/Resign", pb.ResignRequest(leader=leader))
+            if self.often("renew"):
+                await self.etcd.renew(mine.lease)
+        # A long lease would keep the others waiting to the end of the run.
+        if ttl == 60 or not self.often("leave it to the lease"):
+            await mine.resign()
 
     @step(3)
     async def ask(self) -> None:

@@ -199,6 +199,24 @@ KNOWN_BUGS: Final = (
         _without_the_right(inner=False),
     ),
     KnownBug(
+        "GHSA-xg4h-6gfc-h4m8",
+        "who may read one key may watch all keys from there on",
+        {"3.4": (0, None), "3.5": (0, 32), "3.6": (0, 13), "3.7": (0, 0)},
+        _label("watched to the end without the right"),
+    ),
+    KnownBug(
+        "CVE-2023-32082",
+        "any user is told the keys of a lease",
+        {"3.4": (0, 25), "3.5": (0, 8)},
+        _label("told keys of a lease without the right"),
+    ),
+    KnownBug(
+        "keys of a lease",
+        "a user is told keys of a lease that were attached after the member had checked who may read them",
+        {"3.4": (26, None), **NEWEST, "3.5": (9, None)},
+        _label("told keys of a lease without the right"),
+    ),
+    KnownBug(
         "etcd#21694",
         "MemberUpdate turns a learner into a voter",
         {"3.5": (0, 30), "3.6": (0, 11)},

@@ -73,8 +73,11 @@ class KV(Workload):
 
     @step(1)
     async def touch(self) -> None:
-        """A put that keeps the value."""
-        await self.etcd.put(self.a_key(), ignore_value=True, prev_kv=self.often("prev_kv"))
+        """A put that keeps the value, or the lease."""
+        kept: dict[str, Any] = self.pick(
+            {"ignore_value": True}, {"value": self.fresh(), "ignore_lease": True}
+        )
+        await self.etcd.put(self.a_key(), prev_kv=self.often("prev_kv"), **kept)
 
     @step(3)
     async def delete(self) -> None:

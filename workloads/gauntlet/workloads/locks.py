@@ -4,38 +4,40 @@ from __future__ import annotations
 
 import asyncio
 
-from gauntlet.api.messages import v3lockpb
-from gauntlet.workloads.client import compare, get, put
+from gauntlet.workloads.client import get, put
+from gauntlet.workloads.recipes import ByRecipe, ByService
 from gauntlet.workloads.workload import Workload, step
 
 
 class Lock(Workload):
-    """Clients take locks in turn and write what the lock guards, only while its key is there (fencing)."""
+    """Clients take locks in turn, by the lock service or as etcd's Go client does, and write what the lock
+    guards, with fencing and without."""
 
-    checks = ("lock", "lease", "etcd")
-    patience = 10.0  # seconds that a client waits for its turn
+    checks = ("lock", "lease", "etcd", "watch")
 
     @step(1)
     async def work(self) -> None:
-        name = self.pick(*self.keys[:2])
-        guarded = f"{name}-guarded"  # not below the name: whatever lies there stands in the lock's queue
-        lease = await self.etcd.grant(self.pick(2, 5, 60))
+        name, ttl = self.pick(*self.keys[:2]), self.pick(2, 5, 60)
+        way = ByRecipe if self.often("by the recipe") else ByService
+        mine = way(self.etcd, name, await self.etcd.grant(ttl))
         try:
-            wanted = v3lockpb.LockRequest(name=name.encode(), lease=lease)
-            held = await self.etcd.call("Lock/Lock", wanted, timeout=self.patience)
-            shown = await self.etcd.range(held.key)
-            if not shown.kvs:
-                return  # its lease was over when its turn came
-            token = shown.kvs[0].create_revision
-            for _ in range(self.random.randrange(1, 5)):
-                mine = compare(held.key, "create", "=", token)
-                await self.etcd.txn([mine], [put(guarded, self.fresh())], [get(guarded)])
-                await asyncio.sleep(self.pick(0.0, 0.01, 0.3))
-                if self.often("renew"):
-                    await self.etcd.renew(lease)
-            if self.often("leave it to the lease"):
+            if not await mine.lock():
                 return
-            await self.etcd.call("Lock/Unlock", v3lockpb.UnlockRequest(key=held.key))
+            # Not below the name: whatever lies there stands in the lock's queue.
+            fenced, unfenced = f"{name}-guarded", f"{name}-unfenced"
+            for _ in range(self.random.randrange(1, 5)):
+                if self.often("without fencing"):
+                    await self.etcd.range(unfenced)
+                    await asyncio.sleep(self.pick(0.0, 0.01, 0.3))
+                    await self.etcd.put(unfenced, self.fresh(), prev_kv=True)
+                else:
+                    await self.etcd.txn([mine.holds], [put(fenced, self.fresh())], [get(fenced)])
+                    await asyncio.sleep(self.pick(0.0, 0.01, 0.3))
+                if self.often("renew"):
+                    await self.etcd.renew(mine.lease)
+            # A long lease would keep the others waiting to the end of the run.
+            if ttl == 60 or not self.often("leave it to the lease"):
+                await mine.unlock()
         finally:
             if self.one_in(2):
-                await self.etcd.revoke(lease)
+                await self.etcd.revoke(mine.lease)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from gauntlet.api.messages import mvccpb
 from gauntlet.workloads import client as etcd
 from gauntlet.workloads.kv import range_options
 from gauntlet.workloads.workload import Workload, step
@@ -16,15 +17,22 @@ class Txn(Workload):
 
     async def begin(self) -> None:
         self.revision = 0
+        self.seen = mvccpb.KeyValue(key=self.a_key().encode())  # the pair that this client read last
+        self.lease = await self.etcd.grant(600) if self.often("leases") else 0
 
     def a_compare(self) -> Any:
-        target = self.pick("version", "create", "mod", "value", "lease")
+        """Half of them are about what was read, so that `=` can hold."""
+        seen, target = self.seen, self.pick("version", "create", "mod", "value", "lease")
         recent = self.random.randint(max(0, self.revision - 20), self.revision)
-        operand: Any = {"version": self.random.randrange(4), "value": self.fresh(), "lease": 0}.get(
-            target, recent
-        )
+        operands: dict[str, Any] = {"value": seen.value, "lease": self.pick(seen.lease, self.lease)}
+        if self.one_in(2):
+            key = seen.key.decode()
+            operands |= {"version": seen.version, "create": seen.create_revision, "mod": seen.mod_revision}
+        else:
+            key = self.a_key()
+            operands |= {"version": self.random.randrange(4), "create": recent, "mod": recent}
         ends = self.a_key() + "0" if self.often("range_compare") else b""
-        return etcd.compare(self.a_key(), target, self.pick("=", "!=", ">", "<"), operand, ends)
+        return etcd.compare(key, target, self.pick("=", "!=", ">", "<"), operands[target], ends)
 
     def an_operation(self, free: list[str], depth: int) -> Any:
         """No key is written twice on one way; inner txns on other ways can meet, and have to be refused."""
@@ -40,7 +48,7 @@ class Txn(Workload):
                     {"ignore_value": True}, {"value": self.fresh(), "ignore_lease": True}
                 )
                 return etcd.put(key, prev_kv=prev_kv, **kept)
-            return etcd.put(key, self.fresh(), prev_kv=prev_kv)
+            return etcd.put(key, self.fresh(), lease=self.pick(0, self.lease), prev_kv=prev_kv)
         end = f"{self.prefix}0" if self.often("list") else ""
         return etcd.get(self.a_key(), end, **range_options(self, self.revision))
 
@@ -58,6 +66,7 @@ class Txn(Workload):
         free = self.random.sample(self.keys, len(self.keys))
         self.revision = (await self.etcd.txn(*self.a_txn(free))).header.revision
 
-    @step(1)
+    @step(3)
     async def read(self) -> None:
-        self.revision = (await self.etcd.range(self.a_key())).header.revision
+        answer = await self.etcd.range(self.a_key())
+        self.revision, self.seen = answer.header.revision, next(iter(answer.kvs), self.seen)

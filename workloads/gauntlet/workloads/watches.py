@@ -3,18 +3,24 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from typing import Any
 
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.workloads.client import Client, Stream
-from gauntlet.workloads.workload import Workload, beside, step
+from gauntlet.workloads.workload import Swarm, Workload, beside, step
 
 
 class Watch(Workload):
     """Keys change while many watch: with every option, many on a stream, from the past, after a cut."""
 
     checks = ("watch", "etcd")
+
+    @classmethod
+    def flags(cls, swarm: Swarm) -> Sequence[str]:
+        """Else members tell of their progress unasked only every ten minutes."""
+        return ["--watch-progress-notify-interval=500ms"] if swarm.share("progress", (0.0, 1.0)) else []
 
     async def begin(self) -> None:
         self.revision = 1
@@ -76,6 +82,8 @@ class Watch(Workload):
                     request.progress_request.SetInParent()
                 else:
                     request.create_request.CopyFrom(pb.WatchCreateRequest(**self.a_watch()))
+                    if self.often("chosen id"):  # it may be taken
+                        request.create_request.watch_id = self.random.randrange(1, 30)
                 await stream.send(request)
                 await asyncio.sleep(self.pick(0.0, 0.02, 0.2))
         finally:

@@ -263,5 +263,5 @@ def _revision(operation: Operation) -> int:
 def check_elections(run: Run) -> CheckResult:
     """The run's elections."""
     known = watched_store(run)
-    found = recipes(run.history, None if known is None else known.store)
+    found = recipes(run, None if known is None else known.store)
     return judge_elections(found, World(run.history if found else (), known, run.faults, run.leader_changes))

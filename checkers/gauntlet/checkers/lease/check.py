@@ -44,8 +44,12 @@ def judge_leases(
         judge_lease(line, evidence, tally)
     Keys(evidence, lines, tally).judge()
     strangers(operations, tally)
+    expired = sum(
+        1 for line in lines.values() if line.lease.grants and line.lease.gone and not line.lease.revokes
+    )
     details = {
         "leases": len(lines),
+        "expired": expired,
         "renewals": sum(len(line.lease.renewals) for line in lines.values()),
         "seen_gone": sum(len(line.lease.gone) for line in lines.values()),
         "keys": len({key for line in lines.values() for key in line.lease.keys}),
@@ -53,7 +57,7 @@ def judge_leases(
         "drift": bounds.drift,
     }
     nothing = None if lines else "no lease was used: there is nothing to check"
-    return tally.result(NAME, f"{len(lines)} leases", details, faults, nothing)
+    return tally.result(NAME, f"{len(lines)} leases, {expired} seen to expire", details, faults, nothing)
 
 
 def timelines(

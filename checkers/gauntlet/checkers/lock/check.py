@@ -23,12 +23,14 @@ def judge_locks(calls: Sequence[Operation], world: World) -> CheckResult:
     holders, writes = Holders.judged(ours, tally, world)
     holders.order()
     held = holders.held
+    lost = holders.lost_updates(world.operations)
     details = {
         "acquired": len(held),
         "names": len({hold.name for hold in held}),
         "released": sum(1 for hold in held if hold.release is not None),
         "guarded_writes": sum(1 for write in writes if write.revision is not None),
         "guarded_writes_refused": sum(1 for write in writes if write.revision is None),
+        "unfenced_updates_lost": lost,
     }
     nothing = None if held else "no lock was acquired: there is nothing to check"
     return tally.result(NAME, f"{len(held)} locks", details, world.faults, nothing)
@@ -37,5 +39,5 @@ def judge_locks(calls: Sequence[Operation], world: World) -> CheckResult:
 def check_locks(run: Run) -> CheckResult:
     """The run's locks."""
     known = watched_store(run)
-    found = recipes(run.history, None if known is None else known.store)
+    found = recipes(run, None if known is None else known.store)
     return judge_locks(found, World(run.history if found else (), known, run.faults, run.leader_changes))

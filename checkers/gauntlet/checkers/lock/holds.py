@@ -15,20 +15,21 @@ What etcd promises:
 What users assume beyond that is that nobody else holds between their acquiring and their releasing. It is
 not promised: when a lease runs out (its client was too slow to renew it, or cut off) the next one is granted,
 and the former holder may still think that it holds. Such an overlap is a remark, "as documented", and no
-violation; that is what fencing is for.
+violation; that is what fencing is for. So is what comes of it without fencing: an update that is lost.
 """
 
 from __future__ import annotations
 
 import heapq
 from bisect import bisect_left
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.known import Known
 from gauntlet.checkers.etcd.versions import Store
+from gauntlet.checkers.etcd.words import operation_words
 from gauntlet.checkers.guarantees import Finding, Tally
 from gauntlet.checkers.lease.check import timelines
 from gauntlet.checkers.lease.evidence import Bounds
@@ -329,6 +330,28 @@ class Holders:
             )
             self.tally.remark(_finding("exclusion", "overlap as documented", text, operations))
 
+    def lost_updates(self, operations: Iterable[Operation]) -> int:
+        """How often a holder read a key, and then overwrote, unfenced, what it had not read."""
+        by_client: dict[Hashable, list[Hold]] = {}
+        for each in self.held:
+            by_client.setdefault(each.operation.client, []).append(each)
+        read: dict[Hashable, Operation] = {}
+        lost = 0
+        for write in operations:
+            before, read[write.client] = read.get(write.client), write
+            if before is None or not _overwrote_unread(before, write):
+                continue
+            holding = (each for each in by_client.get(write.client, ()) if each.start <= before.call_time_ns)
+            hold = max(holding, key=lambda each: each.start, default=None)
+            if hold is not None and (hold.release is None or write.call_time_ns <= hold.end):
+                lost += 1
+                text = (
+                    f"An update was lost: after {words(hold.operation)}, {operation_words(write)} overwrote"
+                    " what its holder had not read. As documented: without fencing a lock protects nothing."
+                )
+                self.tally.remark(_finding("fencing", "lost update", text, (hold.operation, before, write)))
+        return lost
+
     # ---- fencing and kept ----
 
     def shown(self, writes: Sequence[Guarded]) -> None:
@@ -402,6 +425,15 @@ def holder_at(store: Store, name: bytes, revision: int) -> c.KV | None:
     """The oldest key below the name: who held the lock, or led, at that revision."""
     queue = store.range(name + b"/", name + b"0", revision)
     return min(queue, key=lambda kv: kv.create_revision or 0, default=None)
+
+
+def _overwrote_unread(read: Operation, write: Operation) -> bool:
+    put, done, shown = write.call, write.response, read.response
+    if not (isinstance(put, c.Put) and isinstance(done, c.PutAnswer) and isinstance(shown, c.RangeAnswer)):
+        return False
+    return (
+        read.call == c.Range(put.key) and done.prev_kv is not None and done.prev_kv not in (shown.kvs or ())
+    )
 
 
 def _over(one: Operation, other: Operation) -> bool:

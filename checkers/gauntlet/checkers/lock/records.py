@@ -1,9 +1,16 @@
-"""Locks and elections, by the lock and election services (v3lock, v3election).
+"""Locks and elections, by the lock and election services (v3lock, v3election), or by clients themselves.
 
 `recipes` takes their calls out of a history. A key ``name/lease in hex`` stands for a holder; its create
 revision is the token that fences. The lock service does not tell it: it is the revision at which the store
 got the key, where somebody watched the store, and otherwise unknown. Each message of an Observe stream is an
 `Observe` of its own, whose call and return time are both the arrival.
+
+A client that carries out the recipe itself says what its calls mean together, as operations on an object of
+the kind "recipe" whose key is the name:
+
+    ["lock", lease]                    -> [revision at which it saw that it holds, key, token]
+    ["campaign", lease, value]         -> [revision, key, token]
+    ["unlock", key], ["proclaim", key, token, value], ["resign", key, token]    -> [revision]
 
 A write that is guarded by a lock is a txn whose compare is ``create(lock key) = token`` and whose success
 branch holds puts.
@@ -11,13 +18,14 @@ branch holds puts.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
-from typing import Any, Final, NamedTuple
+from operator import attrgetter
+from typing import Any, Final, NamedTuple, cast
 
 from gauntlet.checkers.etcd.calls import KV, Other, data
 from gauntlet.checkers.etcd.versions import Store
-from gauntlet.checkers.history import Fields, kv_of
+from gauntlet.checkers.history import Fields, Run, kv_of
 from porcupine.history import Operation
 
 
@@ -81,16 +89,39 @@ class Seen(NamedTuple):
 Recipe = Lock | Unlock | Campaign | Proclaim | Resign | Leader | Observe
 
 
-def recipes(history: Iterable[Operation], store: Store | None = None) -> list[Operation]:
+def recipes(run: Run, store: Store | None = None) -> list[Operation]:
     """The operations on locks and elections, with calls and answers of this module."""
-    found = []
-    for operation in history:
+    found = [_composed(each) for each in run.objects if each.tags.get("object") == "recipe"]
+    for operation in run.history:
         call = operation.call
         if isinstance(call, Other) and call.rpc in _CALLS:
             asked = _CALLS[call.rpc](call.request)
             answer = _answer(asked, operation.response, store) if operation.is_ok else None
             found.append(replace(operation, call=asked, response=answer))
-    return found
+    return sorted(found, key=attrgetter("call_time_ns"))
+
+
+_COMPOSED: Final[Mapping[str, Callable[..., Recipe]]] = {
+    each.__name__.lower(): each for each in (Lock, Unlock, Campaign, Proclaim, Resign)
+}
+
+
+def _composed(operation: Operation) -> Operation:
+    """ValueError for one that is none of a recipe."""
+
+    def fields(values: Any) -> list[Any]:
+        return [each.encode() if isinstance(each, str) else each for each in values]
+
+    try:
+        kind, *arguments = cast(Any, operation.call)
+        call = _COMPOSED[kind](*fields((operation.tags["key"], *arguments)))
+        answer = Held if isinstance(call, (Lock, Campaign)) else Done
+        response = answer(*fields(operation.response)) if operation.is_ok else None
+    except (KeyError, TypeError) as error:
+        raise ValueError(
+            f"operation {operation.id}: {operation.call!r} is no operation of a recipe"
+        ) from error
+    return replace(operation, call=call, response=response)
 
 
 def _proclaim(request: Fields) -> Proclaim:

@@ -117,6 +117,7 @@ class Watcher:
     line: int = 0
     deliveries: list[Delivery] = field(default_factory=list)
     left_ns: int | None = None  # when its client asked for its end
+    user: str | None = None  # who was logged in
 
     @property
     def name(self) -> str:

@@ -47,6 +47,7 @@ from gauntlet.harness.targets.links import CLIENT, PEER, Links
 from gauntlet.harness.targets.programs import (
     MemberPlan,
     Program,
+    as_spelled,
     check_together,
 )
 from gauntlet.harness.targets.short_log import short_log
@@ -126,7 +127,7 @@ class LocalMember(Member):
     def start(self) -> None:
         options = self._cluster.options
         environment = {name: value for name, value in os.environ.items() if not name.startswith("ETCD_")}
-        flags = [*options.flags, *options.member_flags.get(self.name, ())]
+        flags = as_spelled([*options.flags, *options.member_flags.get(self.name, ())], self.runs.release)
         if options.short_log:
             settings, self.log_entries = short_log(options.seed, flags, self.runs.release)
             environment |= settings

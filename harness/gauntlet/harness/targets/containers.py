@@ -37,7 +37,7 @@ from gauntlet.harness.targets.base import (
     TargetSpecError,
 )
 from gauntlet.harness.targets.links import CLIENT, PEER, Links
-from gauntlet.harness.targets.programs import MemberPlan, release
+from gauntlet.harness.targets.programs import MemberPlan, as_spelled, release
 from gauntlet.harness.targets.short_log import short_log
 from gauntlet.harness.tasks import shielded
 from gauntlet.harness.tools.cache import is_program
@@ -237,7 +237,7 @@ class ContainerCluster(Target):
                 token=networks[names[0]].name,
             )
             options = self.options
-            flags = [*options.flags, *options.member_flags.get(name, ())]
+            flags = as_spelled([*options.flags, *options.member_flags.get(name, ())], release)
             settings, held = short_log(options.seed, flags, release) if options.short_log else ({}, None)
             environment = {**settings, **options.env, **options.member_env.get(name, {})}
             container = await self._in_thread(

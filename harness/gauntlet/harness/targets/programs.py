@@ -178,3 +178,10 @@ def check_together(programs: Iterable[Program]) -> None:
             f"{there[first].name} and {there[last].name} cannot be in one cluster: etcd promises that only"
             " for releases that follow each other"
         )
+
+
+def as_spelled(flags: Iterable[str], release: tuple[int, int] | None) -> list[str]:
+    """For that release. Workloads ask for flags by their present names; one was experimental before 3.6."""
+    name = "watch-progress-notify-interval="
+    older = release is not None and release < (3, 6)
+    return [flag.replace(f"--{name}", f"--experimental-{name}") if older else flag for flag in flags]

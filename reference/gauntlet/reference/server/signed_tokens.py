@@ -20,6 +20,7 @@ from gauntlet.reference.server.flags import UsageError
 _RSA = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512")
 _EC = ("ES256", "ES384", "ES512")
 _HMAC = ("HS256", "HS384", "HS512")
+_HMAC_BLOCK = 64  # bytes, at least
 _KINDS: dict[str, tuple[type[Any], type[Any]]] = {
     **dict.fromkeys(_RSA, (rsa.RSAPrivateKey, rsa.RSAPublicKey)),
     **dict.fromkeys(_EC, (ec.EllipticCurvePrivateKey, ec.EllipticCurvePublicKey)),
@@ -38,7 +39,9 @@ def signed_tokens(options: Mapping[str, str], wall: Callable[[], float]) -> Sign
     if method in _HMAC:
         if not private:
             raise UsageError(f"--auth-token: {method} needs priv-key")
-        return SignedTokens(method, private, private, ttl, wall)
+        # etcd takes a short secret without a word, PyJWT does not. HMAC pads it in just this way.
+        secret = private.ljust(_HMAC_BLOCK, b"\0")
+        return SignedTokens(method, secret, secret, ttl, wall)
     if method not in _KINDS:
         raise UsageError(f"--auth-token: sign-method={method} is not a known method")
     verify_key, signing_key = _key_pair(method, public, private)

@@ -93,7 +93,10 @@ class LeaseService(Service):
                     return
                 result = pb.LeaseTimeToLiveResponse(ID=request.ID, TTL=-1)
             self.fill(result.header)
-            reply(result)
+            if result.keys and store.enabled:
+                self._tell_keys(context, result, reply)
+            else:
+                reply(result)
 
         def looked_up(result: pb.LeaseTimeToLiveResponse | RpcError) -> None:
             if result is errors.NOT_LEADER:
@@ -109,6 +112,19 @@ class LeaseService(Service):
             self.guard.allow(context, lambda caller: check(check_known(caller), request.ID), serve, reply)
         else:
             self.guard.require_user(context, serve, reply)
+
+    def _tell_keys(self, context: Context, response: pb.LeaseTimeToLiveResponse, reply: Reply) -> None:
+        """To who may read them. They are the leader's, and newer than those that this member had checked;
+        etcd tells them unchecked."""
+
+        def checked(caller: AuthInfo | None) -> Steps[pb.LeaseTimeToLiveResponse]:
+            for number, key in enumerate(response.keys, 1):
+                self.guard.store.check_read(check_known(caller), key)
+                if number % LISTED_AT_ONCE == 0:
+                    yield
+            return response
+
+        self.guard.identify(context, lambda caller: self.run_now(context, checked(caller), reply), reply)
 
     def local_time_to_live(self, request: pb.LeaseTimeToLiveRequest, then: LookedUp) -> None:
         """The leader's own answer, once it has applied everything committed. NOT_LEADER."""

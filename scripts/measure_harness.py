@@ -1,0 +1,73 @@
+"""Prints what the harness itself costs, for docs/performance.md: recording a call, the rate of a `mixed` run,
+and judging 100,000 of its operations without the native kernel. It takes a minute or two."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from contextlib import closing
+from itertools import cycle, islice
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+
+from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.api.messages import mvccpb
+from gauntlet.harness.judge import judge, read_run
+from gauntlet.harness.plan import Plan
+from gauntlet.harness.recorder import Recorder, RunClock
+from gauntlet.harness.run import record
+from gauntlet.harness.rundir import LineWriter
+from gauntlet.workloads.client import Client, compare, get, put
+
+CALLS = 60_000
+KEY = b"/gauntlet/register/3"
+HEADER = pb.ResponseHeader(cluster_id=2**63 + 5, member_id=2**62 + 7, revision=12345, raft_term=3)
+PAIR = mvccpb.KeyValue(key=KEY, value=b"12.345", create_revision=17, mod_revision=12345, version=99)
+EXCHANGES = {
+    "KV/Range": (pb.RangeRequest(key=KEY), pb.RangeResponse(header=HEADER, kvs=[PAIR], count=1)),
+    "KV/Put": (pb.PutRequest(key=KEY, value=b"12.346"), pb.PutResponse(header=HEADER)),
+    "KV/Txn": (
+        pb.TxnRequest(compare=[compare(KEY, "mod", "=", 7)], success=[put(KEY, "1")], failure=[get(KEY)]),
+        pb.TxnResponse(header=HEADER, responses=[{"response_range": {"kvs": [PAIR], "count": 1}}]),
+    ),
+}
+
+
+class AtOnce:
+    """A connection that costs nothing."""
+
+    async def call(self, path: str, request: Any, *, timeout: float | None = None) -> Any:
+        return EXCHANGES[path.rpartition(".")[2]][1]
+
+
+async def recording(folder: Path) -> float:
+    """Seconds of CPU a call, for reads, writes and txns in turn."""
+    with closing(LineWriter(folder / "calls.jsonl")) as writer:
+        connection: Any = AtOnce()
+        client = Client(1, "m1", connection, Recorder(writer, RunClock()), 1.0)
+        began = time.process_time()
+        for rpc, (request, _) in islice(cycle(EXCHANGES.items()), CALLS):
+            await client.call(rpc, request)
+    return (time.process_time() - began) / CALLS
+
+
+def main() -> None:
+    os.environ["PORCUPINE_KERNEL"] = "python"
+    with TemporaryDirectory() as folder:
+        print(f"recording: {1e6 * asyncio.run(recording(Path(folder))):.0f} us of CPU a call")
+        plan = Plan(faults="none", duration=45.0, rate=100_000.0, clients=60)
+        directory = asyncio.run(record(plan, Path(folder, "run")))
+        began = time.process_time()
+        results = judge(directory)
+        took = time.process_time() - began
+        assert results["verdict"] == "valid", results["explanation"] or results["undecided"]
+        operations = results["stats"]["operations"]
+        events = sum(len(told.events) for each in read_run(directory).watches for told in each.deliveries)
+    print(f"mixed: {operations / plan.duration:,.0f} calls a second")
+    print(f"judging: {took:.1f} s of CPU for {operations:,} operations and {events:,} events")
+
+
+if __name__ == "__main__":
+    main()
