@@ -172,6 +172,11 @@ def test_near_a_fault_answers_from_memory_are_not_relied_upon() -> None:
     assert broken(judged([grant(0), put(3, error=GONE)], faults=[fault])) == ["lives"]
 
 
+def test_a_new_leader_renews_before_anybody_has_noticed_it() -> None:
+    assert not broken(judge_leases(operations(grant(0), left(4, 4)), leader_changes=[5 * SECOND]))
+    assert broken(judge_leases(operations(grant(0), left(4, 4)), leader_changes=[9 * SECOND])) == ["ttl"]
+
+
 def test_an_unseen_leader_change_is_allowed_for() -> None:
     assert not broken(judge_leases(operations(grant(0), left(11, 4))))
     assert broken(judge_leases(operations(grant(0), left(30, 0)))) == ["ends"]

@@ -30,7 +30,7 @@ def judge_leases(
     store: Known | None = None,
     known: BugOf | None = None,
 ) -> CheckResult:
-    """operations: of a run's history. leader_changes: when leaders were elected,
+    """operations: of a run's history. leader_changes: when new leaders were seen,
     ns; None when nobody wrote that down, and then one change that nobody saw is allowed for. store: what it
     held, where somebody watched it."""
     bounds = bounds or Bounds()
@@ -67,7 +67,7 @@ def timelines(
     bounds: Bounds,
 ) -> tuple[Evidence, dict[int, Timeline]]:
     """What is known of each lease, by id."""
-    changes = [{"start_ns": at, "end_ns": at} for at in leader_changes or ()]
+    changes = [{"start_ns": at - bounds.noticed, "end_ns": at} for at in leader_changes or ()]
     windows = Windows([*faults, *changes])
     evidence = gather(operations, windows, bounds)
     members = Windows(

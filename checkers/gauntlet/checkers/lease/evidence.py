@@ -30,6 +30,7 @@ class Bounds:
         1,000 leases a second, and each revocation is a write.
     linger: how long an operation without an answer may still take effect.
     settle: how long after a fault answers from memory are not relied upon.
+    noticed: how long a new leader may have led before that was written down.
     drift: by how much the clocks of client and member may run apart, as a share of the time.
     least_ttl: in seconds, the most to which servers raise a shorter TTL: one and a half election time-outs.
     """
@@ -37,6 +38,7 @@ class Bounds:
     late: int = 5_000_000_000
     linger: int = 10_000_000_000
     settle: int = 5_000_000_000
+    noticed: int = 2_000_000_000
     least_ttl: int = 5
     drift: float = 0.01
 
