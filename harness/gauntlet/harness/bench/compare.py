@@ -32,7 +32,7 @@ from gauntlet.harness.bench.cells import (
 from gauntlet.harness.bench.generator import Job, channel, send_all
 from gauntlet.harness.bench.generators import WARM_UP, BenchError, Generators, Load
 from gauntlet.harness.bench.loads import LOADS, SETUP_SECONDS, TXN, Sizes
-from gauntlet.harness.bench.meter import Cost, cost, fdatasync_ms, forget_peak, process_cost
+from gauntlet.harness.bench.meter import Cost, busy_share, cost, fdatasync_ms, forget_peak, process_cost
 from gauntlet.harness.bench.plan import AUTO, LEADER, BenchPlan, split_target
 from gauntlet.harness.bench.results import PERCENTILES, Results, Sample
 from gauntlet.harness.bench.timed import TIMED
@@ -70,6 +70,7 @@ class Comparison:
     async def run(self) -> Results:
         plan, begin = self._plan, machine()
         self._say(f"about {minutes(plan):.1f} minutes")
+        busy = await asyncio.to_thread(busy_share)
         disk = await asyncio.to_thread(fdatasync_ms, self._directory)
         async with Generators(plan.processes, self._directory) as generators:
             for nodes in plan.nodes:
@@ -90,7 +91,12 @@ class Comparison:
         about = {
             "command": plan.command(),
             "versions": {**versions(), "commit": commit(), "targets": self._versions},
-            "machine": {"begin": begin, "end": machine(), "fdatasync_ms": round(disk, 3)},
+            "machine": {
+                "begin": begin,
+                "end": machine(),
+                "fdatasync_ms": round(disk, 3),
+                "busy": round(busy, 2),
+            },
             "rounds": plan.rounds,
             "seconds": plan.seconds,
             "given_rates": bool(plan.given_rates),

@@ -113,3 +113,16 @@ def fdatasync_ms(directory: Path) -> float:
         os.close(file)
         path.unlink()
     return median(times) * 1000
+
+
+def busy_share(seconds: float = 0.5) -> float:
+    """How much of the processors' time is taken now. The load average would remember the last benchmark."""
+
+    def ticks() -> tuple[int, int]:
+        counts = [int(each) for each in Path("/proc/stat").read_text().split()[1:9]]
+        return sum(counts), counts[3] + counts[4]  # all; idle, and waiting for a disk
+
+    before = ticks()
+    time.sleep(seconds)
+    total, idle = (now - then for now, then in zip(ticks(), before, strict=True))
+    return 1 - idle / total if total else 0.0

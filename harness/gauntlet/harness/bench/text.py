@@ -111,7 +111,7 @@ def machine_of(results: Results) -> str:
         f" {versions['platform']}, Python {versions['python']}, Gauntlet {versions['gauntlet']}"
         f" {versions['commit']}".rstrip()
         + "".join(told)
-        + (BUSY if begin["load"][0] > begin["cores"] / 4 else "")
+        + (BUSY if about["machine"].get("busy", 0) > 0.25 else "")
     )
 
 
