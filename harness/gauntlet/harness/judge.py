@@ -33,6 +33,7 @@ from gauntlet.workloads.maintenance import Maintenance
 from gauntlet.workloads.registry import checks, subjects, taken
 from gauntlet.workloads.workload import Workload
 from porcupine.formats.detect import decoded
+from porcupine.gc_paused import gc_paused
 from porcupine.history import HistoryError
 from porcupine.kernel import choose
 from porcupine.search import Verdict
@@ -77,9 +78,10 @@ def judge(directory: RunDirectory, tell: Tell = quietly, strict: bool | None = N
     plan, kinds = planned(directory, stored)
     kernel = choose().name
     begin = time.monotonic()
-    run = read_run(directory, strict)
     asked = (*checks(kinds), *plan.checks)
-    found = _check_history(run, directory, (*asked, *Maintenance.checks), tell)
+    with gc_paused():  # the history is millions of objects, and no garbage
+        run = read_run(directory, strict)
+        found = _check_history(run, directory, (*asked, *Maintenance.checks), tell)
     # Nobody administers somebody else's cluster.
     found = [each for each in found if each.exercised or each.name not in set(Maintenance.checks) - {*asked}]
     members = directory.read_members()
