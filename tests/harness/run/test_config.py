@@ -84,7 +84,7 @@ def test_the_command_that_repeats_a_run_needs_no_file(planned: Planned) -> None:
         ("[tool.gauntlet]\nfaults = 'kil'", "did you mean kill?"),
         (
             "[tool.gauntlet]\nnodes = 'three'",
-            "Invalid value for '--nodes': 'three' is not a valid integer. (in ",
+            "Invalid value for '--nodes': 'three' is not a whole number (in ",
         ),
         ("[tool.gauntlet\n", "cannot read"),
     ],

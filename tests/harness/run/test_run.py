@@ -305,7 +305,7 @@ def test_same_seed_same_faults(tmp_path: Path) -> None:
 
 
 def test_flags_and_environment_reach_the_members(tmp_path: Path) -> None:
-    plan = Plan(flags=("--a", "m2:--b=1", "m2:--c"), env=("X=1=2", "m3:Y="))
+    plan = Plan(workload="kv", flags=("--a", "m2:--b=1", "m2:--c"), env=("X=1=2", "m3:Y="))
     options = target_options(plan, tmp_path)
     assert options.flags == ("--a",)
     assert options.member_flags == {"m2": ("--b=1", "--c")}
