@@ -128,5 +128,3 @@ def test_three_programs_under_all_faults(seed: int, releases: Callable[[str], Et
     assert cli.call(["run", "--target", target, *load, "--out", str(tmp_path / "run")]) == 0
     checks = json.loads((tmp_path / "run" / "results.json").read_text())["checks"]
     assert [each["verdict"] for each in checks if each["name"] == "hashes"] == ["valid"]
-    logs = sorted((tmp_path / "run" / "members").glob("m?.log"))
-    print("took a snapshot:", [log.stem for log in logs if "restored snapshot" in log.read_text()])
