@@ -390,3 +390,25 @@ def test_deleting_a_proxy_ends_its_connections(
             writer.close()
 
     run(main())
+
+
+def test_a_delay_is_taken_off_although_its_receiver_has_gone(
+    api: Toxiproxy, run: Run, tcp_server: Serving, echo: Handler
+) -> None:
+    """The real server would wait 5 s for each piece that it holds, and answer nobody meanwhile."""
+
+    async def main() -> None:
+        async with tcp_server(echo) as upstream:
+            reader, writer = await asyncio.open_connection(*make(api, upstream))
+            writer.write(b"before")
+            assert await reader.readexactly(6) == b"before"
+            held = {"name": "held", "stream": "upstream", "attributes": {"latency": 3_600_000}}
+            await asyncio.to_thread(api.add_toxic, "p", "latency", **held)
+            writer.write(bytes(400_000))  # in pieces of 32 KiB
+            assert await stays_silent(reader, 0.2)
+            await asyncio.to_thread(api.disable, "p")
+            await asyncio.to_thread(api.remove_toxic, "p", "held")
+            assert not await asyncio.to_thread(api.toxics, "p")
+            writer.close()
+
+    run(main())

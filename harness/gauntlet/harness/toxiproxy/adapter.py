@@ -298,12 +298,19 @@ class Toxiproxy:
         return self._demand_toxic(proxy, wanted)
 
     def remove_toxic(self, proxy: str, name: str) -> None:
-        """The real server answers when the toxics behind this one have taken what it still held: at 1 KB/s
-        that is minutes. So no other has a limit meanwhile."""
-        limits = [each for each in self.proxy(proxy).toxics if each.type == "bandwidth" and each.name != name]
+        """The real server answers nobody about this proxy until what the toxic still held has been taken.
+
+        Behind a limit of 1 KB/s that is minutes, so no other toxic has one meanwhile. On a connection whose
+        receiver has gone it is 5 s for every piece. So a delay is first made 0: then the server tries to
+        deliver, and forgets such a connection.
+        """
+        toxics = self.proxy(proxy).toxics
+        limits = [each for each in toxics if each.type == "bandwidth" and each.name != name]
         for each in limits:
             self.update_toxic(proxy, each.name, attributes=_NO_LIMIT)
         try:
+            if any(each.name == name and each.type == "latency" for each in toxics):
+                self.update_toxic(proxy, name, attributes={"latency": 0, "jitter": 0})
             self._handle(proxy).destroy_toxic(_quoted(name))
         finally:
             for each in limits:

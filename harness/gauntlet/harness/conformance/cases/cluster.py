@@ -149,7 +149,8 @@ async def a_second_voter_that_never_started_takes_the_quorum(t: Talk) -> None:
     try:  # out of sight of a comparison: either end may be the first to say that the deadline has passed
         await t.client().put(t.k("a"), b"2", timeout=1.5)
     except RpcError as error:
-        expect_in("code", error.code, (Code.DEADLINE_EXCEEDED, Code.UNAVAILABLE))
+        # Where Go's server is the first, it resets the stream, and grpcio may call that CANCELLED.
+        expect_in("code", error.code, (Code.DEADLINE_EXCEEDED, Code.CANCELLED, Code.UNAVAILABLE))
     else:
         raise Mismatch("put", "no success", "one")
     expect_values(await t.get("a", serializable=True), b"1")
