@@ -167,6 +167,24 @@ def test_a_token_that_ran_out_is_replaced_before_the_next_call(make_client: Make
     assert [line.get("user") for line in history.lines] == [None, "ann", None, "ann"]
 
 
+def test_a_watch_that_is_refused_for_its_token_goes_on_with_a_new_one(make_client: Make) -> None:
+    reason = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token"
+    refusal = pb.WatchResponse(created=True, canceled=True, cancel_reason=reason)
+    etcd, connection, _ = make_client(
+        lambda path, _: refusal if "Watch" in path else pb.AuthenticateResponse()
+    )
+
+    async def look() -> None:
+        await etcd.login("ann", "secret")
+        watching = asyncio.create_task(etcd.watch("k"))
+        await until(lambda: len(connection.asked) >= 4)
+        watching.cancel()
+        await asyncio.gather(watching, return_exceptions=True)
+
+    asyncio.run(look())
+    assert [path.rsplit("/", 1)[1] for path, _ in connection.asked[:4]] == ["Authenticate", "Watch"] * 2
+
+
 def test_a_login_that_failed_is_tried_again_before_the_next_call(make_client: Make) -> None:
     """Else every later call would be nobody's."""
     gone = RpcError(Code.UNAVAILABLE, "gone")

@@ -308,9 +308,17 @@ class Client:
         **fields: Any,
     ) -> None:
         """Watches for ever, as etcd's clients do: after a cut it goes on behind the last revision that it was
-        told of, and after a compaction at the oldest that is left. `seen` gets every answer."""
+        told of, and after a compaction at the oldest that is left, and after a refusal of its token with a
+        new one. `seen` gets every answer."""
         wanted = {"key": data(key), "range_end": data(range_end), **fields}
         revision = start_revision
+
+        def told(answer: pb.WatchResponse) -> None:
+            if answer.canceled and self.user and answer.cancel_reason.endswith(tuple(OLD_TOKEN)):
+                self._token_refused = True
+            if seen is not None:
+                seen(answer)
+
         while True:
             request = pb.WatchCreateRequest(start_revision=revision, **wanted)
             try:
@@ -319,7 +327,7 @@ class Client:
                 await asyncio.sleep(AGAIN)
                 continue
             try:
-                revision = await _follow(stream, revision, seen)
+                revision = await _follow(stream, revision, told)
             finally:
                 await stream.close()
             await asyncio.sleep(AGAIN)
@@ -368,7 +376,7 @@ OLD_TOKEN: Final = frozenset({"etcdserver: invalid auth token", "etcdserver: rev
 AGAIN: Final = 0.05  # seconds until a broken watch is taken up again
 
 
-async def _follow(stream: Stream, revision: int, seen: Callable[[pb.WatchResponse], None] | None) -> int:
+async def _follow(stream: Stream, revision: int, seen: Callable[[pb.WatchResponse], None]) -> int:
     """Until the stream ends: the revision to go on from."""
     while True:
         try:
@@ -377,8 +385,7 @@ async def _follow(stream: Stream, revision: int, seen: Callable[[pb.WatchRespons
             return revision
         if answer is None:
             return revision
-        if seen is not None:
-            seen(answer)
+        seen(answer)
         if answer.canceled:
             return max(revision, int(answer.compact_revision))
         if answer.events:
