@@ -65,7 +65,8 @@ def mutant(name: str) -> str:
             print(f"{name}: {outcome}", file=sys.stderr)
             break
     checks = ", ".join(sorted({each.check for each in outcome.symptoms})) or "**not found**"
-    return f"| `{name}` | {checks} | {seed} | {virtual:.0f} s | {cpu:.0f} s | {real_load(name)} |"
+    took_all = f"{cpu:.0f} s" if cpu > 0.5 else "under 1 s"
+    return f"| `{name}` | {checks} | {seed} | {virtual:.0f} s | {took_all} | {real_load(name)} |"
 
 
 def real_load(name: str) -> str:
