@@ -9,7 +9,7 @@ from porcupine.checking import Part, Result, check
 from porcupine.explain import Explanation
 from porcupine.history import History, HistoryError, Operation, Outcome
 from porcupine.kernel import Kernel, KernelError
-from porcupine.model import ANYTHING, NOTHING, LastWriter, Model, OneOf, Rejected
+from porcupine.model import ANYTHING, NOTHING, LastWriter, Model, OneOf, Rejected, Shortcut
 from porcupine.problem import Reductions
 from porcupine.search import Budget, Stats, Verdict
 from porcupine.verify import CertificateError, verify
@@ -35,6 +35,7 @@ __all__ = [
     "Reductions",
     "Rejected",
     "Result",
+    "Shortcut",
     "Stats",
     "Verdict",
     "check",

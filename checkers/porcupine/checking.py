@@ -9,7 +9,7 @@ from typing import Any
 
 from porcupine.explain import Explanation, explain
 from porcupine.history import History, Operation
-from porcupine.kernel import choose
+from porcupine.kernel import Kernel, choose
 from porcupine.model import LastWriter, Model
 from porcupine.page import draw
 from porcupine.parallel import Executor, search_apart
@@ -22,6 +22,7 @@ from porcupine.words import in_words
 
 EXPLAINED_PARTS = 3
 SHRINK_SECONDS = 10.0
+BRIEF = 2_000  # configurations before a shortcut is taken: a search also tells how far an order gets
 
 
 @dataclass(slots=True)
@@ -106,7 +107,7 @@ def check(
     result = Result(Verdict.VALID, [], kernel=chosen.name, model=model)
     verdict_only = first_failure and not explained
     together = None
-    if not witnesses:
+    if not witnesses and not model.has_shortcut:
         together = chosen.check(history, model, reductions, budget, clock, first_failure, verdict_only)
     if together is not None:
         found_apart, result.unjudged = together
@@ -122,6 +123,7 @@ def check(
             result.unjudged = [key for key in parts if key != contradicted.key]
             parts = {}
     apart = executor is not None and chosen.native is None and len(parts) > 1 and not witnesses
+    apart = apart and not model.has_shortcut
     ahead = search_apart(executor, parts, model, reductions, budget, clock) if executor and apart else {}
     for key, operations in parts.items():
         if first_failure and not ahead and result.parts and result.parts[-1].verdict is Verdict.INVALID:
@@ -130,6 +132,8 @@ def check(
         left = _left(budget, result.stats, started, clock) if result.parts else budget
         own = models.get(key) or model.for_part(operations)
         found = ahead.get(key) or _suggested(operations, model, (witnesses or {}).get(key))
+        if found is None and model.has_shortcut:
+            found = _by_shortcut(chosen, operations, model, reductions, left, clock)
         if found is None:
             found = chosen.search(operations, own, reductions, left, clock)
         _add(result, Part(key, found.verdict, found.order, found, list(operations), own))
@@ -181,6 +185,31 @@ def _suggested(
     except CertificateError:
         return None
     return SearchResult(Verdict.VALID, list(order), Stats(operations=len(operations)))
+
+
+def _by_shortcut(
+    kernel: Kernel,
+    operations: Sequence[Operation],
+    model: Model[Any],
+    reductions: Reductions | None,
+    budget: Budget,
+    clock: Clock | None,
+) -> SearchResult | None:
+    """None where only the whole search can decide."""
+    brief = replace(budget, configurations=min(BRIEF, budget.configurations or BRIEF))
+    found = kernel.search(operations, model.for_part(operations), reductions, brief, clock)
+    if found.verdict is not Verdict.UNKNOWN:
+        return found
+    shortcut = model.shortcut(operations)
+    if shortcut is None:
+        return None
+    if shortcut.order is not None:
+        return _suggested(operations, model, shortcut.order)
+    suspects = tuple(shortcut.suspects)
+    alone = kernel.search(suspects, model.for_part(suspects), reductions, budget, clock)
+    if alone.verdict is not Verdict.INVALID:
+        return None
+    return SearchResult(Verdict.INVALID, [], found.stats, frontier=alone.frontier, contradiction=suspects)
 
 
 def worst(verdicts: Iterable[Verdict]) -> Verdict:

@@ -42,7 +42,7 @@ Rules for `step`:
 from __future__ import annotations
 
 from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
-from typing import Any, ClassVar, Final, Generic, TypeVar
+from typing import Any, ClassVar, Final, Generic, NamedTuple, TypeVar
 
 from porcupine.history import Operation
 
@@ -70,6 +70,17 @@ class OneOf(Generic[S]):
 
     def __init__(self, states: Iterable[S]) -> None:
         self.states = tuple(dict.fromkeys(states))
+
+
+class Shortcut(NamedTuple):
+    """What a model finds without a search: an order of a whole part, or else operations that have none.
+
+    Neither is believed: the order is verified, and the suspects are searched on their own. So they must be a
+    history that is linearizable whenever the whole is.
+    """
+
+    order: Sequence[Operation] | None = None
+    suspects: Sequence[Operation] = ()
 
 
 class _Mark:
@@ -123,6 +134,15 @@ class Model(Generic[S]):
         learns to save the search work.
         """
         return self
+
+    def shortcut(self, operations: Sequence[Operation]) -> Shortcut | None:
+        """For a model with an algorithm of its own. It is asked when a brief search has not decided."""
+        return None
+
+    @property
+    def has_shortcut(self) -> bool:
+        """Whether the class has a `shortcut` of its own."""
+        return type(self).shortcut is not Model.shortcut
 
     def describe(self, operation: Operation) -> str:
         """The operation in words, for people: ``get() -> 7``."""

@@ -103,10 +103,13 @@ class Shrinker:
         return self.checks_left > 0
 
     def _core(self, found: SearchResult) -> list[Operation] | None:
-        """The operations that the rules of `porcupine.contradiction` named, and what they may have seen."""
+        """The suspects of a shortcut, or the operations that the rules of `porcupine.contradiction` named and
+        what they may have seen."""
         model = self.model.for_part(self.operations)
-        if not found.contradiction or not isinstance(model, LastWriter):
+        if not found.contradiction:
             return None
+        if not isinstance(model, LastWriter):
+            return [each for each in found.contradiction if each.outcome is not Outcome.FAILED]
         dependence = Dependence(self.operations, model)
         core: dict[int, Operation] = {}
         work = list(found.contradiction)

@@ -15,7 +15,7 @@ import pytest
 from porcupine import Budget, History, Operation, Outcome, Reductions, Verdict, check
 from porcupine.exhaustive import has_order
 from porcupine.kernel import choose
-from porcupine.models import CasRegister, Kv, Queue, Register
+from porcupine.models import CasRegister, Kv, Register, Stack
 from porcupine.verify import verify
 
 
@@ -148,11 +148,11 @@ def test_an_unknown_write_is_kept_for_where_it_is_needed(seed: int, tracks: Modu
 
 
 def test_a_search_that_gives_up_names_the_operations_that_were_too_many() -> None:
-    crowd = [Operation(n, ("enqueue", n), 1000, 2000 + n) for n in range(9)]
+    crowd = [Operation(n, ("push", n), 1000, 2000 + n) for n in range(9)]
     before = [Operation(20, ("write", n), 10 * n, 10 * n + 5) for n in range(10)]
-    calm = [replace(each, call=("enqueue", -1 - n)) for n, each in enumerate(before)]
-    end = Operation(30, ("dequeue",), 3000, 3001, response="nothing of the kind")
-    result = check([*calm, *crowd, end], Queue(), budget=Budget(configurations=3000), explained=False)
+    calm = [replace(each, call=("push", -1 - n)) for n, each in enumerate(before)]
+    end = Operation(30, ("pop",), 3000, 3001, response="nothing of the kind")
+    result = check([*calm, *crowd, end], Stack(), budget=Budget(configurations=3000), explained=False)
     assert result.verdict is Verdict.UNKNOWN
     found = result.parts[0].found
     assert {id(each) for each in found.crowded} <= {id(each) for each in crowd}

@@ -24,7 +24,7 @@ from porcupine import (
     verify,
 )
 from porcupine.jsonl import read_operations
-from porcupine.models import CasRegister, FencedMutex, Kv, Mutex, Queue, Register, by_name
+from porcupine.models import CasRegister, FencedMutex, Kv, Mutex, Register, Stack, by_name
 from porcupine.search import search
 
 pytestmark = pytest.mark.usefixtures("kernel")
@@ -88,14 +88,14 @@ def test_a_failed_write_never_happened() -> None:
 
 
 def _many_concurrent(count: int) -> list[Operation]:
-    """Concurrent enqueues and a dequeue that none of them explains: every order has to be tried."""
-    operations = [op(n, ("enqueue", n), 0, 1000 + n) for n in range(count)]
-    return [*operations, op(count, ("dequeue",), 2000, 2001, "nothing of the kind")]
+    """Concurrent pushes and a pop that none of them explains: every order has to be tried."""
+    operations = [op(n, ("push", n), 0, 1000 + n) for n in range(count)]
+    return [*operations, op(count, ("pop",), 2000, 2001, "nothing of the kind")]
 
 
 def test_a_budget_of_configurations_gives_unknown_with_the_proven_prefix() -> None:
-    first = op(99, ("enqueue", "first"), -20, -10)
-    result = check([first, *_many_concurrent(9)], Queue(), budget=Budget(configurations=2000))
+    first = op(99, ("push", "first"), -20, -10)
+    result = check([first, *_many_concurrent(9)], Stack(), budget=Budget(configurations=2000))
     assert result.verdict is Verdict.UNKNOWN
     assert "2000" not in result.parts[0].order  # operations, not text
     assert result.parts[0].order[0] is first
@@ -104,18 +104,18 @@ def test_a_budget_of_configurations_gives_unknown_with_the_proven_prefix() -> No
 
 def test_a_budget_of_time_needs_a_clock_and_gives_unknown() -> None:
     with pytest.raises(ValueError, match="clock"):
-        search(_many_concurrent(3), Queue(), budget=Budget(seconds=1))
+        search(_many_concurrent(3), Stack(), budget=Budget(seconds=1))
     now = iter(range(10**9))
-    result = check(_many_concurrent(9), Queue(), budget=Budget(seconds=3), clock=lambda: float(next(now)))
+    result = check(_many_concurrent(9), Stack(), budget=Budget(seconds=3), clock=lambda: float(next(now)))
     assert result.verdict is Verdict.UNKNOWN
     assert "time" in result.reason
 
 
 def test_a_budget_of_memory_gives_unknown() -> None:
-    result = check(_many_concurrent(9), Queue(), budget=Budget(memory_bytes=120_000))
+    result = check(_many_concurrent(9), Stack(), budget=Budget(memory_bytes=120_000))
     assert result.verdict is Verdict.UNKNOWN
     assert "memory" in result.reason
-    assert check(_many_concurrent(5), Queue()).verdict is Verdict.INVALID
+    assert check(_many_concurrent(5), Stack()).verdict is Verdict.INVALID
 
 
 GOOD = [

@@ -187,7 +187,7 @@ def _look_for_order(
     if model is None:
         report.details["order"] = "not looked for: no model has all these operations"
         return
-    if len(ops) > SEARCHED:
+    if len(ops) > SEARCHED and not model.has_shortcut:
         report.details["order"] = f"not looked for: more than {SEARCHED:,} operations"
         return
     plain = [_for_model(op, model) for op in ops]

@@ -21,7 +21,7 @@ Promise: what is reported cannot be explained by any order. Exact where each ele
 dequeue is of unknown outcome, and there is no drain: then no report means linearizable. Missed: the order of
 elements that are enqueued more than once; which element a dequeue of unknown outcome took (rules 3 to 5 give
 it whatever excuses most); that a drain took its elements one after the other. Without drains what is missed
-is then searched for, in histories that are not too large (objects.py). With ``fifo=False`` rule 4 is left
+is then left to porcupine's model (objects.py). With ``fifo=False`` rule 4 is left
 out: a bag. An element that is in the queue at the end is no loss.
 """
 

@@ -7,12 +7,15 @@ and so cannot be an element.
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from bisect import insort
+from collections import Counter
 from collections.abc import Collection, Hashable, Sequence
 from typing import Any
 
 from porcupine.history import Operation
-from porcupine.model import Model, Rejected
+from porcupine.model import Model, Rejected, Shortcut
+from porcupine.models import fifo
 
 Elements = tuple[Hashable, ...]
 
@@ -20,20 +23,19 @@ Elements = tuple[Hashable, ...]
 def _element(operation: Operation) -> Hashable:
     """What was put in or taken out; None for a dequeue that found nothing, or of which nobody knows."""
     call: Any = operation.call
-    return call[1] if len(call) == 2 else operation.response
+    answer = operation.response if operation.is_ok else None
+    return call[1] if len(call) == 2 else answer
 
 
-class Queue(Model[Elements]):
-    name = "queue"
-    about = "A first-in first-out queue."
-    puts, takes = "enqueue", "dequeue"
+class _Container(Model[Elements], ABC):
+    puts, takes = "push", "pop"
 
     def init(self) -> Elements:
         return ()
 
+    @abstractmethod
     def with_it(self, state: Elements, element: Hashable) -> Elements:
         """The elements in the order in which they will be taken."""
-        return (*state, element)
 
     def step(self, state: Elements, operation: Operation) -> Elements | Rejected:
         match operation.call:
@@ -50,33 +52,51 @@ class Queue(Model[Elements]):
         self, operations: Sequence[Operation], chunk: Collection[Operation]
     ) -> Sequence[tuple[Operation, Operation]]:
         """An element goes with its enqueues and dequeues: a queue without it serves the others in the same
-        order, and is empty whenever the whole was. A dequeue that found nothing goes alone. One of unknown
-        outcome stays: it may have taken anything."""
+        order, and is empty whenever the whole was. A dequeue that found nothing goes alone. So does one of
+        unknown outcome, unless an element stays that it may have taken."""
         gone = {_element(operation) for operation in chunk} - {None}
-        alone = {id(operation) for operation in chunk if _element(operation) is None and operation.is_ok}
-        return [
-            (operation, operation)
-            for operation in operations
-            if _element(operation) not in gone and id(operation) not in alone
-        ]
+        staying = [operation for operation in operations if _element(operation) not in gone]
+        put = Counter(_element(each) for each in staying if each.call != (self.takes,))
+        taken = Counter(each.response for each in staying if each.call == (self.takes,) and each.is_ok)
+        unaccounted = put - taken
+        alone = {each for each in chunk if _element(each) is None and (each.is_ok or not unaccounted)}
+        return [(operation, operation) for operation in staying if operation not in alone]
 
     def is_read(self, operation: Operation) -> bool:
         return operation.call == (self.takes,) and operation.is_ok and operation.response is None
 
 
-class Stack(Queue):
+class Queue(_Container):
+    name = "queue"
+    about = "A first-in first-out queue."
+    puts, takes = "enqueue", "dequeue"
+
+    def with_it(self, state: Elements, element: Hashable) -> Elements:
+        return (*state, element)
+
+    def shortcut(self, operations: Sequence[Operation]) -> Shortcut | None:
+        if type(self) is not Queue:
+            return None  # with other rules, such as a capacity, an element cannot simply be left out
+        found = fifo.solve(operations)
+        if found is None or found.order is not None:
+            return found
+        named = set(found.suspects)
+        elements = {_element(each) for each in named} - {None}
+        others = [each for each in operations if each not in named and _element(each) not in elements]
+        return Shortcut(suspects=[each for each, _ in self.without(operations, others)])
+
+
+class Stack(_Container):
     name = "stack"
     about = "A last-in first-out stack."
-    puts, takes = "push", "pop"
 
     def with_it(self, state: Elements, element: Hashable) -> Elements:
         return (element, *state)
 
 
-class PriorityQueue(Queue):
+class PriorityQueue(_Container):
     name = "priority-queue"
     about = "A queue from which the least element is taken first."
-    puts, takes = "push", "pop"
 
     def with_it(self, state: Elements, element: Hashable) -> Elements:
         after: list[Any] = list(state)
