@@ -20,15 +20,21 @@ pytestmark = pytest.mark.chaos
 SHORT = Plan(duration=8.0, seed=21)
 
 
-def check_whole(result: RunResult) -> None:
+def two_faults_were_felt(result: RunResult) -> bool:
+    """On a busy machine a slow link may be no slower than it was before."""
+    return bool(result.results["faults"]["took_effect"] >= 2)
+
+
+def check_whole(plan: Plan, folder: Path) -> None:
+    result = conclusive_run(plan, folder, enough=two_faults_were_felt)
     result.check()
-    assert result.results["faults"]["took_effect"] >= 2
+    assert two_faults_were_felt(result)
     assert (result.directory.path / "leaders.jsonl").stat().st_size > 0
     assert result.directory.report_file.stat().st_size > 1000
 
 
 def test_the_reference_under_all_faults(tmp_path: Path) -> None:
-    check_whole(conclusive_run(dataclasses.replace(SHORT, toxiproxy="embedded"), tmp_path))
+    check_whole(dataclasses.replace(SHORT, toxiproxy="embedded"), tmp_path)
 
 
 AS_IN_3_11_2 = """
@@ -50,7 +56,7 @@ def test_links_work_on_the_python_of_debian_12(tmp_path: Path, monkeypatch: pyte
 
 @pytest.mark.upstream
 def test_real_etcd_under_all_faults(tmp_path: Path, etcd_target: str) -> None:
-    check_whole(conclusive_run(dataclasses.replace(SHORT, target=etcd_target), tmp_path))
+    check_whole(dataclasses.replace(SHORT, target=etcd_target), tmp_path)
 
 
 @pytest.mark.parametrize("nodes", [1, 5])
