@@ -123,6 +123,6 @@ def busy_share(seconds: float = 0.5) -> float:
         return sum(counts), counts[3] + counts[4]  # all; idle, and waiting for a disk
 
     before = ticks()
-    time.sleep(seconds)
+    time.sleep(seconds)  # the counters only grow: a share takes two readings with time between them
     total, idle = (now - then for now, then in zip(ticks(), before, strict=True))
     return 1 - idle / total if total else 0.0
