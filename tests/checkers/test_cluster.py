@@ -86,6 +86,16 @@ def emptied(*hashes: int) -> list[Line | list[Line]]:
     return [told, *asked]
 
 
+def inner_put(at: float, depth: int) -> Line:
+    """So many txns deep."""
+    request: Line = {"request_put": {"key": "a"}}
+    response: Line = {"response_put": answer(9)}
+    for _ in range(depth):
+        request = {"request_txn": {"success": [request]}}
+        response = {"response_txn": answer(9, succeeded=True, responses=[response])}
+    return call("KV/Txn", at, request["request_txn"], response["response_txn"])
+
+
 DIGEST = piece(sha256(b"abcd").digest())
 
 WRONG = {
@@ -95,6 +105,8 @@ WRONG = {
     "member with another id": [told(at, member_id=id) for at, id in enumerate((7, 8, 7))],
     "change is not in its own answer": [members("MemberRemove", 0, ONE, VOTER, ID=2)],
     "alarm is not told": [alarm(0, "ACTIVATE", RAISED), alarm(1, "GET")],
+    "write without space": [alarm(0, "GET", RAISED), inner_put(1, 1), alarm(2, "DEACTIVATE", RAISED)],
+    "inner txn put a key without space": [alarm(0, "ACTIVATE", RAISED), inner_put(1, 2)],
     "snapshot of another length": copied((3, piece(b"ab")), (0, piece(b"cd")), (0, DIGEST)),
     "snapshot with a wrong digest": copied((2, piece(b"ab")), (0, piece(b"ce")), (0, DIGEST)),
     "term went back": [status(0, raftTerm=3, leader=1), status(1, raftTerm=2, leader=2)],
@@ -129,6 +141,17 @@ RIGHT = {
         alarm(0, "ACTIVATE", RAISED),
         alarm(1, "DEACTIVATE", RAISED),
         alarm(2, "GET"),
+    ],
+    "a put while an alarm is raised": [alarm(0, "ACTIVATE", RAISED), inner_put(0.05, 1)],
+    "a put after an alarm may have been lowered": [
+        alarm(0, "ACTIVATE", RAISED),
+        call("Maintenance/Alarm", 1, {"action": "DEACTIVATE", **RAISED}),
+        alarm(2, "GET", RAISED),
+        inner_put(3, 1),
+    ],
+    "a delete without space": [
+        alarm(0, "ACTIVATE", RAISED),
+        call("KV/DeleteRange", 1, {"key": "a"}, answer(9, deleted=1)),
     ],
     "an alarm that a member raised": [alarm(0, "GET", RAISED)],
     "a store without keys": emptied(7, 7),

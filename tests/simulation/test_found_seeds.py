@@ -11,7 +11,7 @@ from gauntlet.harness.hunt.draw import with_seed
 from gauntlet.harness.plan import SIMULATED
 from porcupine.search import Verdict
 
-SEEDS = (500120, 710095, 710361, 712848, 712945, 720053, 720292)
+SEEDS = (500120, 710095, 710361, 712848, 712945, 720053, 720292, 809572)
 
 
 @pytest.mark.parametrize("seed", SEEDS)

@@ -20,7 +20,7 @@ def test_a_bug_belongs_to_versions() -> None:
     assert new - old == {"etcd#14758", "etcd#22209"}
     assert old - new == {"etcd#18667", "txn refused for its reads"}
     older = {bug.reference for bug in affecting(["3.6.8"])}
-    assert older - old == {"CVE-2026-33343", "etcd#21681", "etcd#21694", "GHSA-xg4h-6gfc-h4m8"}
+    assert older - old == {"CVE-2026-33343", "etcd#21681", "etcd#21694", "etcd#22140", "GHSA-xg4h-6gfc-h4m8"}
     assert affecting(["2.3.0", "nonsense"]) == []
 
 
@@ -110,3 +110,15 @@ def test_our_node_is_excused_for_nothing() -> None:
     for target in ("reference", "simulated"):
         assert known_to(Plan(target=target), {"m1": "3.7.4"}) == []
     assert known_to(Plan(target="etcd:3.7.4"), {"m1": "3.7.4"})
+
+
+def test_a_leader_that_is_behind_excuses_only_its_own_answers() -> None:
+    old, new = (recognise(affecting([version])) for version in ("3.5.0", "3.7.4"))
+    granted, renewed, refused = (
+        Operation(1, each, 0) for each in (c.Grant(7, 5), c.KeepAlive(7), c.Put(b"a"))
+    )
+    early = Finding("lives", "lease ended early", "")
+    assert old(early, [granted, renewed]) == "etcd#13932"
+    assert old(early, [granted, refused]) is old(early, [renewed, renewed]) is None
+    assert new(early, [granted, renewed]) is None
+    assert new(Finding("final", "lease came back", ""), [renewed]) == "etcd#14758"

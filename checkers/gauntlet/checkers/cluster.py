@@ -12,7 +12,8 @@
    compaction found, with the compaction before it: upstream's own tests demand that.
 6. members: a list of members, linearizable or in the answer to a change, has all that had been added and none
    that had been removed, and the change itself. An id is never used again.
-7. alarms: one that was raised is told until it is lowered.
+7. alarms: one that was raised is told until it is lowered. While a member has NOSPACE, no key is put and no
+   lease granted ("only accepts key reads and deletes", etcd's guide to maintenance).
 8. snapshots: a copy of the store is as long as it was said to be, and its digest is that of its content.
 9. service: a member that serves others leaves no kind of request without an answer, and its JSON gateway
    offers what it offers by gRPC.
@@ -27,11 +28,24 @@ from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from hashlib import sha256
+from itertools import accumulate
 from typing import Any, Final
 
-from gauntlet.checkers.etcd.calls import Compact, Other, Put, Refused, data
+from gauntlet.checkers.etcd.calls import (
+    Compact,
+    Grant,
+    GrantAnswer,
+    Other,
+    Put,
+    PutAnswer,
+    Refused,
+    Txn,
+    TxnAnswer,
+    data,
+)
 from gauntlet.checkers.etcd.check import known_store
 from gauntlet.checkers.etcd.known import EVERYTHING
+from gauntlet.checkers.etcd.words import operation_words
 from gauntlet.checkers.guarantees import Finding, Tally, seconds
 from gauntlet.checkers.history import Header, Run
 from gauntlet.checkers.presence import BEGINNING, NEVER, Presence, moment
@@ -357,6 +371,38 @@ def _alarms(run: Run, tally: Tally) -> None:
             if due and alarm not in alarms:
                 text = f"{_who(operation)} was not told that {alarm[0]:x} has the alarm {alarm[1]}"
                 _fail(tally, "alarms", "alarm is not told", text, operation)
+    if run.direct:  # else somebody else may lower them
+        for operation, request, alarms in told:
+            for alarm in alarms if request.get("action", "GET") == "GET" else ():
+                raised[alarm].given.append(moment(operation))
+        full = [span for (_, kind), each in raised.items() if kind == "NOSPACE" for span in each.spans()]
+        _without_space(run.history, sorted(full), tally)
+
+
+def _without_space(history: Iterable[Operation], full: Sequence[tuple[int, int]], tally: Tally) -> None:
+    """full: from when to when an alarm was on for certain, in order."""
+    ends = list(accumulate((end for _, end in full), max))
+    for operation in history:
+        place = bisect_left(full, (operation.call_time_ns, 0))
+        if not place or ends[place - 1] <= _returned(operation):
+            continue
+        tally.saw("alarms", isinstance(operation.call, (Put, Txn, Grant)))
+        depth = _takes_space(operation.response) if operation.is_ok else None
+        if depth is not None:
+            text = (
+                f"{operation_words(operation)} was carried out by {_who(operation)}, although the alarm "
+                f"NOSPACE was on since {seconds(full[place - 1][0])} at the latest"
+            )
+            label = "inner txn put a key without space" if depth > 1 else "write without space"
+            _fail(tally, "alarms", label, text, operation)
+
+
+def _takes_space(answer: object) -> int | None:
+    """Within how many txns, at the least, it tells of a put or a grant; None if it tells of none."""
+    if isinstance(answer, TxnAnswer):
+        inner = (depth for each in answer.answers or () if (depth := _takes_space(each)) is not None)
+        return min((depth + 1 for depth in inner), default=None)
+    return 0 if isinstance(answer, (PutAnswer, GrantAnswer)) else None
 
 
 ALL_ALARMS: Final = "NONE"

@@ -50,6 +50,15 @@ class Presence:
             for given in self.given
         )
 
+    def spans(self) -> list[tuple[int, int]]:
+        """From when to when it was there for certain, once for each time that it was given."""
+        gone = [*self.taken, *self.replaced]
+        return [
+            (given.back, min((taken.call for taken in gone if taken.back >= given.call), default=NEVER))
+            for given in self.given
+            if given.sure
+        ]
+
     def certain(self, call: int, back: int) -> bool:
         """Was it there all the time from `call` to `back`?"""
         gone = [*self.taken, *self.replaced]

@@ -16,6 +16,7 @@ from typing import Final
 
 from gauntlet.checkers.guarantees import Finding, Known, Tally
 from gauntlet.checkers.verdict import CheckResult
+from gauntlet.harness.targets.base import TURNED_AWAY
 
 NAME: Final = "logs"
 _HARNESS: Final = ("switchboard", "toxiproxy")  # whose logs lie among those of the members
@@ -23,7 +24,6 @@ _BAD: Final = re.compile(
     r'"level":"(?:panic|fatal)"|^panic: |^fatal error: |^\[signal SIG|WARNING: DATA RACE'
     r"|^Traceback \(most recent call last\)"
 )
-_ASKED_TOO_EARLY: Final = "error validating peerURLs"
 _DISK_FAILED: Final = re.compile("no space left on device|input/output error", re.IGNORECASE)
 _LEADS: Final = re.compile(r"([0-9a-f]+) became leader at term (\d+)")
 _FRAME: Final = re.compile(
@@ -68,7 +68,7 @@ def findings(member: str, lines: Iterable[str]) -> Iterator[Finding]:
     """One for each bad line that begins a story of its own: a stack's other lines belong to it."""
     reading = iter(lines)
     for line in reading:
-        if not _BAD.search(line) or _ASKED_TOO_EARLY in line:
+        if not _BAD.search(line) or TURNED_AWAY in line:
             continue
         said, frames = _said(line), _frames_of(line)
         for _, follower in zip(range(_AFTER), reading, strict=False):

@@ -25,6 +25,7 @@ from gauntlet.harness.targets.base import (
     PEER_NETWORK,
     POWER,
     PROCESS,
+    TURNED_AWAY,
     DiskCounts,
     Member,
     MemberDied,
@@ -69,7 +70,11 @@ class SimulatedMember(Member):
     @property
     def ended(self) -> str | None:
         """Why it first ended by itself without an excuse. A fault that restarts it does not hide that."""
-        return self._ended_before or (None if self.excused else self.process.ended)
+        return self._ended_before or (None if self.excused or self.turned_away else self.process.ended)
+
+    @property
+    def turned_away(self) -> bool:
+        return TURNED_AWAY in (self.process.ended or "")
 
     @property
     def pid(self) -> int | None:
@@ -250,14 +255,7 @@ class SimulatedTarget(Target):
         chosen = self._chosen or Options.drawn(world.random("options"))
         options.say(f"seed {options.seed}: {chosen}")
         try:
-            cluster = Cluster(
-                world,
-                options.nodes,
-                chosen,
-                lambda member: (*options.flags, *options.member_flags.get(member, ())),
-                lambda member: {**options.env, **options.member_env.get(member, {})},
-                options.spares,
-            )
+            cluster = Cluster(world, options.nodes, chosen, options.flags_of, options.env_of, options.spares)
         except UsageError as error:
             raise TargetSpecError(f"{self.name}: {error}") from error
         if options.story:

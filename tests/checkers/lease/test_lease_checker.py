@@ -304,3 +304,15 @@ def test_a_change_of_members_is_named_where_a_lease_lives_too_long() -> None:
     assert judged([grant(0), left(4, 4)]).details["labels"] == {too_long: 1}
     after = judged([grant(0), update, left(4, 4)])
     assert after.details["labels"] == {f"{too_long} after a change of members": 1}
+
+
+@pytest.mark.parametrize(
+    ("lines", "label"),
+    [
+        ([grant(0), keep(0.2, ttl=0), put(1), present(2), left(3, 1)], "lease ended early"),
+        ([grant(0), revoke(1), keep(2), none_left(3), put(4, error=GONE)], "lease came back"),
+    ],
+)
+def test_a_wrong_answer_from_memory_accuses_no_right_one(lines: list[Any], label: str) -> None:
+    """As a leader gives it that has not carried out yet what another member has answered."""
+    assert judged(lines).details["labels"] == {label: 1}

@@ -13,7 +13,7 @@ from gauntlet.api.messages import services
 from gauntlet.workloads.client import Client, Stream
 from gauntlet.workloads.membership import changing_members
 from gauntlet.workloads.requests import Requests, World, topics_in
-from gauntlet.workloads.workload import Swarm, Workload, beside, step
+from gauntlet.workloads.workload import Swarm, Workload, beside, step, together
 
 RPCS: Final = {
     "KV/Range": 30.0,
@@ -62,6 +62,7 @@ RPCS: Final = {
     "Election/Campaign": 0.1,
     "Election/Proclaim": 0.1,
     "Election/Leader": 0.1,
+    "Election/Observe": 0.1,
     "Election/Resign": 0.1,
 }
 """How often each is asked, beside the others."""
@@ -128,10 +129,7 @@ class Api(Workload):
     async def ask_two_at_once(self) -> None:
         if not self.often("two at once"):
             self.pick()
-        sent = [self.send(etcd, *self.compose()) for etcd in (self.etcd, self.elsewhere)]
-        for result in await asyncio.gather(*sent, return_exceptions=True):
-            if isinstance(result, BaseException):
-                raise result
+        await together(self.send(etcd, *self.compose()) for etcd in (self.etcd, self.elsewhere))
 
     def compose(self) -> tuple[str, Any]:
         """Any request; in most runs often one about a key, a revision, a lease ... of the last one."""
@@ -159,8 +157,8 @@ class Api(Workload):
         if rpc == "Lease/LeaseKeepAlive":
             await etcd.renew(request.ID)
             return
-        if rpc in ("KV/RangeStream", "Maintenance/Snapshot"):
-            # The gateway has neither.
+        if rpc in ("KV/RangeStream", "Maintenance/Snapshot", "Election/Observe"):
+            # Not through the gateway. An observer is told until its time is over.
             await (self.etcd if etcd.by_gateway else etcd).collect(rpc, request)
             return
         try:

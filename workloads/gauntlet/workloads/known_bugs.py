@@ -173,6 +173,14 @@ def _renewed_too_late(finding: Finding, operations: Sequence[Operation]) -> bool
     return finding.label == "lease came back" and isinstance(operations[-1].call, c.KeepAlive)
 
 
+def _before_the_leader_knew(finding: Finding, operations: Sequence[Operation]) -> bool:
+    """It answered of a lease without the grant or the end that another member had told of."""
+    if not operations or not isinstance(operations[-1].call, (c.KeepAlive, c.TimeToLive)):
+        return False
+    granted = isinstance(operations[0].call, c.Grant)
+    return finding.label == "lease came back" or (finding.label == "lease ended early" and granted)
+
+
 def _without_the_right(inner: bool) -> Shows:
     """A txn that was carried out for somebody who may not; with an inner txn, or without."""
 
@@ -279,6 +287,18 @@ KNOWN_BUGS: Final = (
         "the answer to a progress request can overtake the first events of a watch that was made after it",
         {"3.4": (0, None), **NEWEST},
         _label("progress overtook first events"),
+    ),
+    KnownBug(
+        "etcd#13932",
+        "a leader that is behind says that a lease is gone which another member has just granted",
+        {"3.4": (0, 19), "3.5": (0, 2)},
+        _before_the_leader_knew,
+    ),
+    KnownBug(
+        "etcd#22140",
+        "inner txns put keys although the store is out of space",
+        {"3.4": (0, None), "3.5": (0, 32), "3.6": (0, 13), "3.7": (0, 0)},
+        _label("inner txn put a key without space"),
     ),
     KnownBug(
         "etcd#14758",

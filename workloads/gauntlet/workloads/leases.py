@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from gauntlet.workloads.workload import Workload, step
+from gauntlet.workloads.client import Client
+from gauntlet.workloads.workload import Workload, step, together
 
 
 class Lease(Workload):
@@ -15,8 +16,7 @@ class Lease(Workload):
 
     @step(1)
     async def grant(self) -> None:
-        """Others may use an id that was chosen while it is being granted. Sessions renew at once, through any
-        member."""
+        """Others may use an id that was chosen while it is being granted."""
         chosen = self.random.randrange(1, 1 << 40) if self.often("chosen id") else 0
         if chosen:
             self.held.append(chosen)
@@ -24,8 +24,13 @@ class Lease(Workload):
         if not chosen:
             self.held.append(lease)
         del self.held[:-12]
-        if self.often("renew at once"):
-            await self.pick(self.etcd, self.elsewhere).renew(lease)
+        await self.use_at_once(lease)
+
+    async def use_at_once(self, lease: int) -> None:
+        """Sessions renew through any member, and that may not know yet what this one has answered."""
+        if self.swarm.share("use leases at once", (0.0, 1.0, 1.0)):
+            ask = self.pick(Client.renew, Client.renew, Client.time_to_live)
+            await together(ask(etcd, lease) for etcd in self.everywhere)
 
     @step(8)
     async def put(self) -> None:
@@ -44,8 +49,7 @@ class Lease(Workload):
         """Others who hold it do not know, and may renew it at once."""
         lease = self.pick(*self.held)
         await self.etcd.revoke(lease)
-        if self.often("renew at once"):
-            await self.pick(self.etcd, self.elsewhere).renew(lease)
+        await self.use_at_once(lease)
         self.held[:] = [each for each in self.held if each != lease]
 
     @step(2)

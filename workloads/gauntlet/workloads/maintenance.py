@@ -9,6 +9,7 @@ from gauntlet.workloads.client import Client
 from gauntlet.workloads.workload import Workload, step
 
 ROUND = 50  # revisions; members are asked for their hash at one that is a multiple
+HELD_SECONDS = 1.0
 
 
 class Maintenance(Workload):
@@ -46,10 +47,30 @@ class Maintenance(Workload):
 
     @step(0.5)
     async def defragment(self) -> None:
-        """Meanwhile the member carries nothing out and falls behind, in some runs again and again."""
-        etcd = await self.a_member()
-        for _ in range(10 if self.often("defragment again") else 1):
+        await (await self.a_member()).call("Maintenance/Defragment", pb.DefragmentRequest())
+
+    @step(3)
+    async def hold_back(self) -> None:
+        """A member that is defragmented carries nothing out, so again and again it falls behind the others,
+        as long as they write. That comes by itself to followers, and hardly ever to the leader."""
+        if not self.swarm.share("hold the leader back", (0.0, 0.0, 1.0)):
+            self.pick()
+        now = asyncio.get_running_loop().time
+        etcd, until = await self.the_leader(), now() + HELD_SECONDS
+        before = 0
+        while before < self.revision and now() < until:
+            before = self.revision
             await etcd.call("Maintenance/Defragment", pb.DefragmentRequest())
+            await self.asked(etcd)
+
+    async def the_leader(self) -> Client:
+        """Or any member, when none says that it leads."""
+        etcd = await self.a_member()
+        for each in self.clients:
+            status = await self.asked(each)
+            if status.leader == status.header.member_id:
+                return each
+        return etcd
 
     @step(0.5)
     async def copy(self) -> None:

@@ -54,9 +54,15 @@ class Queue(Workload):
 
     checks = ("queue", "etcd")
 
+    async def begin(self) -> None:
+        self.lengths: dict[str, int] = self.place.shared.setdefault("lengths", {})
+
     @step(1)
     async def enqueue(self) -> None:
-        key, value = self.pick(*self.keys[:2]), self.fresh()
+        """Not into one that is long: those who take get in each other's way, and would never see its end."""
+        most = self.swarm.share("longest queue", (1, 10, 100))
+        key = self.pick(*(each for each in self.keys[:2] if self.lengths.get(each, 0) < most))
+        value = self.fresh()
         async with self.etcd.operation("queue", key, "enqueue", value):
             await self.etcd.put(f"{key}/{value}", value)
 
@@ -66,6 +72,7 @@ class Queue(Workload):
         async with self.etcd.operation("queue", key, "dequeue") as taken:
             oldest = {"sort_target": pb.RangeRequest.CREATE, "sort_order": pb.RangeRequest.ASCEND, "limit": 1}
             answer = await self.etcd.range(f"{key}/", f"{key}0", **oldest)
+            self.lengths[key] = answer.count
             if not answer.kvs:
                 return
             first = answer.kvs[0]

@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import cache
 from typing import Any, ClassVar, Final, Protocol, TypeVar
@@ -59,6 +59,13 @@ def beside(method: Callable[[Any, Client], Awaitable[object]]) -> Callable[[Any,
     it returns or fails, it starts again."""
     method.beside = True  # type: ignore[attr-defined]  # likewise
     return method
+
+
+async def together(calls: Iterable[Awaitable[object]]) -> None:
+    """At the same time, each of another client. The first error is raised when all are over."""
+    for result in await asyncio.gather(*calls, return_exceptions=True):
+        if isinstance(result, BaseException):
+            raise result
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,6 +153,7 @@ class Workload:
         self.swarm: Swarm = place.shared.setdefault("swarm", Swarm(settings.seed))
         self._written = 0
         self._elsewhere: Client | None = None
+        self._everywhere: list[Client] = []
         self._steps = _marked(type(self), "weight")
         self._weights = [method.weight for method in self._steps]
 
@@ -176,6 +184,16 @@ class Workload:
             self._elsewhere = connect(members[(self.place.number + 1) % len(members)])
             self._elsewhere.only = self.etcd.only
         return self._elsewhere
+
+    @property
+    def everywhere(self) -> Sequence[Client]:
+        """A client of each member, its own first, for what is asked of all `together`."""
+        if not self._everywhere:
+            others = [self.place.connect(each) for each in self.place.members if each != self.etcd.member]
+            for other in others:
+                other.only = self.etcd.only
+            self._everywhere = [self.etcd, *others]
+        return self._everywhere
 
     # ---- what steps draw from ----
 

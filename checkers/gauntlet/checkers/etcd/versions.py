@@ -10,11 +10,14 @@ answered write of that revision fills the gap; else knowledge ends there.
 
 from __future__ import annotations
 
-from bisect import bisect_left, bisect_right
+from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterable, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from gauntlet.checkers.etcd.calls import FROM_KEY, KV
+
+WIDE: Final = 32  # keys that a range ever had
+REMEMBERED: Final = 256  # wide ranges
 
 
 class Change(NamedTuple):
@@ -40,7 +43,7 @@ class Store:
         self.changes: dict[int, Sequence[Change]] = {}
         self._versions: dict[bytes, tuple[list[int], list[KV | None]]] = {}
         self._keys: list[bytes] = []
-        self._sorted = True
+        self._read: dict[tuple[bytes, bytes], tuple[int, dict[bytes, KV]]] = {}  # wide ranges, as last read
         for kv in kvs:
             self._add(kv.key, first, kv)
 
@@ -55,6 +58,7 @@ class Store:
 
     def back(self, revision: int) -> None:
         """Forgets all that came after that revision."""
+        self._read.clear()
         for later in range(self.last, revision, -1):
             for key, _ in self.changes.pop(later, ()):
                 for known in self._versions[key]:
@@ -65,8 +69,7 @@ class Store:
         known = self._versions.get(key)
         if known is None:
             known = self._versions[key] = ([], [])
-            self._keys.append(key)
-            self._sorted = False
+            insort(self._keys, key)
         known[0].append(revision)
         known[1].append(kv)
 
@@ -87,19 +90,29 @@ class Store:
         """All keys of the range that ever were, in order."""
         if not end:
             return (key,) if key in self._versions else ()
-        if not self._sorted:
-            self._keys.sort()
-            self._sorted = True
         start = bisect_left(self._keys, key)
         return self._keys[start:] if end == FROM_KEY else self._keys[start : bisect_left(self._keys, end)]
 
     def range(self, key: bytes, end: bytes, revision: int) -> list[KV]:
-        found = []
-        for each in self.keys(key, end):
-            kv = self.get(each, revision)
-            if kv is not None:
-                found.append(kv)
-        return found
+        """Queues and locks leave thousands of deleted keys behind. So a wide range begins with what it held
+        when it was last read, and looks only at the keys that changed between."""
+        keys = self.keys(key, end)
+        if len(keys) < WIDE or not self.first <= revision <= self.last:
+            return [kv for each in keys if (kv := self.get(each, revision)) is not None]
+        then, held = self._read.pop((key, end), (None, {}))
+        if then is not None and abs(revision - then) < len(keys):
+            between = range(min(then, revision) + 1, max(then, revision) + 1)
+            changes = (change for each in between for change in self.changes.get(each, ()))
+            keys = [change.key for change in changes if within(change.key, key, end)]
+        for each in keys:
+            if (kv := self.get(each, revision)) is None:
+                held.pop(each, None)
+            else:
+                held[each] = kv
+        self._read[key, end] = revision, held
+        if len(self._read) > REMEMBERED:
+            del self._read[next(iter(self._read))]
+        return [held[each] for each in sorted(held)]
 
     def covers(self, key: bytes, end: bytes) -> bool:
         """Does all of the range lie in what it knows?"""
@@ -133,10 +146,11 @@ class View:
         return self.changed[key] if key in self.changed else self.store.get(key, self.revision)
 
     def range(self, key: bytes, end: bytes) -> list[KV]:
+        before = self.store.range(key, end, self.revision)
         if not self.changed:
-            return self.store.range(key, end, self.revision)
+            return before
         inside = (each for each in self.changed if within(each, key, end))
-        keys = sorted({*self.store.keys(key, end), *inside})
+        keys = sorted({*(kv.key for kv in before), *inside})
         return [kv for each in keys if (kv := self.get(each)) is not None]
 
     def set(self, key: bytes, kv: KV | None) -> None:

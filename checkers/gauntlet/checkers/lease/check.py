@@ -13,7 +13,7 @@ from gauntlet.checkers.guarantees import Tally
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.lease.ends import Ends
 from gauntlet.checkers.lease.evidence import Bounds, Evidence, gather
-from gauntlet.checkers.lease.rules import GUARANTEES, Keys, Timeline, judge_lease, strangers
+from gauntlet.checkers.lease.rules import GUARANTEES, Keys, Timeline, credible, judge_lease, strangers
 from gauntlet.checkers.stats import Windows
 from gauntlet.checkers.verdict import CheckResult
 from porcupine.history import Operation
@@ -40,6 +40,7 @@ def judge_leases(
         ends = Ends(store, evidence, operations)
         ends.add()
         ends.left_behind(tally)
+    lines = {number: credible(line, tally) for number, line in lines.items()}
     for line in lines.values():
         judge_lease(line, evidence, tally)
     Keys(evidence, lines, tally).judge()

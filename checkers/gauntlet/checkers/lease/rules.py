@@ -20,7 +20,8 @@ Source: etcd's lease package (release 3.7). With `r` a renewal (a grant or an an
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import replace
 from itertools import accumulate, pairwise
 from typing import TypeVar
 
@@ -82,6 +83,18 @@ class Timeline:
         self._by_call = sorted(lease.renewals, key=lambda each: each.call)
         self._calls = [each.call for each in self._by_call]
         self._latest = list(accumulate(map(self._end, self._by_call), max))
+
+    def without(self, left_out: Callable[[Operation], bool]) -> Timeline:
+        """As if these operations had told nothing."""
+        lease = self.lease
+        rest = replace(
+            lease,
+            renewals=[each for each in lease.renewals if not left_out(each.operation)],
+            alive=[each for each in lease.alive if not left_out(each.operation)],
+            gone=[each for each in lease.gone if not left_out(each.operation)],
+            answers=[each for each in lease.answers if not left_out(each)],
+        )
+        return Timeline(rest, self.windows, self.bounds, self.all_changes, self.members)
 
     def _longer(self, one: Renewal, other: Renewal) -> Renewal:
         return other if self.earliest_end(other) >= self.earliest_end(one) else one
@@ -149,35 +162,58 @@ class Timeline:
         return any(grant.back >= after and grant.call <= before for grant in self.lease.grants)
 
 
+def credible(line: Timeline, tally: Tally) -> Timeline:
+    """Rules 1 and 3 for answers from the leader's memory, against what went through the log. One that is
+    wrong is accused, and left out: else it would accuse every right answer after it."""
+    logged = line.without(_from_memory)
+    gone, alive = (
+        [each for each in sightings if _from_memory(each.operation)]
+        for sightings in (line.lease.gone, line.lease.alive)
+    )
+    wrong = {id(each.operation) for each in (*_lives(logged, gone, tally), *_final(logged, alive, tally))}
+    return line.without(lambda operation: id(operation) in wrong) if wrong else line
+
+
+def _from_memory(operation: Operation) -> bool:
+    return isinstance(operation.call, (c.KeepAlive, c.TimeToLive))
+
+
 def judge_lease(line: Timeline, evidence: Evidence, tally: Tally) -> None:
     """Rules 1 to 5 for one lease."""
     lease = line.lease
-    for gone in lease.gone:
-        if gone.firm:
-            _lives(line, gone, tally)
+    _lives(line, lease.gone, tally)
+    tally.saw("lives", sum(1 for _ in _renewed(line, lease.gone)))
     tally.saw("lives", sum(1 for each in lease.alive if line.certainly_alive(each.call, each.back)))
     for alive in lease.alive:
         _ends(line, alive, tally)
-    _final(line, tally)
+    _final(line, lease.alive, tally)
+    tally.saw("final", sum(each.firm for each in lease.gone))
     _unique(line, tally)
     for operation in lease.answers:
         _answer(line, operation, evidence, tally)
 
 
-def _lives(line: Timeline, gone: Sighting, tally: Tally) -> None:
-    call = gone.operation.call
-    if isinstance(call, c.Revoke) and gone.operation.response != c.LEASE_NOT_FOUND:
-        return
-    renewal = line.kept_by(gone.call)
-    if renewal is None or line.may_be_revoked(renewal.call, gone.back):
-        return
-    tally.saw("lives")
-    if gone.back < line.earliest_end(renewal):
-        text = (
-            f"Lease {line.lease.id:x} was gone by {words(gone.operation)}, although "
-            f"{words(renewal.operation)} gave it {renewal.ttl} s and nobody revoked it."
-        )
-        tally.accuse("lives", "lease ended early", text, renewal.operation, gone.operation)
+def _renewed(line: Timeline, sightings: Iterable[Sighting]) -> Iterator[tuple[Sighting, Renewal]]:
+    """Where the lease was gone although nobody had revoked it, with the renewal that keeps it longest."""
+    for gone in sightings:
+        revoked = isinstance(gone.operation.call, c.Revoke) and gone.operation.response != c.LEASE_NOT_FOUND
+        renewal = line.kept_by(gone.call) if gone.firm and not revoked else None
+        if renewal is not None and not line.may_be_revoked(renewal.call, gone.back):
+            yield gone, renewal
+
+
+def _lives(line: Timeline, sightings: Iterable[Sighting], tally: Tally) -> list[Sighting]:
+    """Accuses those that saw the lease gone too early, and gives them."""
+    wrong = []
+    for gone, renewal in _renewed(line, sightings):
+        if gone.back < line.earliest_end(renewal):
+            text = (
+                f"Lease {line.lease.id:x} was gone by {words(gone.operation)}, although "
+                f"{words(renewal.operation)} gave it {renewal.ttl} s and nobody revoked it."
+            )
+            tally.accuse("lives", "lease ended early", text, renewal.operation, gone.operation)
+            wrong.append(gone)
+    return wrong
 
 
 def _ends(line: Timeline, alive: Sighting, tally: Tally) -> None:
@@ -196,24 +232,24 @@ def _ends(line: Timeline, alive: Sighting, tally: Tally) -> None:
     tally.accuse("ends", label, text, last.operation, alive.operation)
 
 
-def _final(line: Timeline, tally: Tally) -> None:
+def _final(line: Timeline, sightings: Iterable[Sighting], tally: Tally) -> list[Sighting]:
+    """Accuses those that saw the lease after its end, and gives them."""
     firm = sorted((each for each in line.lease.gone if each.firm), key=lambda each: each.back)
-    if not firm:
-        return
     backs = [each.back for each in firm]
     latest = last_called(firm)
-    for alive in line.lease.alive:
+    wrong = []
+    for alive in sightings:
         place = bisect_left(backs, alive.call)
         if not alive.firm or not place:
             continue
         gone = latest[place - 1]
         if line.may_be_granted(gone.call, alive.back):
             continue
-        tally.saw("final")
         text = f"Lease {line.lease.id:x} was gone by {words(gone.operation)}, and there again for "
         text += f"{words(alive.operation)}."
         tally.accuse("final", "lease came back", text, gone.operation, alive.operation)
-    tally.saw("final", len(firm))
+        wrong.append(alive)
+    return wrong
 
 
 def _unique(line: Timeline, tally: Tally) -> None:

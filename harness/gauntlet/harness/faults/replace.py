@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.faults.fault import FaultContext
+from gauntlet.harness.faults.process import until_it_serves
 from gauntlet.harness.targets.base import Member, TargetError
 from gauntlet.harness.targets.programs import release
 
@@ -15,6 +16,7 @@ if TYPE_CHECKING:
     from gauntlet.workloads.client import Client
 
 SECONDS: Final = 40.0  # for a change: members take none before all have been connected for five seconds
+JOINS: Final = 20
 
 
 class Replacement:
@@ -33,8 +35,14 @@ class Replacement:
         await self._until_done(self._remove)
 
     async def add(self) -> None:
-        """Starts it: as a new member, once all others know it, or with its data if it was not removed."""
-        await self._until_done(self._add)
+        """Starts it: as a new member, once all others know it, or with its data if it was not removed.
+        Others may change the members meanwhile: then it is turned away, and starts with the new list."""
+        for _ in range(JOINS):
+            await self._until_done(self._add)
+            await until_it_serves(self._member)
+            if not self._member.turned_away:
+                return
+        raise TargetError(f"{self._member.name} was turned away {JOINS} times")
 
     async def _remove(self) -> None:
         from gauntlet.api.messages import etcdserverpb as pb  # lists of faults do without
@@ -58,6 +66,10 @@ class Replacement:
             await self._ask("Cluster/MemberAdd", pb.MemberAddRequest(peerURLs=[member.peer_url]))
         for other in self._others():
             members = await self._members(other)
+        for each in members:  # a cluster takes one URL twice for a member, and then nobody can join it
+            if len(urls := sorted(set(each.peerURLs))) < len(each.peerURLs):
+                await self._ask("Cluster/MemberUpdate", pb.MemberUpdateRequest(ID=each.ID, peerURLs=urls))
+                each.peerURLs[:] = urls
         # Without its last older member a cluster goes on to the next release, which that cannot join.
         others = (each for each in self._context.target.members.values() if each is not member)
         oldest = min(others, key=lambda each: release(each.version) or ())

@@ -34,6 +34,8 @@ FILES = "files"  # what a member that is down has on its disk can be changed
 CLOCK = "clock"
 TRACED = "traced"  # somebody can hold what members do by themselves
 
+TURNED_AWAY = "error validating peerURLs"  # how a newcomer ends whose list of members is not the cluster's
+
 
 class StatusClient(Protocol):
     async def status(self, *, timeout: float | None = None) -> Any:
@@ -77,6 +79,12 @@ class TargetOptions:
     credentials: str = ""  # a file, for somebody's cluster (credentials.py)
     start_timeout: float = 60.0  # seconds until every member serves
     say: Callable[[str], None] = _silent
+
+    def flags_of(self, member: str) -> list[str]:
+        return [*self.flags, *self.member_flags.get(member, ())]
+
+    def env_of(self, member: str) -> dict[str, str]:
+        return {**self.env, **self.member_env.get(member, {})}
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,6 +132,12 @@ class Member:
         """Whether the member is frozen by `pause`."""
         return False
 
+    @property
+    def turned_away(self) -> bool:
+        """Has it ended because the cluster that it was to `join` has other members by now, or has not heard
+        of it yet? That is what etcd does, and no death of its own."""
+        return False
+
     def state(self, pid: int) -> str | None:
         """What the system says of this member's process of that id: R, S, T (stopped) ...; None: it is
         gone."""
@@ -165,8 +179,7 @@ class Member:
 
     async def join(self, cluster: str) -> None:
         """Starts a spare with an empty disk in a cluster that has added it. cluster: all members, its own URL
-        too, as --initial-cluster has it. It ends by itself when it is removed, or when it asks one that knows
-        nothing of it yet."""
+        too, as --initial-cluster has it. It ends by itself when it is removed, or `turned_away`."""
         raise TargetError(f"{self.name} is not a process of ours")
 
     async def leave(self) -> None:

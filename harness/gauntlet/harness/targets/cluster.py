@@ -33,6 +33,7 @@ from gauntlet.harness.targets.base import (
     PROCESS,
     PROGRAMS,
     TRACED,
+    TURNED_AWAY,
     DiskCounts,
     Member,
     MemberDied,
@@ -112,6 +113,10 @@ class LocalMember(Member):
         return self._paused
 
     @property
+    def turned_away(self) -> bool:
+        return self.pid is None and any(TURNED_AWAY in line for line in self.log_tail())
+
+    @property
     def program(self) -> str:
         return self.runs.name
 
@@ -127,11 +132,11 @@ class LocalMember(Member):
     def start(self) -> None:
         options = self._cluster.options
         environment = {name: value for name, value in os.environ.items() if not name.startswith("ETCD_")}
-        flags = as_spelled([*options.flags, *options.member_flags.get(self.name, ())], self.runs.release)
+        flags = as_spelled(options.flags_of(self.name), self.runs.release)
         if options.short_log:
             settings, self.log_entries = short_log(options.seed, flags, self.runs.release)
             environment |= settings
-        environment |= {**options.env, **options.member_env.get(self.name, {})}
+        environment |= options.env_of(self.name)
         command = [*self.runs.command(self.plan), *flags]
         assert self.log is not None
         self._log_start = self.log.stat().st_size if self.log.exists() else 0
@@ -248,7 +253,7 @@ class LocalMember(Member):
         return self._child
 
     def _has_ended(self, child: Child, code: int) -> None:
-        if child is self._child and not (self._told_to_end or self._excused):
+        if child is self._child and not (self._told_to_end or self._excused or self.turned_away):
             how = f"signal {-code}" if code < 0 else f"exit code {code}"
             self.died = f"{self.name} (pid {child.pid}) ended by itself with {how}"
 

@@ -237,9 +237,9 @@ class ContainerCluster(Target):
                 token=networks[names[0]].name,
             )
             options = self.options
-            flags = as_spelled([*options.flags, *options.member_flags.get(name, ())], release)
+            flags = as_spelled(options.flags_of(name), release)
             settings, held = short_log(options.seed, flags, release) if options.short_log else ({}, None)
-            environment = {**settings, **options.env, **options.member_env.get(name, {})}
+            environment = settings | options.env_of(name)
             container = await self._in_thread(
                 self._run,
                 image,

@@ -138,7 +138,9 @@ def _described_members(config: Config) -> list[Member]:
     for member in members:
         for url in member.peer_urls:
             if url in seen:
-                raise UsageError(f"--initial-cluster: {url} belongs to both {seen[url]} and {member.name}")
+                whose = f"both {seen[url]} and {member.name}"
+                whose = f"{member.name} twice" if seen[url] == member.name else whose
+                raise UsageError(f"--initial-cluster: {url} belongs to {whose}")
             seen[url] = member.name
     return members
 
