@@ -44,7 +44,7 @@ class Plan:
     workload: str = "mixed"
     faults: str = DEFAULT_FAULTS
     phases: str = ""  # a file with the faults, written by hand; then `faults` says nothing
-    duration: float = 25.0  # seconds of load
+    duration: float = 20.0  # seconds of load
     rate: float = 2000.0  # steps a second at the most, of all clients together
     clients: int = 30  # at least two for each workload of a mixed run, so that they meet
     keys: int = 8

@@ -412,3 +412,29 @@ def test_a_delay_is_taken_off_although_its_receiver_has_gone(
             writer.close()
 
     run(main())
+
+
+def test_toxics_are_taken_off_beside_a_limit_that_is_at_work(
+    api: Toxiproxy, run: Run, tcp_server: Serving, echo: Handler
+) -> None:
+    """The real server ends with a panic when the rate changes under a piece that it is cutting."""
+
+    async def main() -> None:
+        async with tcp_server(echo) as upstream:
+            address = make(api, upstream)
+            limit = {"name": "limit", "stream": "upstream", "attributes": {"rate": 1}}
+            await asyncio.to_thread(api.add_toxic, "p", "bandwidth", **limit)
+            ends = [await asyncio.open_connection(*address) for _ in range(200)]
+            for _ in range(6):
+                await asyncio.to_thread(api.add_toxic, "p", "latency", name="late", attributes={"latency": 1})
+                for _, writer in ends:
+                    writer.write(PATTERN[:300])
+                    await asyncio.sleep(0.0005)  # so that at any moment some piece is due
+                await asyncio.to_thread(api.remove_toxic, "p", "late")
+            for reader, writer in ends:
+                assert await reader.readexactly(6 * 300) == PATTERN[:300] * 6
+                writer.close()
+            (kept,) = await asyncio.to_thread(api.toxics, "p")
+            assert (kept.toxicity, kept.attributes) == (1, {"rate": 1})
+
+    run(main())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from bisect import insort
 from collections.abc import Sequence
 from contextlib import suppress
 from itertools import count
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
 MOST_ENTRIES: Final = 20_000  # that a log may hold: to write more takes too long
 AWAY_SECONDS: Final = 30.0  # until enough is written
 BACK_SECONDS: Final = 20.0  # until the member has caught up
-WRITERS: Final = 5
+WRITERS: Final = 10
 KEYS: Final = "/gauntlet/missed"
 
 
@@ -45,7 +46,7 @@ class SnapshotRecovery(Fault):
         self._begun = self._away = False
         self._installed = False
         self._received = 0  # snapshots, before
-        self._revisions: list[int] = []  # of what was written while it was away
+        self._revisions: list[int] = []  # of what was written while it was away, in order
 
     @classmethod
     def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
@@ -128,23 +129,27 @@ class SnapshotRecovery(Fault):
             await asyncio.wait(writers, timeout=AWAY_SECONDS)
         finally:
             await ended(*writers)
-        return len(self._revisions)
+        return self._missed()
+
+    def _missed(self) -> int:
+        """Entries, at the least: each revision is one, whoever wrote it."""
+        return self._revisions[-1] - self._revisions[0] + 1 if self._revisions else 0
 
     async def _put(self, client: Client, entries: int) -> None:
         for number in count():
-            if len(self._revisions) >= entries:
+            if self._missed() >= entries:
                 return
             try:
                 key, value = f"{KEYS}/{number % 10}", f"{self.id}.{client.number}.{number}"
                 answer = await client.put(key, value)
-                self._revisions.append(answer.header.revision)
+                insort(self._revisions, answer.header.revision)
             except (RpcError, TimeoutError):
                 await asyncio.sleep(0.1)
 
     async def _compact(self, member: Member) -> None:
         if self.params["compact"] == "no" or not self._revisions:
             return
-        first, last = min(self._revisions), max(self._revisions)
+        first, last = self._revisions[0], self._revisions[-1]
         revision = {"first": first, "middle": (first + last) // 2, "newest": last}[self.params["compact"]]
         with suppress(RpcError, TimeoutError):
             async with asyncio.timeout(BACK_SECONDS):

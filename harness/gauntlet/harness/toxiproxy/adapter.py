@@ -83,9 +83,6 @@ class ProxyState:
         return next((toxic for toxic in self.toxics if toxic.name == name), None)
 
 
-_NO_LIMIT = {"rate": 10**6}  # KB/s
-
-
 class _TimedRequests:
     """Stands in for the module `requests` in one private copy of the library. Loads the real one when it is
     made: whoever only reads names of faults or targets does not wait for it."""
@@ -300,21 +297,21 @@ class Toxiproxy:
     def remove_toxic(self, proxy: str, name: str) -> None:
         """The real server answers nobody about this proxy until what the toxic still held has been taken.
 
-        Behind a limit of 1 KB/s that is minutes, so no other toxic has one meanwhile. On a connection whose
-        receiver has gone it is 5 s for every piece. So a delay is first made 0: then the server tries to
-        deliver, and forgets such a connection.
+        Behind a limit of 1 KB/s that is minutes, so other limits are switched off meanwhile; a new rate would
+        make the server panic. On a connection whose receiver has gone it is 5 s for every piece. So a delay
+        is first made 0: then the server tries to deliver, and forgets such a connection.
         """
         toxics = self.proxy(proxy).toxics
         limits = [each for each in toxics if each.type == "bandwidth" and each.name != name]
         for each in limits:
-            self.update_toxic(proxy, each.name, attributes=_NO_LIMIT)
+            self.update_toxic(proxy, each.name, toxicity=0.0)
         try:
             if any(each.name == name and each.type == "latency" for each in toxics):
                 self.update_toxic(proxy, name, attributes={"latency": 0, "jitter": 0})
             self._handle(proxy).destroy_toxic(_quoted(name))
         finally:
             for each in limits:
-                self.update_toxic(proxy, each.name, attributes=each.attributes)
+                self.update_toxic(proxy, each.name, toxicity=each.toxicity)
         if self.proxy(proxy).toxic(name) is not None:
             raise StateMismatch(f"toxic {name} of {proxy} is still there after it was removed")
 
