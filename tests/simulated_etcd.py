@@ -4,8 +4,8 @@ each call took effect at one moment between its call and its return.
 Nothing here is shared with the checkers. Requests and answers are etcd's messages as they stand in a history
 (`gauntlet.checkers.history`): fields with a zero value are left out.
 
-Processes are generators that yield how many ns they wait. Time runs in steps, so that many things happen at
-equal times.
+Processes are generators that yield how many ns they wait, or CHANGE. Time runs in steps, so that many things
+happen at equal times.
 """
 
 from __future__ import annotations
@@ -30,6 +30,7 @@ with another GAUNTLET_FIRST_HISTORY others."""
 
 SECOND = 1_000_000_000
 STEP = 1000  # ns
+CHANGE = -1  # to wait for: the next revision, or that the clients are done
 
 LEASE_NOT_FOUND = "etcdserver: requested lease not found"
 LEASE_EXISTS = "etcdserver: lease already exists"
@@ -234,6 +235,7 @@ class Simulation:
         self.unknown = unknown
         self.slow = slow
         self.step = step
+        self.repeats = False  # are values written again?
         self.over = False  # clients are done: watchers tell the rest, and end
         self.ids, self.streams = count(), count(1)
         self._lag = {member: self.rng.choice([0, 0, 3, 30]) * step for member in self.members}
@@ -249,14 +251,29 @@ class Simulation:
 
     def run(self) -> None:
         """Until every process is over."""
+        idle: list[Process] = []
         while self._waiting:
             self.now, _, process = heapq.heappop(self._waiting)
+            before = self.etcd.revision, self.over
             pause = next(process, None)
-            if pause is not None:
+            if pause == CHANGE:
+                idle.append(process)
+            elif pause is not None:
                 self.start(process, pause)
+            while idle and before != (self.etcd.revision, self.over):
+                self.start(idle.pop())
+        assert not idle
 
     def pause(self) -> int:
         return self.rng.randint(0, self.slow) * self.step
+
+    def value(self, new: str) -> str:
+        return self.rng.choice("xy") if self.repeats else new
+
+    def left_behind(self, lease: int, key: str) -> None:
+        """By somebody before the recording began: a key whose lease has some seconds."""
+        self.do("Lease/LeaseGrant", {"ID": lease, "TTL": self.rng.randint(2, 9)})
+        self.do("KV/Put", {"key": key, "value": self.value("old"), "lease": lease})
 
     def seen(self, member: str) -> int:
         """The revision that a member has come to."""
@@ -404,7 +421,8 @@ class Simulation:
                 self.do("KV/Put", message(key=key, value=value, lease=lease))
             token, header = mine["create_revision"], {"revision": self.etcd.revision}
             while (first := self.queue(name)) and first[0]["create_revision"] < token:
-                yield 10 * self.step
+                yield CHANGE
+                yield self.rng.randint(0, 10) * self.step
             mine = self.etcd.get(key, self.etcd.revision) or {}
             if value is None and mine.get("create_revision") != token:
                 error = "mutex: session is expired"  # a campaign does not look
@@ -443,6 +461,8 @@ class Simulation:
                 shown = leader["mod_revision"]
                 answer = {"header": {"revision": self.etcd.revision}, "kv": leader}
                 self.write({**about, "at_ns": self.now, "response": answer})
+            if not self.over:
+                yield CHANGE
         self.write({**about, "at_ns": self.now, "closed": True})
 
     def carry_out(self, rpc: str, request: Message) -> Process:
@@ -495,6 +515,8 @@ class Simulation:
                     if request.get("progress_notify") and self.rng.random() < 0.2:
                         told("response", {"header": {"revision": last}})
                     alive = self.rng.random() >= cuts
+                    if last == self.etcd.revision and not self.over and self.rng.random() < 0.5:
+                        yield CHANGE
             else:
                 told("ended", {"code": "UNAVAILABLE", "message": "cut"})
                 yield self.pause()

@@ -185,7 +185,16 @@ def test_an_unseen_leader_change_is_allowed_for() -> None:
 def test_a_server_may_raise_a_short_ttl_and_the_answer_be_lost() -> None:
     lost = call("Lease/LeaseGrant", 0, {"ID": 7, "TTL": 3})
     assert not broken(judged([lost, left(1, 4, granted=5)]))
-    assert broken(judged([lost, left(1, 1, granted=2)])) == ["ttl"]
+    assert broken(judged([grant(0, 3), lost, left(1, 1, granted=2)])) == ["ttl"]
+
+
+def test_a_lease_may_be_older_than_the_history_and_its_id_be_used_again() -> None:
+    again = grant(2) | {"response": answer(9, ID=7, TTL=5)}
+    assert not broken(judged([left(0, 8, granted=9, keys=["old"]), revoke(1), again]))
+
+
+def test_an_id_may_be_granted_again_while_somebody_asks_for_it() -> None:
+    assert not broken(judged([grant(0), left(19.99, 4), grant(20)]))
 
 
 def test_without_leases_there_is_nothing_to_check() -> None:

@@ -2,7 +2,8 @@
 they are not.
 
 What no judge can find: an end within the bounds that etcd leaves open (a lease may stay for some seconds, and
-a keep-alive without an answer may have renewed it).
+a keep-alive without an answer may have renewed it). Nor can it know what a lease had been granted before the
+recording began: such histories are not altered.
 """
 
 from __future__ import annotations
@@ -20,8 +21,11 @@ from simulated_etcd import SECOND, SEEDS, Message, Process, Simulation, message
 
 
 def holder(simulation: Simulation, client: int, turns: int) -> Process:
-    """Grants a lease, attaches a key, keeps it for a while, and lets it go in one way or another."""
+    """Grants a lease, attaches a key, keeps it for a while, and lets it go in one way or another. It may have
+    one from before the recording began."""
     rng, key = simulation.rng, f"k{client}"
+    if 100 + client in simulation.etcd.leases:
+        yield from keep(simulation, client, key, 100 + client, 3)
     for turn in range(turns):
         ttl = rng.randint(2, 9)
         asked = message(ID=rng.choice([0, 100 + client]), TTL=ttl)
@@ -29,23 +33,26 @@ def holder(simulation: Simulation, client: int, turns: int) -> Process:
         if granted is None:
             yield 5 * SECOND
             continue
-        lease = granted["ID"]
-        yield from simulation.call(
-            client, "KV/Put", {"key": key, "value": f"{client}.{turn}", "lease": lease}
-        )
-        for _ in range(rng.randint(0, 5)):
-            yield int(rng.uniform(0.1, 0.7) * ttl * SECOND)
-            yield from simulation.renew(client, lease)
-            yield from look(simulation, client, key, lease)
-        match rng.randrange(4):
-            case 0:
-                yield from simulation.call(client, "Lease/LeaseRevoke", {"ID": lease})
-            case 1:
-                yield from simulation.call(client, "KV/Put", {"key": key, "value": "free"})
-            case 2:
-                yield from simulation.call(client, "KV/DeleteRange", {"key": key})
-        yield int(rng.uniform(0, 1.5) * ttl * SECOND)
+        put = {"key": key, "value": simulation.value(f"{client}.{turn}"), "lease": granted["ID"]}
+        yield from simulation.call(client, "KV/Put", put)
+        yield from keep(simulation, client, key, granted["ID"], ttl)
+
+
+def keep(simulation: Simulation, client: int, key: str, lease: int, ttl: int) -> Process:
+    rng = simulation.rng
+    for _ in range(rng.randint(0, 5)):
+        yield int(rng.uniform(0.1, 0.7) * ttl * SECOND)
+        yield from simulation.renew(client, lease)
         yield from look(simulation, client, key, lease)
+    match rng.randrange(4):
+        case 0:
+            yield from simulation.call(client, "Lease/LeaseRevoke", {"ID": lease})
+        case 1:
+            yield from simulation.call(client, "KV/Put", {"key": key, "value": simulation.value("free")})
+        case 2:
+            yield from simulation.call(client, "KV/DeleteRange", {"key": key})
+    yield int(rng.uniform(0, 1.5) * ttl * SECOND)
+    yield from look(simulation, client, key, lease)
 
 
 def look(simulation: Simulation, client: object, key: str, lease: int) -> Process:
@@ -53,10 +60,14 @@ def look(simulation: Simulation, client: object, key: str, lease: int) -> Proces
     yield from simulation.call(client, "KV/Range", {"key": key})
 
 
-def simulated(seed: int) -> list[Message]:
+def simulated(seed: int, late: bool = False) -> list[Message]:
+    """late: may the recording begin when there are leases already?"""
     rng = random.Random(f"{seed}:leases")
     simulation = Simulation(seed, unknown=rng.choice([0, 0.1, 0.2]), step=SECOND // 1000)
     clients = rng.randint(1, 3)
+    simulation.repeats = rng.random() < 0.3
+    for client in range(clients if late and rng.random() < 0.5 else 0):
+        simulation.left_behind(100 + client, f"k{client}")
 
     def curious() -> Process:
         for _ in range(10):
@@ -79,7 +90,7 @@ def judged(lines: list[Message]) -> CheckResult:
 
 def test_leases_by_the_book_are_valid() -> None:
     for seed in SEEDS:
-        result = judged(simulated(seed))
+        result = judged(simulated(seed, late=True))
         assert result.verdict is Verdict.VALID, f"seed {seed}: {result.summary} {result.explanation}"
 
 
@@ -134,18 +145,26 @@ def much_too_long(rng: random.Random, lines: list[Message]) -> bool:
     return bool(asked)
 
 
+def _of_a_known_grant(lines: list[Message]) -> list[Message]:
+    """Questions for leases with time left. Before a grant is answered, its id may be that of an older one."""
+    grants = [line for line in lines if line["rpc"] == "Lease/LeaseGrant" and "response" in line]
+    return [
+        line
+        for line in _asked(lines, alive=True)
+        for number, called in [(line["request"]["ID"], line["call_ns"])]
+        if any(each["response"]["ID"] == number and each["return_ns"] <= called for each in grants)
+    ]
+
+
 def another_ttl(rng: random.Random, lines: list[Message]) -> bool:
-    grants = {
-        line["response"]["ID"] for line in lines if line["rpc"] == "Lease/LeaseGrant" and "response" in line
-    }
-    asked = [line for line in _asked(lines, alive=True) if line["request"]["ID"] in grants]
+    asked = _of_a_known_grant(lines)
     if asked:
         rng.choice(asked)["response"]["grantedTTL"] += 10
     return bool(asked)
 
 
 def a_key_that_is_not_its(rng: random.Random, lines: list[Message]) -> bool:
-    asked = _asked(lines, alive=True)
+    asked = _of_a_known_grant(lines)
     if asked:
         rng.choice(asked)["response"]["keys"] = ["somebody's"]
     return bool(asked)

@@ -45,7 +45,9 @@ def contender(simulation: Simulation, client: int, turns: int) -> Process:
             lease = None
             continue
         for number in range(rng.randint(1, 3)):
-            yield from write(simulation, client, f"l/{lease:x}", token, f"{client}.{turn}.{number}")
+            yield from write(
+                simulation, client, f"l/{lease:x}", token, simulation.value(f"{client}.{turn}.{number}")
+            )
             yield rng.choice([0, 0, SECOND])
         yield from simulation.call(client, "Lock/Unlock", {"key": f"l/{lease:x}"})
     yield from forget(simulation, lease)
@@ -62,9 +64,8 @@ def candidate(simulation: Simulation, client: int, turns: int) -> Process:
     rng, lease = simulation.rng, None
     for turn in range(turns):
         lease = lease or (yield from lease_of(simulation, client))
-        token = (
-            None if lease is None else (yield from simulation.acquire(client, "e", lease, f"{client}.{turn}"))
-        )
+        value = simulation.value(f"{client}.{turn}")
+        token = None if lease is None else (yield from simulation.acquire(client, "e", lease, value))
         if token is None:
             yield from forget(simulation, lease)
             lease = None
@@ -72,7 +73,7 @@ def candidate(simulation: Simulation, client: int, turns: int) -> Process:
         leader = {"name": "e", "key": f"e/{lease:x}", "rev": token, "lease": lease}
         yield from simulation.call(client, "Election/Leader", {"name": "e"})
         for number in range(rng.randint(0, 2)):
-            request = {"leader": leader, "value": f"{client}.{turn}.{number}"}
+            request = {"leader": leader, "value": simulation.value(f"{client}.{turn}.{number}")}
             yield from simulation.call(client, "Election/Proclaim", request)
             yield from simulation.call(client, "Election/Leader", {"name": "e"})
         yield from simulation.call(client, "Election/Resign", {"leader": leader})
@@ -84,6 +85,9 @@ def simulated(seed: int, kind: str = "lock") -> list[Message]:
     rng = random.Random(f"{seed}:{kind}")
     simulation = Simulation(seed, unknown=rng.choice([0, 0, 0.1]), step=SECOND // 1000)
     left = rng.randint(2, 4)
+    simulation.repeats = rng.random() < 0.3
+    for lease in range(100, 100 + rng.choice([0, 0, 0, 1, 2])):  # they stand in the queue already
+        simulation.left_behind(lease, f"{kind[0]}/{lease:x}")
 
     def one(client: int) -> Process:
         nonlocal left
@@ -137,9 +141,9 @@ def _long(lines: list[Message]) -> set[int]:
 
 
 def _tenures(lines: list[Message], take: str, leave: str) -> list[tuple[Message, Message]]:
-    """(what acquired, what let go) of those with a long lease, in turn. An unlock without an answer may still
-    take away a key that its client makes later."""
-    lost = {line["client"] for line in lines if line["rpc"] == "Lock/Unlock" and line["outcome"] == "unknown"}
+    """(what acquired, what let go) of those with a long lease, in turn. Letting go without an answer may
+    still take away a key that its client has later."""
+    lost = {line["client"] for line in lines if line["rpc"] == leave and line["outcome"] == "unknown"}
     alive = _long(lines)
     found = []
     for taken in _answered(lines, take):
@@ -291,6 +295,6 @@ def test_one_history_is_judged_by_all_checks(kind: str) -> None:
         run.leader_changes = ()
         for name in ("etcd", "watch", "lease", kind):
             result = by_name(name)(run)
-            assert result.verdict is Verdict.VALID, (
+            assert result.verdict is Verdict.VALID or not result.exercised, (
                 f"seed {seed}, {name}: {result.summary} {result.explanation}"
             )

@@ -34,8 +34,10 @@ def told(results: list[CheckResult]) -> str:
 
 def test_what_a_correct_store_did_is_valid() -> None:
     for seed in SEEDS:
-        verdict, results = judged(simulated(seed).lines)
-        assert verdict is Verdict.VALID, f"seed {seed}\n{told(results)}"
+        _, results = judged(simulated(seed).lines)
+        assert results[0].exercised
+        for each in results:  # now and then nothing changes, and watchers are told nothing
+            assert each.verdict is Verdict.VALID or not each.exercised, f"seed {seed}\n{told(results)}"
 
 
 # ---- one thing altered ----
@@ -49,7 +51,10 @@ def _answered(lines: list[Message], *rpcs: str) -> list[Message]:
     first, *rest = (line for line in lines if line.get("outcome") == "ok")
     begun = first["response"]["header"]["revision"]
     return [
-        line for line in rest if line["rpc"] in rpcs and not 0 < line["request"].get("revision", 0) < begun
+        line
+        for line in rest
+        if line["rpc"] in rpcs
+        and (line["request"].get("revision") or line["response"]["header"]["revision"]) >= begun
     ]
 
 
@@ -149,8 +154,12 @@ def two_writes_at_one_revision(rng: random.Random, lines: list[Message]) -> bool
 
 
 def _events(lines: list[Message], last: bool = True) -> list[Message]:
-    """Answers with events to watchers; not the last thing of a watcher that told of a revision."""
-    told = [line for line in lines if line.get("response", {}).get("events")]
+    """Answers with events since the recording began; not the last thing of a watcher that told of a
+    revision."""
+    begun = lines[0]["response"]["header"]["revision"]
+    told = [
+        line for line in lines if line.get("response", {}).get("events") and min(_revisions(line)) > begun
+    ]
     if last:
         return told
     ends = {line["stream"]: line for line in told}

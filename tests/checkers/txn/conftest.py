@@ -76,6 +76,8 @@ class Store:
     parallel: as snapshot, but each client's snapshots lag behind, save for its own commits.
     read-committed: reads of the newest committed state; writes wait until the commit.
     read-uncommitted: reads and writes in place at once; failed ones leave their writes.
+
+    In a serializable store, one without an answer may take effect long after its client has gone on.
     """
 
     level: str
@@ -83,6 +85,9 @@ class Store:
     lists: bool
     failing: float = 0.0
     unknown: float = 0.0
+    tick: int = 1  # steps that the history's clock cannot tell apart
+    values: int = 0  # that there are to write; 0: each is a new one
+    late: list[_Running] = field(default_factory=list)
     committed: dict[Any, list[Any]] = field(default_factory=dict)
     versions: list[tuple[Any, Any]] = field(default_factory=list)  # (key, value) in the order of commits
     operations: list[Operation] = field(default_factory=list)
@@ -96,17 +101,21 @@ class Store:
         while begun < count or active:
             slot = self.rng.randrange(clients)
             self.now += 1
+            if self.late and self.rng.random() < 0.05:
+                self.late.pop(self.rng.randrange(len(self.late))).carry_out(self, self.committed)
             running = active.get(slot)
             if running is None:
                 if begun < count:
                     begun += 1
-                    active[slot] = _Running(names[slot], self.now, self._draw(keys, longest), self._fate())
+                    active[slot] = _Running(
+                        names[slot], self.now // self.tick, self._draw(keys, longest), self._fate()
+                    )
                 continue
             if not running.step(self):
                 del active[slot]
                 if running.outcome == "info":
                     names[slot] = max(names) + 1
-                self.operations.append(running.operation(self.now))
+                self.operations.append(running.operation(self.now // self.tick))
         return Run(objects=History(self.operations))
 
     def _fate(self) -> str:
@@ -121,7 +130,8 @@ class Store:
                 micro.append(("r", key, None))
             else:
                 self.written += 1
-                micro.append(("append" if self.lists else "w", key, self.written))
+                value = 1 + self.written % self.values if self.values else self.written
+                micro.append(("append" if self.lists else "w", key, value))
         return micro
 
     def read(self, state: dict[Any, list[Any]], key: Any) -> Any:
@@ -180,15 +190,20 @@ class _Running:
         if store.rng.random() < 0.5:
             return True
         self.done = 1
-        happens = self.outcome == "ok" or (self.outcome == "info" and store.rng.random() < 0.5)
-        state = store.committed if happens else {key: list(v) for key, v in store.committed.items()}
+        happens = self.outcome == "ok" or (self.outcome == "info" and store.rng.random() < 0.3)
+        if happens:
+            self.carry_out(store, store.committed)
+        elif self.outcome == "info" and store.rng.random() < 0.5:
+            store.late.append(self)
+        return True
+
+    def carry_out(self, store: Store, state: dict[Any, list[Any]]) -> None:
         for f, key, value in self.micro:
             if f == "r":
                 self.results.append((f, key, store.read(state, key)))
             else:
                 state.setdefault(key, []).append(value)
                 self.results.append((f, key, value))
-        return True
 
     def _commit(self, store: Store) -> bool:
         writes = [(key, value) for f, key, value in self.micro if f != "r"]

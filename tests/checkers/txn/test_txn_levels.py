@@ -33,11 +33,15 @@ def found(run: Run) -> set[str]:
 
 @pytest.mark.parametrize("lists", [True, False], ids=["lists", "registers"])
 def test_a_serializable_store_shows_nothing(store: MakeStore, lists: bool) -> None:
+    """Where a value is written twice, nobody can tell who saw whom."""
     for seed in range(2 * HISTORIES):
         rng = random.Random(f"{seed}:serializable")
-        made = store("serializable", rng, lists, failing=0.1, unknown=0.1)
+        drawn = {"tick": rng.choice([1, 1, 3, 20]), "values": rng.choice([0, 0, 0, 3, 30])}
+        made = store("serializable", rng, lists, failing=0.1, unknown=0.1, **drawn)
         run = made.run(rng.randint(2, 40), clients=rng.randint(1, 6), keys=rng.randint(1, 4))
-        assert not found(run), (seed, check_transactions(run).explanation)
+        result = check_transactions(run)
+        undecided = result.verdict is Verdict.UNKNOWN and (drawn["values"] or not result.exercised)
+        assert result.verdict is Verdict.VALID or undecided, (seed, result.summary, result.explanation)
 
 
 @pytest.mark.parametrize("lists", [True, False], ids=["lists", "registers"])
@@ -66,8 +70,9 @@ def test_a_weaker_store_shows_what_its_level_allows(
     assert not [name for name in wanted if not seen[name]], seen
 
 
-def explainable(operations: Sequence[Operation], realtime: bool) -> bool:
-    """Is there a serial order? Tries all: every subset of the unknown ones, every permutation."""
+def explainable(operations: Sequence[Operation], realtime: bool, clients: bool = False) -> bool:
+    """Is there a serial order? Tries all: every subset of the unknown ones, every permutation.
+    clients: where times are equal, each has still asked one thing after the other."""
     known = [each for each in operations if each.outcome is Outcome.OK]
     unknown = [each for each in operations if each.outcome is Outcome.UNKNOWN]
 
@@ -92,7 +97,8 @@ def explainable(operations: Sequence[Operation], realtime: bool) -> bool:
     def timely(order: tuple[Operation, ...]) -> bool:
         for i, operation in enumerate(order):
             for later in order[i + 1 :]:
-                if later.is_ok and (later.return_time_ns or 0) < operation.call_time_ns:
+                its_own = clients and later.client == operation.client and later.id < operation.id
+                if later.is_ok and (its_own or (later.return_time_ns or 0) < operation.call_time_ns):
                     return False
         return True
 
@@ -141,7 +147,7 @@ def test_the_verdict_is_that_of_trying_every_order(store: MakeStore, lists: bool
     for seed in range(2 * HISTORIES):
         rng = random.Random(f"{seed}:brute")
         level = rng.choice(["serializable", "snapshot", "read-committed", "read-uncommitted"])
-        made = store(level, rng, lists, failing=0.1, unknown=0.1)
+        made = store(level, rng, lists, failing=0.1, unknown=0.1, tick=rng.choice([1, 1, 4]))
         run = made.run(rng.randint(2, 6), clients=rng.randint(1, 4), keys=rng.randint(1, 3), longest=3)
         if rng.random() < 0.5:
             run = bend(rng, run)
@@ -154,6 +160,8 @@ def test_the_verdict_is_that_of_trying_every_order(store: MakeStore, lists: bool
             expected = {Verdict.VALID} if possible else {Verdict.INVALID}
             if not realtime:  # an order without real time is not searched for
                 expected.add(Verdict.UNKNOWN)
+            elif possible and result.verdict is Verdict.INVALID and not explainable(operations, True, True):
+                continue
             assert result.verdict in expected, (seed, model, result)
             agreed[possible] += 1
             searched += NO_ORDER in result.summary

@@ -52,7 +52,7 @@ def test_lines_say_what_begins_and_what_is_known(plain: PlainDisplay) -> None:
         "1,005 ok, 2 failed, 1 unknown",
         "leader m2",
         "m1 and m2 cut apart, [m3] killed",
-        "25 s left",
+        "20 s left",
     ):
         assert words in load
     assert judging.endswith(" s  judging: etcd")
@@ -79,7 +79,7 @@ def test_the_live_display_fits(width: int) -> None:
         console.print(display.render())
     lines = capture.get().splitlines()
     assert len(lines) == 4
-    for words in ("25 s left", "1,005 ok, 2 failed, 1 unknown", "m2", "m1 and m2 cut apart, [m3] killed"):
+    for words in ("20 s left", "1,005 ok, 2 failed, 1 unknown", "m2", "m1 and m2 cut apart, [m3] killed"):
         assert words in capture.get()
 
 

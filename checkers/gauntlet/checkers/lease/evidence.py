@@ -82,8 +82,8 @@ class Lease:
 
     @property
     def ttl(self) -> int | None:
-        """As granted; None when that is not known, or not one."""
-        ttls = {renewal.ttl for renewal in self.grants if renewal.sure}
+        """As grants and keep-alives tell it; None when that is not known, or not one."""
+        ttls = {renewal.ttl for renewal in self.renewals if renewal.sure}
         return ttls.pop() if len(ttls) == 1 else None
 
 

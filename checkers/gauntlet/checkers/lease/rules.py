@@ -128,10 +128,8 @@ class Timeline:
     def latest_end(self, before: int) -> int:
         """The last moment at which it can still be there, going by what was called before this one."""
         place = bisect_left(self._calls, before)
-        if not place:
-            return NEVER
         ttl = self.lease.ttl
-        if ttl is None:
+        if not place or ttl is None or self.kept_by(before) is None:  # it may be older than the history
             return NEVER
         end = self._latest[place - 1]
         if end == NEVER:
@@ -221,7 +219,7 @@ def _ends(line: Timeline, alive: Sighting, tally: Tally) -> None:
     if end == NEVER:
         return
     tally.saw("ends")
-    if alive.call <= end:
+    if alive.call <= end or line.may_be_granted(alive.call, alive.back):
         return
     last = max((each for each in line.lease.renewals if each.call < alive.call), key=lambda each: each.back)
     text = (
@@ -280,14 +278,16 @@ def _answer(line: Timeline, operation: Operation, evidence: Evidence, tally: Tal
     tally.saw("ttl")
     about = f"Lease {line.lease.id:x}: {words(operation)}"
     back = operation.return_time_ns or operation.call_time_ns
-    grants = {each.ttl: each.operation for each in line.lease.grants if each.ttl is not None}
     granted = answer.granted_ttl
+    grants = {each.ttl: each.operation for each in line.lease.grants if each.ttl is not None}
+    # Until a grant has been answered, it may be a lease with the same id from before the history began.
+    ours = any(each.sure and each.back <= operation.call_time_ns for each in line.lease.grants)
     # The answer that tells of a raised TTL may have been lost.
     unsure = [each.ttl for each in line.lease.grants if not each.sure and each.ttl is not None]
     right = granted is not None and (
-        granted in grants or any(ttl <= granted <= line.bounds.least_ttl for ttl in unsure)
+        not ours or granted in grants or any(ttl <= granted <= line.bounds.least_ttl for ttl in unsure)
     )
-    if grants and granted is not None and not right:
+    if granted is not None and not right:
         ttl, grant = next(iter(grants.items()))
         text = f"{about} tells of {granted} s, but {words(grant)} gave it {ttl} s."
         tally.accuse("ttl", "wrong granted TTL", text, grant, operation)
@@ -299,19 +299,19 @@ def _answer(line: Timeline, operation: Operation, evidence: Evidence, tally: Tal
             tally.accuse("ttl", "TTL too short", text, kept.operation, operation)
     if not line.undisturbed(back) or not grants:
         return
-    called = [each for each in line.lease.renewals if each.call <= back]
-    latest = max((min(each.back, back) for each in called), default=None)
-    if latest is None:
-        return
     longest = granted if granted is not None and right else max(grants)
-    left = (latest + int(longest * SECOND * (1 + line.bounds.drift)) - operation.call_time_ns) / SECOND
-    # A new leader adds an election time-out to the whole TTL.
-    most = min(longest, left) if line.all_changes else longest + line.bounds.settle / SECOND
+    most: float = longest
+    if not line.all_changes:  # a new leader adds an election time-out to the whole TTL
+        most += line.bounds.settle / SECOND
+    elif ours:
+        latest = max(min(each.back, back) for each in line.lease.renewals if each.call <= back)
+        end = latest + int(longest * SECOND * (1 + line.bounds.drift))
+        most = min(most, (end - operation.call_time_ns) / SECOND)
     if answer.ttl > int(most):  # whole seconds, cut off towards zero, as etcd does
         text = f"{about} leaves it more than the {most:.3f} s that the last renewal allows."
         label = line.too_long("TTL too long", operation.call_time_ns)
-        tally.accuse("ttl", label, text, grants[longest], operation)
-    for key in answer.keys or ():
+        tally.accuse("ttl", label, text, *([grants[longest]] if longest in grants else []), operation)
+    for key in answer.keys or () if ours else ():
         if key not in line.lease.keys:
             text = f"{about} lists the key {key!r}, which nobody attached to it."
             tally.accuse("ttl", "key that was never attached", text, operation)
