@@ -110,6 +110,11 @@ VIOLATIONS: dict[str, dict[str, list[Any]]] = {
     "ends": {
         "still there": [grant(0), left(11, -6)],
         "its key": [grant(0), put(0.2), present(20)],
+        "after a session": [
+            grant(0),
+            call("Election/Resign", 1, {"leader": {"lease": 7}}, answer(1)),
+            keep(20),
+        ],
         "kept too late": [grant(0), keep(20)],
     },
     "final": {

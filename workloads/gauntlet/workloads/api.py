@@ -188,11 +188,11 @@ class Api(Workload):
                 lowered = True
 
     async def make_room(self, etcd: Client) -> None:
-        """As administrators do: the past goes, the file shrinks, and alarms are lowered."""
+        """As administrators do: they look at the alarms, compact, defragment, and lower them."""
+        raised = await etcd.call("Maintenance/Alarm", pb.AlarmRequest())
         with contextlib.suppress(RpcError):  # somebody else may have compacted
             await etcd.compact(self.world.revision, physical=True)
         await etcd.call("Maintenance/Defragment", pb.DefragmentRequest())
-        raised = await etcd.call("Maintenance/Alarm", pb.AlarmRequest())
         for each in raised.alarms:
             each_of = {"memberID": each.memberID, "alarm": each.alarm}
             await etcd.call(

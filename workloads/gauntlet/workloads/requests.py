@@ -393,7 +393,7 @@ def topics_in(message: Descriptor) -> frozenset[str]:
 
 MOSTLY: Final = {
     **dict.fromkeys(("key", "TTL", "name", "role", "user", "targetID", "CompactionRequest.revision"), 1.0),
-    **dict.fromkeys(("value", "ID", "password", "leader"), 0.9),
+    **dict.fromkeys(("value", "ID", "password", "leader", "action", "alarm"), 0.9),
     "RangeRequest.range_end": 0.7,
     "MemberAddRequest.isLearner": 1.0,  # a voter that nobody starts takes a small cluster its quorum
 }

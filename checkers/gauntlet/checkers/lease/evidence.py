@@ -271,6 +271,8 @@ def words(operation: Operation) -> str:
             what = f"put of {call.key!r} with lease {call.lease:x}"
         case c.Range():
             what = f"read of {call.key!r}"
+        case c.Other():
+            what, answer = f"call of {call.rpc}", None
         case _:
             what = type(call).__name__.lower()
     member = operation.tags.get("member")
