@@ -127,16 +127,21 @@ def a_stale_answer(rng: random.Random, lines: list[Message]) -> bool:
     return bool(late)
 
 
+def _of_new_values(lines: list[Message]) -> list[Message]:
+    """What a put does that keeps the value, another one without an answer may have done."""
+    return [line for line in _answered(lines, "KV/Put") if "value" in line["request"]]
+
+
 def a_write_forgotten(rng: random.Random, lines: list[Message]) -> bool:
     """Its client never asked for it, and still it is there."""
-    puts = _answered(lines, "KV/Put")
+    puts = _of_new_values(lines)
     if puts:
         lines.remove(rng.choice(puts))
     return bool(puts)
 
 
 def a_write_refused(rng: random.Random, lines: list[Message]) -> bool:
-    puts = _answered(lines, "KV/Put")
+    puts = _of_new_values(lines)
     if puts:
         line = rng.choice(puts)
         del line["response"]
