@@ -291,9 +291,15 @@ def _values(each: FieldDescriptor) -> str:
     return ", ".join(kind.name for kind in KINDS[kind_of(each)])
 
 
-def _judge(rpc: str, info: MethodInfo, gaps: list[str]) -> str:
+def _judge(rpc: str, info: MethodInfo, callers: list[str], gaps: list[str]) -> str:
     if rpc in JUDGED:
-        return f"judged by `{JUDGED[rpc][0]}`"
+        check = JUDGED[rpc][0]
+        without = [
+            kind.name()
+            for kind in BUILT_IN
+            if kind.name() in callers and check not in (*kind.checks, *Maintenance.checks)
+        ]
+        return f"judged by `{check}`" + (f", but not in runs of {', '.join(without)}" if without else "")
     if [each.name for each in info.response.DESCRIPTOR.fields] == ["header"]:
         return "only the header; the checks look for the effect"
     if rpc not in NOT_JUDGED:
@@ -316,7 +322,7 @@ def tables() -> tuple[str, list[str]]:
                     gaps.append(rpc)
                 lines += [f"Nobody: {EXCUSED.get(rpc)}.", ""]
                 continue
-            lines += [f"Called by {', '.join(callers)}. Answers: {_judge(rpc, info, gaps)}.", ""]
+            lines += [f"Called by {', '.join(callers)}. Answers: {_judge(rpc, info, callers, gaps)}.", ""]
             rows = []
             for each in _fields(info.request.DESCRIPTOR, set()):
                 name = _field(each)

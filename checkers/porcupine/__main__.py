@@ -9,6 +9,7 @@ import argparse
 import json
 import sys
 import time
+import traceback
 from collections.abc import Sequence
 from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
@@ -19,12 +20,12 @@ from porcupine.evidence import summary
 from porcupine.formats.detect import FORMATS, decoded, detect, read
 from porcupine.history import History, HistoryError
 from porcupine.kernel import KernelError
-from porcupine.labels import describe_fully
 from porcupine.model import Model
 from porcupine.models import MODELS, by_name
 from porcupine.models.keyed import Keyed, On
-from porcupine.names import imported, unknown
+from porcupine.names import imported, unknown, where
 from porcupine.search import Budget, Verdict
+from porcupine.words import table
 
 EXIT_CODES = {Verdict.VALID: 0, Verdict.INVALID: 1, Verdict.UNKNOWN: 2}
 FAILED = 3
@@ -59,8 +60,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return _fail(f"{asked.file}: {error}")
     except OSError as error:
         return _fail(f"cannot open {error.filename}: {error.strerror}")
-    except (TypeError, ValueError, KernelError) as error:
-        return _fail(str(error))
+    except Exception as error:
+        place = where(error, asked.model.partition(":")[0])
+        if not place and not isinstance(error, (TypeError, ValueError, KernelError)):
+            place = f" ({traceback.format_exc()})"
+        return _fail(f"{type(error).__name__}: {error}{place}" if place else str(error))
 
 
 def load(path: str, format: str, model: str) -> tuple[str, History]:
@@ -91,8 +95,6 @@ def named(name: str) -> Model[Any]:
     """A model of ours, or ``module:Class``, found from the working directory too. ValueError says why not."""
     if ":" not in name:
         return by_name(name)
-    if "" not in sys.path:
-        sys.path.insert(0, "")
     kind = imported("model", name, Model)
     try:
         made: Model[Any] = kind()
@@ -120,7 +122,12 @@ def _run(asked: argparse.Namespace) -> int:
     else:
         result = _check(asked, history, model, None)
     seconds = time.monotonic() - begun
-    about = {"file": asked.file, "format": format, "model": model.name, "operations": len(history)}
+    about = {
+        "file": asked.file,
+        "format": format,
+        "model": model.name or asked.model,
+        "operations": len(history),
+    }
     about |= {"read_seconds": round(read_in, 3), "seconds": round(seconds, 3)}
     if asked.html:
         Path(asked.html).write_text(result.to_html(asked.file), encoding="utf-8")
@@ -172,10 +179,9 @@ def in_words(result: Result, about: dict[str, Any]) -> list[str]:
     ]
     explanation = result.explanation
     if explanation is not None:
-        own = result.failed[0].model
         if 1 < len(explanation.shrunk) <= 20:
             said += ["", "a smaller history that still fails:"]
-            said += [f"  #{each.id}  {describe_fully(each, own)}" for each in explanation.shrunk]
+            said += table(explanation.shrunk, result.failed[0], result.parts)
         for each in explanation.expectations[:5]:
             said.append(f"  {each.description}: {each.reason}; expected {each.expected}, got {each.got}")
     if result.verdict is Verdict.UNKNOWN:
@@ -183,7 +189,7 @@ def in_words(result: Result, about: dict[str, Any]) -> list[str]:
         crowd = part.found.crowded[:10]
         if crowd:
             said += ["", "most alternatives lay among these concurrent operations:"]
-            said += [f"  #{operation.id}  {describe_fully(operation, part.model)}" for operation in crowd]
+            said += table(crowd, part, result.parts)
     return said
 
 

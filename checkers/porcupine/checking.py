@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any
+from typing import Any, cast
 
 from porcupine.explain import Explanation, explain
 from porcupine.history import History, Operation
@@ -58,6 +58,10 @@ class Result:
         """For people: the verdict, why, and the operations that contradict each other."""
         return in_words(self)
 
+    def __bool__(self) -> bool:
+        """True only for a valid one, so that `assert check(...)` can fail."""
+        return self.verdict is Verdict.VALID
+
     def to_html(self, title: str = "") -> str:
         """A page with everything on it: operations, the order that was found, the state after each step."""
         return draw(self, title)
@@ -100,6 +104,8 @@ def check(
     and orders, but all are judged, each with the whole budget to itself. Raises HistoryError for a
     history that contradicts itself, KernelError for a kernel that is not there.
     """
+    if isinstance(cast(object, model), type):
+        raise TypeError(f"check takes a model, not its class: {cast(type, model).__name__}()")
     history = history if isinstance(history, History) else History(history)
     budget = budget or Budget()
     started = clock() if clock is not None else 0.0
@@ -134,6 +140,7 @@ def check(
         found = ahead.get(key) or _suggested(operations, model, (witnesses or {}).get(key))
         if found is None and model.has_shortcut:
             found = _by_shortcut(chosen, operations, model, reductions, left, clock)
+            left = _left(budget, result.stats, started, clock)
         if found is None:
             found = chosen.search(operations, own, reductions, left, clock)
         _add(result, Part(key, found.verdict, found.order, found, list(operations), own))

@@ -2,7 +2,7 @@
 
 The label is read off the shrunk history, where only what matters is left; the whole history then tells
 relatives apart, for example a stale read (somebody else still sees the new value) from a lost write (nobody
-does). Labels: ``stale read``, ``lost write``, ``phantom write``, ``read from the future``, ``non-repeatable
+does). Labels: ``stale read``, ``lost write``, ``garbage read``, ``read from the future``, ``non-repeatable
 read``, ``read of an overwritten value``, ``lost update``, ``wrong refusal``, ``revision reused``, ``revision
 went back``, ``wrong revision``,
 ``answer contradicts itself``, and ``no order`` where none of them fits.

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable
+import ast
+import inspect
+import textwrap
+from collections.abc import Callable, Hashable, Sequence
+from functools import cache
 from typing import Any
 
 from porcupine.history import Operation, Outcome
@@ -23,6 +27,7 @@ class Interned:
         "_full_at",
         "_ids",
         "_kinds",
+        "_may_be_false",
         "_may_be_none",
         "_model",
         "_plain_identity",
@@ -45,7 +50,13 @@ class Interned:
         self.steps = 0
         first = model.init()
         self._may_be_none = first is None or isinstance(model, LastWriter)
-        self.state(first)
+        self._may_be_false = self._may_be_none or isinstance(first, bool)
+        try:
+            self.state(first)
+        except TypeError as error:
+            raise TypeError(
+                f"{type(model).__name__}.init gave a state that cannot be hashed: {error}"
+            ) from error
 
     def kind_of(self, operation: Operation) -> int:
         """The number of those that behave as this one does in every state."""
@@ -96,8 +107,11 @@ class Interned:
         elif isinstance(answer, OneOf):
             numbers = tuple(self.state(value) for value in answer.states)
             following = numbers if len(numbers) > 1 else (numbers[0] if numbers else REJECTED)
-        elif answer is None and not self._may_be_none:
-            raise TypeError(f"{self._said(kind)} gave None for a state: does it forget to return one?")
+        elif answer is None and (not self._may_be_none or _may_forget(type(self._model).step)):
+            meant = " If None is meant, let it end with `return` or `raise`." if self._may_be_none else ""
+            raise TypeError(f"{self._said(kind)} gave None for a state: does it forget to return one?{meant}")
+        elif answer is Rejected or (answer is False and not self._may_be_false):
+            raise TypeError(f'{self._said(kind)} gave {answer!r}; it says no by `return Rejected("why")`')
         else:
             try:
                 following = self._ids.get(answer)
@@ -118,3 +132,26 @@ class Interned:
     def rejection(self, state: int, operation: Operation) -> Rejected | None:
         answer = self._model.step(self.states[state], operation)
         return answer if isinstance(answer, Rejected) else None
+
+
+@cache
+def _may_forget(step: Callable[..., object]) -> bool:
+    """Can it end without a `return`? Where None is a state, only the source tells that apart."""
+    if step.__module__.startswith("porcupine."):
+        return False
+    try:
+        function = ast.parse(textwrap.dedent(inspect.getsource(step))).body[0]
+    except (OSError, TypeError, SyntaxError):
+        return False
+    return isinstance(function, ast.FunctionDef) and _ends_open(function.body)
+
+
+def _ends_open(body: Sequence[ast.stmt]) -> bool:
+    match body[-1] if body else None:
+        case ast.Return() | ast.Raise():
+            return False
+        case ast.If(body=taken, orelse=other):
+            return _ends_open(taken) or _ends_open(other)
+        case ast.Match(cases=[*_, ast.match_case(pattern=ast.MatchAs(pattern=None), guard=None)] as cases):
+            return any(_ends_open(case.body) for case in cases)
+    return True

@@ -79,7 +79,9 @@ class Kernel:
             reductions, budget = reductions or ALL, budget or Budget()
             limits = _limits(reductions, budget, clock)
             try:
-                if type(model) in _BUILT_IN and not getattr(model, "learned", None):
+                # The native set takes only frozensets for what a read shows.
+                listed = isinstance(model, Set) and any(type(each.response) is tuple for each in operations)
+                if type(model) in _BUILT_IN and not getattr(model, "learned", None) and not listed:
                     columns = self.native.Columns(list(operations))
                     return self._judge(columns, model, False, {**limits, "quick": quick})[0][0][2]
                 return self._search_foreign(operations, model, reductions, limits)

@@ -17,7 +17,7 @@ from porcupine.shrink import writers_by_token
 STALE_READ = "stale read"
 LOST_WRITE = "lost write"
 OVERWRITTEN = "read of an overwritten value"
-PHANTOM_WRITE = "phantom write"
+GARBAGE_READ = "garbage read"
 FUTURE_READ = "read from the future"
 NON_REPEATABLE = "non-repeatable read"
 LOST_UPDATE = "lost update"
@@ -98,14 +98,14 @@ def classify(
         for operation in small
         if operation.is_ok and model.reads(operation) not in (NOTHING, ANYTHING)
     ]
-    rules = (_phantom, _future, _misplaced, _lost_update, _overwritten, _went_back, _gone)
+    rules = (_garbage, _future, _misplaced, _lost_update, _overwritten, _went_back, _gone)
     for rule in rules:
         for finding in rule(facts, small, readers):
             return finding
     return next(_refusals(facts, small), None)
 
 
-def _phantom(facts: _Facts, _small: Sequence[Operation], readers: Sequence[Operation]) -> Iterator[Finding]:
+def _garbage(facts: _Facts, _small: Sequence[Operation], readers: Sequence[Operation]) -> Iterator[Finding]:
     initial = facts.model.initial_token()
     for reader in readers:
         token = facts.model.reads(reader)
@@ -117,13 +117,13 @@ def _phantom(facts: _Facts, _small: Sequence[Operation], readers: Sequence[Opera
             yield Finding(WRONG_REVISION, text, [twin, reader])
         elif token not in facts.writers:
             text = f"{facts.full(reader)} saw {facts.token(token)}, which no operation of the history wrote."
-            yield Finding(PHANTOM_WRITE, text, [reader])
+            yield Finding(GARBAGE_READ, text, [reader])
         elif not any(facts.model.agrees(reader, writer) for writer in facts.writers[token]):
             writer = facts.writers[token][0]
             text = (
                 f"{facts.full(reader)} saw at {facts.token(token)} what {facts.full(writer)} did not write."
             )
-            yield Finding(PHANTOM_WRITE, text, [reader, writer])
+            yield Finding(GARBAGE_READ, text, [reader, writer])
 
 
 def _future(facts: _Facts, _small: Sequence[Operation], readers: Sequence[Operation]) -> Iterator[Finding]:

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import importlib
+import os
+import sys
+import traceback
 from collections.abc import Iterable
 from difflib import get_close_matches
 from typing import Any
@@ -22,14 +25,28 @@ def unknown(what: str, name: str, known: Iterable[str], listed_by: str = "") -> 
 
 
 def imported(what: str, name: str, kind: type) -> Any:
-    """The class that `module:Class` names. ValueError says in a line why there is none: also for an error in
-    the module."""
+    """The class that `module:Class` names; the working directory is searched last. ValueError says in a line
+    why there is none: also for an error in the module."""
     module, _, attribute = name.partition(":")
+    if not {"", os.getcwd()} & {*sys.path}:
+        sys.path.append(os.getcwd())
     try:
         found = getattr(importlib.import_module(module), attribute)
     except Exception as error:
-        said = error if isinstance(error, (ImportError, AttributeError)) else repr(error)
+        said = (
+            error if isinstance(error, (ImportError, AttributeError)) else repr(error) + where(error, module)
+        )
         raise ValueError(f"no {what} {name!r}: {said}") from error
     if not (isinstance(found, type) and issubclass(found, kind)):
         raise ValueError(f"{name} is no {kind.__name__}")
     return found
+
+
+def where(error: BaseException, module: str) -> str:
+    """The last line of that module that the error passed, as ` (bank.py, line 7)`; or nothing."""
+    places = [
+        f" ({os.path.basename(frame.f_code.co_filename)}, line {line})"
+        for frame, line in traceback.walk_tb(error.__traceback__)
+        if frame.f_globals.get("__name__") == module
+    ]
+    return places[-1] if places else ""

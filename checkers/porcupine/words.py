@@ -28,11 +28,12 @@ def in_words(result: Result) -> str:
     told = explain(part.operations, part.model, part.found, part.shrunk, part.key, describe_briefly)
     where = f" in {part.key!r}" if part.key is not None else ""
     return "\n".join(
-        (f"INVALID: {told.label}{where}", told.text, *_table(told.operations, part, result.parts))
+        (f"INVALID: {told.label}{where}", told.text, *table(told.operations, part, result.parts))
     )
 
 
-def _table(named: Sequence[Operation], part: Part, parts: Sequence[Part]) -> list[str]:
+def table(named: Sequence[Operation], part: Part, parts: Sequence[Part]) -> list[str]:
+    """A line for each of these operations of the part."""
     begin = min(operation.call_time_ns for part in parts for operation in part.operations)
     when = clock(named, begin)
     rows = [(when(each), f"client {each.client}", part.model.describe(each)) for each in named]

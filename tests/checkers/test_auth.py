@@ -22,6 +22,11 @@ def allow(at: float, kind: str = "READWRITE") -> Line:
     return auth("RoleGrantPermission", at, name="reader", perm={"permType": kind, "key": "a"})
 
 
+def turned_down(password: str) -> Line:
+    said = "etcdserver: authentication failed, invalid user ID or password"
+    return call("Auth/Authenticate", 2, {"name": "ann", "password": password}, error=said)
+
+
 ANN = auth("UserAdd", 0, name="ann", password="one")
 READER = auth("UserGrantRole", 0.2, user="ann", role="reader")
 READ = of_ann(call("KV/Range", 2, {"key": "a"}, answer(1)))
@@ -55,8 +60,16 @@ WRONG = {
         auth("RoleGrantPermission", 0.5, name="reader", perm={"key": "b", "range_end": "a"})
     ],
     "logged in with an old password": [ANN, CHANGED, auth("Authenticate", 2, name="ann", password="one")],
+    "logged in with a wrong password": [ANN, auth("Authenticate", 2, name="ann", password="nonsense")],
+    "refused despite the password": [ANN, turned_down("one")],
 }
 RIGHT = {
+    "the old password is refused": [ANN, CHANGED, turned_down("one")],
+    "a password that came hashed": [
+        auth("UserAdd", 0, name="ann", hashedPassword="JDJh"),
+        auth("Authenticate", 2, name="ann", password="any"),
+    ],
+    "authentication was switched off": [READER, auth("AuthDisable", 1), READ, auth("AuthStatus", 3)],
     "watched with the right": [READER, allow(0.5), WATCH],
     "told the keys of a lease with the right": [READER, allow(0.5), KEYS],
     "answered with the right": [READER, allow(0.5), READ],
@@ -118,3 +131,22 @@ def test_an_invalid_token_stays_invalid(later: int, verdict: Verdict) -> None:
     run = run_of(READER, allow(0.5), {**early, "token": 1}, {**READ, "token": later})
     run.direct = True
     assert check_auth(run).verdict is verdict
+
+
+@pytest.mark.parametrize(("reached", "which"), [(1, "a new key"), (2, "keys")])
+def test_a_key_is_new_to_a_member_that_may_not_have_had_it(reached: int, which: str) -> None:
+    everything = {"key": "\0", "range_end": "\0", "start_revision": 2}
+    events = answer(2, events=[{"kv": kv("a", "1", 2, 2, 1, 7)}])
+    store = watcher(everything, (0, {"created": True}), (2.5, events))
+    before, after = (call("KV/Range", at, {"key": "b"}, answer(each)) for at, each in ((1, reached), (3, 2)))
+    found = check_auth(run_of(READER, store, before, KEYS, after))
+    assert found.details["labels"] == {f"told {which} of a lease without the right": 1}
+
+
+def test_a_promise_that_a_known_bug_broke_is_not_kept() -> None:
+    run = run_of(READER, READ)
+    run.known = lambda _finding, _operations: "etcd#1"
+    found = check_auth(run)
+    assert found.verdict is Verdict.VALID
+    assert found.details["guarantees"]["denied"]["state"] == "broken by a known bug"
+    assert found.summary.endswith("known bugs met: etcd#1, which broke: denied")

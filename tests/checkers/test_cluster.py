@@ -107,6 +107,16 @@ WRONG = {
     "alarm is not told": [alarm(0, "ACTIVATE", RAISED), alarm(1, "GET")],
     "write without space": [alarm(0, "GET", RAISED), inner_put(1, 1), alarm(2, "DEACTIVATE", RAISED)],
     "inner txn put a key without space": [alarm(0, "ACTIVATE", RAISED), inner_put(1, 2)],
+    "write without space after another alarm was lowered": [
+        alarm(0, "ACTIVATE", RAISED),
+        call("Maintenance/Alarm", 1, {"action": "DEACTIVATE", "alarm": "CORRUPT"}, answer(9)),
+        inner_put(2, 1),
+    ],
+    "member calls a store without keys corrupt": [
+        *emptied(7),
+        call("KV/Compact", 2, {"revision": 3}, answer(3)),
+        alarm(3, "GET", {"memberID": 1, "alarm": "CORRUPT"}),
+    ],
     "snapshot of another length": copied((3, piece(b"ab")), (0, piece(b"cd")), (0, DIGEST)),
     "snapshot with a wrong digest": copied((2, piece(b"ab")), (0, piece(b"ce")), (0, DIGEST)),
     "term went back": [status(0, raftTerm=3, leader=1), status(1, raftTerm=2, leader=2)],

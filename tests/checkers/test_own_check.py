@@ -22,7 +22,13 @@ class Broken(Sizes):
 
 class Misspelt(Sizes):
     def judge(self, run, tally):
-        tally.saw("sise")
+        tally.accuse("sise", "long value", "It is too long.")
+
+
+class Returns(Sizes):
+    def judge(self, run, tally):
+        tally.saw("size")
+        return False
 """
 
 
@@ -54,8 +60,14 @@ def test_an_error_in_it_is_its_own_result(name: str, said: str) -> None:
     verdict, (broken, stats) = judge(run_of(read("abc")), [f"sizes_of_values:{name}"])
     assert (verdict, stats.verdict) == (Verdict.UNKNOWN, Verdict.VALID)
     assert said in broken.summary
-    assert ".py, line" in broken.summary
+    assert "sizes_of_values.py, line" in broken.summary
     assert "\n" not in broken.summary
+
+
+def test_it_cannot_say_no_by_what_it_returns() -> None:
+    verdict, (broken, _) = judge(run_of(read("abc")), ["sizes_of_values:Returns"])
+    assert verdict is Verdict.UNKNOWN
+    assert "tally.accuse" in broken.summary
 
 
 @pytest.mark.parametrize(

@@ -208,7 +208,7 @@ def test_a_model_that_calls_a_write_a_read_is_found_out() -> None:
 @pytest.mark.parametrize(
     ("operations", "label"),
     [
-        ([op(1, ("read",), 0, 10, 7)], "phantom write"),
+        ([op(1, ("read",), 0, 10, 7)], "garbage read"),
         ([op(1, ("read",), 0, 10, 7), op(2, ("write", 7), 20, 30)], "read from the future"),
         (
             [

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from porcupine import HistoryError, Model, Operation, Outcome, Rejected, check
 from porcupine import __main__ as command
-from porcupine.models import Kv, Register
+from porcupine.models import Kv, Register, Set
 
 
 class Bank(Model[tuple[int, ...]]):
@@ -130,3 +130,33 @@ def test_a_model_of_ones_own_from_the_command_line(
     assert "pay(1)" in (tmp_path / "page.html").read_text(encoding="utf-8")
     assert command.main(["h.jsonl", "--model", "my_bank:Shop"]) == 3
     assert "no model 'my_bank:Shop'" in capsys.readouterr().err
+
+
+class Forgetful(Model[object]):
+    def init(self) -> object:
+        return None
+
+    def step(self, state: object, operation: Operation) -> object:  # type: ignore[return]  # on purpose
+        if operation.call != ("read",):
+            return 1
+        if operation.response == state:
+            return state
+
+
+def test_mistakes_of_a_model_never_pass_for_valid() -> None:
+    wrong = [Operation(1, ("write", 1), 0, 1), Operation(1, ("read",), 2, 3, response=99)]
+    with pytest.raises(TypeError, match=r"read\(\) -> 99 gave None"):
+        check(wrong, Forgetful())
+    for no in (False, Rejected):
+        model: Any = Bank()
+        model.step = lambda _state, _operation, no=no: no
+        with pytest.raises(TypeError, match="says no by `return Rejected"):
+            check(wrong, model)
+    assert not check(wrong, Register())
+    assert check(wrong[:1], Register())
+
+
+def test_a_set_may_be_read_as_a_tuple() -> None:
+    for shown, valid in (((1,), True), ((1, 1), False), ((), False)):
+        operations = [Operation(1, ("add", 1), 0, 1), Operation(1, ("read",), 2, 3, response=shown)]
+        assert bool(check(operations, Set())) is valid

@@ -74,3 +74,11 @@ def test_a_write_without_an_answer_that_the_store_shows_has_succeeded() -> None:
     assert verdict is Verdict.VALID, stats.summary
     assert "3 of them without an answer" in stats.summary
     assert judge(run_of(*put, read), ["etcd"])[1][1].verdict is Verdict.UNKNOWN
+
+
+def test_there_is_no_outage_while_nobody_asks() -> None:
+    first, last = (call("KV/Range", at, {"key": "a"}, answer(2)) for at in (0, 10))
+    refused = [call("KV/Range", 1 + tenth / 10, {"key": "a"}, error="no") for tenth in range(30)]
+    for between, seconds in (([], 0), (refused, 3)):
+        service = by_name("stats")(run_of(first, *between, last)).details["service"]
+        assert int(service["outage_seconds"]) == seconds

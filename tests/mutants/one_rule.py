@@ -20,6 +20,7 @@ from gauntlet.reference.lease import Lease, Lessor
 from gauntlet.reference.mvcc import operations, txn
 from gauntlet.reference.mvcc.watch import WatchHub
 from gauntlet.reference.server.main import main
+from gauntlet.reference.services.auth import AuthService
 from gauntlet.reference.services.cluster import ClusterService
 from gauntlet.reference.services.election import Campaign, ElectionService
 from gauntlet.reference.services.lease import LeaseService
@@ -340,6 +341,13 @@ def watches_unchecked() -> None:
 def leases_unchecked() -> None:
     Permissions.check_lease_reads = Permissions.check_lease_writes = lambda self, caller, lease_id: None
     LeaseService._tell_keys = lambda self, context, response, reply: reply(response)
+
+
+@mutant
+def password_kept() -> None:
+    AuthService.user_change_password = lambda self, context, request, reply: self.propose(
+        context, "auth_status", pb.AuthStatusRequest(), lambda _: reply(pb.AuthUserChangePasswordResponse())
+    )
 
 
 # ---- what members say of themselves ----

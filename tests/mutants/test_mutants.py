@@ -55,6 +55,7 @@ RULES = {
         "deletes_unchecked": "auth",
         "watches_unchecked": "auth",
         "leases_unchecked": "auth",
+        "password_kept": "auth",
     },
     "cluster": {
         "hash_of_something_else": "register",

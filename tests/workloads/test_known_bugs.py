@@ -112,13 +112,16 @@ def test_our_node_is_excused_for_nothing() -> None:
     assert known_to(Plan(target="etcd:3.7.4"), {"m1": "3.7.4"})
 
 
-def test_a_leader_that_is_behind_excuses_only_its_own_answers() -> None:
+def test_a_leader_that_is_behind_excuses_only_its_own_answers_and_not_for_long() -> None:
     old, new = (recognise(affecting([version])) for version in ("3.5.0", "3.7.4"))
     granted, renewed, refused = (
-        Operation(1, each, 0) for each in (c.Grant(7, 5), c.KeepAlive(7), c.Put(b"a"))
+        Operation(1, each, 0, 1) for each in (c.Grant(7, 5), c.KeepAlive(7), c.Put(b"a"))
     )
+    revoked, much_later = Operation(1, c.Revoke(7), 0, 1), Operation(1, c.KeepAlive(7), 30 * 10**9)
     early = Finding("lives", "lease ended early", "")
     assert old(early, [granted, renewed]) == "etcd#13932"
     assert old(early, [granted, refused]) is old(early, [renewed, renewed]) is None
     assert new(early, [granted, renewed]) is None
-    assert new(Finding("final", "lease came back", ""), [renewed]) == "etcd#14758"
+    back = Finding("final", "lease came back", "")
+    assert new(back, [revoked, renewed]) == "etcd#14758"
+    assert new(back, [revoked, much_later]) is old(early, [granted, much_later]) is None

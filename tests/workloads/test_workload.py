@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import subprocess
+import sys
 from collections import Counter
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -130,3 +133,36 @@ def test_anybody_s_workload_is_found_by_its_module() -> None:
     }.items():
         with pytest.raises(UnknownWorkload, match=words):
             find(name)
+
+
+@pytest.mark.parametrize(
+    ("body", "said"),
+    [
+        ({"left": None, "right": None, "nowhere": None}, "no method that is marked with @step"),
+        ({"left": step(1)(lambda _self: asyncio.sleep(0))}, "must be an `async def`"),
+        ({"__init__": lambda _self: None}, "must take (self, etcd, settings, place)"),
+        ({"checks": "etcd"}, 'write ("etcd",)'),
+    ],
+)
+def test_a_beginners_mistake_is_told_before_anything_starts(body: dict[str, Any], said: str) -> None:
+    mistaken: Any = type("Mistaken", (Walk,), body)
+    assert said in mistaken.mistake()
+    assert not [each for each in workloads().values() if each.mistake()]
+
+
+def test_packages_offer_workloads_and_faults_under_a_name(tmp_path: Path) -> None:
+    (tmp_path / "theirs.py").write_text(
+        "from gauntlet.harness.faults.process import Kill\nfrom gauntlet.workloads.kv import KV\n"
+        "class Shop(KV):\n  'Buys.'\nclass Axe(Kill):\n  'Hits.'\n"
+    )
+    about = tmp_path / "theirs-1.dist-info"
+    about.mkdir()
+    (about / "METADATA").write_text("Name: theirs\nVersion: 1\n")
+    (about / "entry_points.txt").write_text(
+        "[gauntlet.workloads]\nshop = theirs:Shop\n[gauntlet.faults]\naxe = theirs:Axe\n"
+    )
+    command = [sys.executable, "-m", "gauntlet.harness", "run", "--target", "simulated", "--seed", "1"]
+    command += ["-w", "shop", "--faults", "axe", "--duration", "4", "--rate", "20"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "axe 1" in done.stdout

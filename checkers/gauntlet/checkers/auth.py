@@ -13,7 +13,8 @@ answer. So at any time a right is certain, possible or impossible:
    know. A permission is for at least one key.
 4. told: who asks for users, roles and permissions, or whether authentication is on, is told of all that was
    certainly there, and of nothing that certainly was not.
-5. passwords: nobody logs in with a password that another one had replaced, or as a user who is gone.
+5. passwords: a user who was added in this history logs in with the password of that time, and with no other;
+   nobody logs in as a user who is gone.
 6. tokens: a token counts at every member from the moment it was given. A member may lose one, but none that
    it calls invalid is taken by it later.
 
@@ -25,13 +26,15 @@ does that of a put with a lease, which also needs the right to write all keys of
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
 from typing import Any, Final, NamedTuple, cast
 
 from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.etcd.answers import may_delete
 from gauntlet.checkers.etcd.check import known_store
 from gauntlet.checkers.guarantees import Finding, Tally
 from gauntlet.checkers.history import Run
-from gauntlet.checkers.presence import Moment, Presence, moment
+from gauntlet.checkers.presence import NEVER, Moment, Presence, moment
 from gauntlet.checkers.stats import Windows
 from gauntlet.checkers.story import describe
 from gauntlet.checkers.verdict import CheckResult
@@ -44,6 +47,9 @@ ROOT: Final = "root"
 USER, ROLE = "user", "role"
 READ, WRITE = "READ", "WRITE"
 REFUSED, INVALID_TOKEN = "permission denied", "invalid auth token"
+NO_LOGIN: Final = "invalid user ID or password"
+HASHED: Final = "\0hashed"  # stands for a password that came hashed: any may be the one
+BCRYPT_READS: Final = 72  # characters of a password, at the most
 
 ONLY_ROOT: Final = frozenset(
     {
@@ -74,10 +80,15 @@ class Rights:
         self.passwords: dict[tuple[str, str], Presence] = {}  # (user, password)
         self.enabled = Presence([Moment(-1, -1, False)])  # it may have been on before
         self._gone: list[tuple[Mapping[Any, Presence], int, str, Moment]] = []
+        self._replacing: list[tuple[str, str, Moment]] = []  # (user, new password, when)
         for operation in operations:
             call: Any = operation.call
             if isinstance(call, c.Other) and call.rpc.startswith("Auth/") and _may_have_happened(operation):
                 self._take(call.rpc, call.request, moment(operation))
+        for user, new, at in self._replacing:
+            for (name, password), item in self.passwords.items():
+                if name == user and password != new:
+                    item.taken.append(at)
         for items, place, name, at in self._gone:
             for key, item in items.items():
                 if key[place] == name:
@@ -126,12 +137,9 @@ class Rights:
         return self.permissions.setdefault((role, kind, span), Presence())
 
     def _password(self, user: str, request: Mapping[str, Any], at: Moment) -> None:
-        """One that comes hashed is none that we know."""
-        password = "" if request.get("hashedPassword") else request.get("password", "")
+        password = HASHED if request.get("hashedPassword") else request.get("password", "")[:BCRYPT_READS]
         self.passwords.setdefault((user, password), Presence()).given.append(at)
-        for (name, other), item in self.passwords.items():
-            if name == user and other != password:
-                item.taken.append(at)
+        self._replacing.append((user, password, at))
 
     def possible(
         self,
@@ -161,6 +169,10 @@ class Rights:
             ),
         )
 
+    def enforced(self, call: int, back: int) -> bool:
+        """Was authentication on all the time? A client that has a user has seen it on."""
+        return all(at.call > back for at in self.enabled.taken) or self.enabled.certain(call, back)
+
     def certain(self, user: str, needed: Needed | None, call: int, back: int) -> bool:
         roles = {role for (who, role), item in self.roles.items() if who == user and item.certain(call, back)}
         if ROOT in roles:
@@ -180,15 +192,20 @@ def check_auth(run: Run) -> CheckResult:
     tally = Tally(GUARANTEES, run.known)
     rights = Rights(run.history)
     judged = [each for each in run.history if each.tags.get("user") not in (None, ROOT)]
+    leases = _Leases(run)
     for operation in judged:
-        _judge(operation, list(_needs_of(operation, run)), rights, tally)
+        if rights.enforced(operation.call_time_ns, operation.return_time_ns or NEVER):
+            _judge(operation, leases, rights, tally)
     for watcher in run.watches:
-        if watcher.user not in (None, ROOT):
+        if watcher.user not in (None, ROOT) and rights.enforced(watcher.call_ns, NEVER):
             _judge_watch(watcher, rights, tally)
     _tokens(run, tally)
     for operation in run.history:
-        if operation.is_ok and isinstance(operation.call, c.Other) and operation.call.rpc.startswith("Auth/"):
-            _told(operation, operation.call, rights, tally)
+        call = operation.call
+        if isinstance(call, c.Other) and call.rpc == "Auth/Authenticate":
+            _login(operation, call.request, rights, tally)
+        elif operation.is_ok and isinstance(call, c.Other) and call.rpc.startswith("Auth/"):
+            _told(operation, call, rights, tally)
     details = {
         "users": len({user for user, _ in rights.roles}),
         "roles": len({role for _, role in rights.roles}),
@@ -199,8 +216,9 @@ def check_auth(run: Run) -> CheckResult:
     return tally.result(NAME, f"{len(judged)} calls of users", details, run.faults, nothing)
 
 
-def _judge(operation: Operation, needs: Sequence[Needed], rights: Rights, tally: Tally) -> None:
+def _judge(operation: Operation, leases: _Leases, rights: Rights, tally: Tally) -> None:
     call: Any = operation.call
+    needs = list(_needs_of(operation, leases))
     only_root = isinstance(call, c.Other) and call.rpc in ONLY_ROOT
     if not needs and not only_root:
         return
@@ -224,7 +242,8 @@ def _judge(operation: Operation, needs: Sequence[Needed], rights: Rights, tally:
             kept = all(rights.possible(user, each, begun, back, lagging, kept=True) for each in missing)
             label = "answered by a right that was replaced" if kept else "answered without the right"
             if isinstance(call, c.TimeToLive) and not kept:
-                label = "told keys of a lease without the right"
+                new = all(leases.is_new(each.span[0], operation) for each in missing if each is not None)
+                label = f"told {'a new key' if new else 'keys'} of a lease without the right"
             _fail(tally, guarantee, label, text, operation)
 
 
@@ -263,8 +282,34 @@ def _tokens(run: Run, tally: Tally) -> None:
                 tally.accuse("tokens", "token refused, and then taken", text, refused.pop(shown), operation)
 
 
+def _login(operation: Operation, request: Mapping[str, Any], rights: Rights, tally: Tally) -> None:
+    """Rule 5."""
+    begun, back = operation.call_time_ns, operation.return_time_ns or operation.call_time_ns
+    user = request.get("name", "")
+    known = rights.names.get((USER, user), Presence())
+    if not any(at.sure and at.back < begun for at in (*known.given, *known.taken)):
+        return  # it may have a password from before the history began
+    shown, hashed = (
+        rights.passwords.get((user, each), Presence())
+        for each in (request.get("password", "")[:BCRYPT_READS], HASHED)
+    )
+    if operation.is_ok:
+        tally.saw("passwords")
+        if not (shown.possible(begun, back) or hashed.possible(begun, back)):
+            label, why = (
+                ("an old", "no password any more") if shown.given else ("a wrong", "not the password")
+            )
+            text = f"{describe(operation)} was accepted, although that is {why}"
+            _fail(tally, "passwords", f"logged in with {label} password", text, operation)
+    elif _was_refused(operation, NO_LOGIN):
+        tally.saw("passwords")
+        if request.get("password") and shown.certain(begun, back):
+            text = f"{describe(operation)} was refused, although that was the password"
+            _fail(tally, "passwords", "refused despite the password", text, operation)
+
+
 def _told(operation: Operation, call: c.Other, rights: Rights, tally: Tally) -> None:
-    """Rules 4 and 5."""
+    """Rule 4."""
     request: Any = call.request
     response: Any = operation.response
     begun, back = operation.call_time_ns, operation.return_time_ns or operation.call_time_ns
@@ -276,13 +321,6 @@ def _told(operation: Operation, call: c.Other, rights: Rights, tally: Tally) -> 
             if end != c.FROM_KEY and end <= start:
                 text = f"{describe(operation)} was accepted, although there is no key in that range"
                 _fail(tally, "administration", "permission for no key", text, operation)
-        case "Auth/Authenticate":
-            key = request.get("name", ""), request.get("password", "")
-            if (item := rights.passwords.get(key)) is not None:
-                tally.saw("passwords")
-                if not item.possible(begun, back):
-                    text = f"{describe(operation)} was accepted, although that is no password any more"
-                    _fail(tally, "passwords", "logged in with an old password", text, operation)
         case "Auth/AuthStatus":
             told = [("authentication", rights.enabled, response.get("enabled", False))]
         case "Auth/UserList" | "Auth/RoleList":
@@ -328,30 +366,55 @@ def _fail(tally: Tally, guarantee: str, label: str, text: str, operation: Operat
     tally.fail(Finding(guarantee, label, f"{text}.", (), [operation.id], at_ns), operation)
 
 
-def _needs_of(operation: Operation, run: Run) -> Iterator[Needed]:
+def _needs_of(operation: Operation, leases: _Leases) -> Iterator[Needed]:
     """By the request; about a lease, by the keys that the answer told or took."""
     answer = operation.response
     if isinstance(answer, c.TimeToLiveAnswer):
         yield from (Needed(READ, _plain(key, b"")) for key in answer.keys or ())
     elif isinstance(answer, c.RevokeAnswer):
-        yield from (Needed(WRITE, _plain(key, b"")) for key in _revoked(operation, answer.revision or 0, run))
+        yield from (
+            Needed(WRITE, _plain(key, b"")) for key in leases.revoked(operation, answer.revision or 0)
+        )
     else:
         yield from _needs(operation.call)
 
 
-def _revoked(operation: Operation, revision: int, run: Run) -> list[bytes]:
-    """The keys that went with the lease, where no delete can have taken them at that revision."""
-    known, lease = known_store(run), cast(c.Revoke, operation.call).id
-    if not (known.tells(revision - 1) and known.tells(revision)):
-        return []
-    gone = [each.key for each in known.store.changes.get(revision, ()) if each.kv is None]
-    keys = [
-        key for key in gone if (kv := known.store.get(key, revision - 1)) is not None and kv.lease == lease
-    ]
-    deletes = (each for each in run.history if isinstance(each.call, (c.Delete, c.Txn)))
-    if keys and any(each.is_unknown or getattr(each.response, "revision", 0) == revision for each in deletes):
-        return []
-    return keys
+class _Leases:
+    """What the store tells of the keys of leases."""
+
+    def __init__(self, run: Run) -> None:
+        self._run = run
+
+    @cached_property
+    def _deletes(self) -> tuple[set[int | None], list[Operation]]:
+        """The revisions that answered writes took, and the writes without an answer."""
+        writes = [each for each in self._run.history if isinstance(each.call, (c.Delete, c.Txn))]
+        answers = (c.answer_of(each) for each in writes if each.is_ok)
+        taken = {answer.revision for answer in answers if c.effective(answer)}
+        return taken, [each for each in writes if each.is_unknown]
+
+    def revoked(self, operation: Operation, revision: int) -> list[bytes]:
+        """The keys that went with the lease, where no delete can have taken them at that revision."""
+        known, lease = known_store(self._run), cast(c.Revoke, operation.call).id
+        taken, unanswered = self._deletes
+        if revision in taken or not (known.tells(revision - 1) and known.tells(revision)):
+            return []
+        gone = (each.key for each in known.store.changes.get(revision, ()) if each.kv is None)
+        return [
+            key
+            for key in gone
+            if (kv := known.store.get(key, revision - 1)) is not None
+            and kv.lease == lease
+            and not any(may_delete(each.call, key) for each in unanswered)
+        ]
+
+    def is_new(self, key: bytes, operation: Operation) -> bool:
+        """May the key have come to its lease after the member had looked who may read them?"""
+        known, member = known_store(self._run), operation.tags.get("member")
+        before = (each for each in self._run.headers if each.back < operation.call_time_ns)
+        reached = max((each.revision for each in before if each.member == member), default=0)
+        last = known.shown.after(operation.return_time_ns or 0)
+        return known.watched and (not known.tells(last) or (known.store.changed(key, last) or 0) > reached)
 
 
 def _needs(call: Any) -> Iterator[Needed]:

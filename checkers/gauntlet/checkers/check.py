@@ -19,14 +19,14 @@ what a check saw.
 
 from __future__ import annotations
 
-import traceback
 from abc import ABC, abstractmethod
-from pathlib import Path
-from typing import ClassVar
+from collections.abc import Callable
+from typing import ClassVar, cast
 
 from gauntlet.checkers.guarantees import Tally
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.verdict import CheckResult
+from porcupine.names import where
 from porcupine.search import Verdict
 
 FAILED = "failed"  # in the details of a check that could not go on: why
@@ -52,15 +52,16 @@ class Check(ABC):
 def judged(name: str, kind: type[Check], run: Run) -> CheckResult:
     """An error in the check is its result, in a line: what other checks say is not lost by it."""
     try:
+        if isinstance(cast(object, kind.promises), str):
+            raise TypeError(f'promises is a text; write ("{kind.promises}",)')
         tally = Tally(kind.promises)
-        kind().judge(run, tally)
+        if cast(Callable[..., object], kind().judge)(run, tally) is not None:
+            raise TypeError("judge returned something; what is wrong is told by tally.accuse")
         strange = tally.checked.keys() - set(kind.promises)
         if strange:
             raise ValueError(f"{strange.pop()!r} is none of its promises")
     except Exception as error:
-        last = traceback.extract_tb(error.__traceback__)[-1]
-        where = f"{Path(last.filename).name}, line {last.lineno}"
-        why = f"{type(error).__name__}: {error} ({where})"
+        why = f"{type(error).__name__}: {error}{where(error, kind.__module__)}"
         return CheckResult(name, Verdict.UNKNOWN, f"the check failed: {why}", {FAILED: why})
     result = tally.result(name, f"looked {sum(tally.checked.values())} times", {}, run.faults)
     if result.explanation is not None:  # only its author knows what the rule is about

@@ -48,7 +48,7 @@ from gauntlet.checkers.etcd.known import EVERYTHING
 from gauntlet.checkers.etcd.words import operation_words
 from gauntlet.checkers.guarantees import Finding, Tally, seconds
 from gauntlet.checkers.history import Header, Run
-from gauntlet.checkers.presence import BEGINNING, NEVER, Presence, moment
+from gauntlet.checkers.presence import BEGINNING, NEVER, Moment, Presence, moment
 from gauntlet.checkers.stats import Windows
 from gauntlet.checkers.verdict import CheckResult
 from porcupine.history import Operation
@@ -105,6 +105,15 @@ def _hashes(run: Run, tally: Tally) -> None:
 def _without_keys(run: Run, revision: int) -> bool:
     known = known_store(run)
     return known.tells(revision) and not known.store.range(*EVERYTHING, revision)
+
+
+def _compacted_without_keys(run: Run, before: Operation) -> bool:
+    return any(
+        isinstance(each.call, Compact)
+        and each.call_time_ns < _returned(before)
+        and _without_keys(run, each.call.revision)
+        for each in run.history
+    )
 
 
 # ---- headers ----
@@ -359,7 +368,8 @@ def _alarms(run: Run, tally: Tally) -> None:
         for member, kind in sorted(alarms - asked_for):
             if kind == "CORRUPT" and not broken:
                 text = f"{_who(operation)} was told that {member:x} calls its store corrupt"
-                _fail(tally, "hashes", "member calls its store corrupt", text, operation)
+                which = "a store without keys" if _compacted_without_keys(run, operation) else "its store"
+                _fail(tally, "hashes", f"member calls {which} corrupt", text, operation)
         begun, back = operation.call_time_ns, _returned(operation)
         wanted = _alarm(request)
         for alarm, presence in raised.items():
@@ -376,11 +386,14 @@ def _alarms(run: Run, tally: Tally) -> None:
             for alarm in alarms if request.get("action", "GET") == "GET" else ():
                 raised[alarm].given.append(moment(operation))
         full = [span for (_, kind), each in raised.items() if kind == "NOSPACE" for span in each.spans()]
-        _without_space(run.history, sorted(full), tally)
+        others = [at for (_, kind), each in raised.items() if kind != "NOSPACE" for at in each.taken]
+        _without_space(run.history, sorted(full), others, tally)
 
 
-def _without_space(history: Iterable[Operation], full: Sequence[tuple[int, int]], tally: Tally) -> None:
-    """full: from when to when an alarm was on for certain, in order."""
+def _without_space(
+    history: Iterable[Operation], full: Sequence[tuple[int, int]], others: Sequence[Moment], tally: Tally
+) -> None:
+    """full: from when to when an alarm was on for certain, in order. others: when others were lowered."""
     ends = list(accumulate((end for _, end in full), max))
     for operation in history:
         place = bisect_left(full, (operation.call_time_ns, 0))
@@ -394,6 +407,8 @@ def _without_space(history: Iterable[Operation], full: Sequence[tuple[int, int]]
                 f"NOSPACE was on since {seconds(full[place - 1][0])} at the latest"
             )
             label = "inner txn put a key without space" if depth > 1 else "write without space"
+            if depth <= 1 and any(at.call < _returned(operation) for at in others):
+                label += " after another alarm was lowered"
             _fail(tally, "alarms", label, text, operation)
 
 

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, Final
 
 from gauntlet.checkers.story import active
 from gauntlet.checkers.verdict import CheckResult
@@ -78,6 +78,7 @@ class Finding:
         return [{**about, "expected": expected, "got": got}]
 
 
+KNOWN: Final = "broken by a known bug"
 Known = Callable[[Finding, Sequence[Operation]], str | None]
 
 
@@ -134,9 +135,11 @@ class Tally:
             self.remarks.append(finding)
 
     def state(self, guarantee: str) -> str:
-        """One of `invalid`, `not proven`, `valid` and `not exercised`."""
+        """One of `invalid`, `broken by a known bug`, `not proven`, `valid` and `not exercised`."""
         if self.counts.get(guarantee):
             return "invalid"
+        if any(each.guarantee == guarantee for found in self.known_bugs.values() for each in found):
+            return KNOWN
         if guarantee in self.unproven:
             return "not proven"
         return "valid" if self.checked.get(guarantee) else "not exercised"
@@ -170,25 +173,30 @@ class Tally:
         if findings:
             alike = (finding for finding in findings if finding.label == findings[0].label)
             first = max(alike, key=lambda finding: finding.late_ns)
-            summary = f"{first.label}; broken: {', '.join(self.broken())} ({subject})"
+            summary = f"{first.label}; broken: {', '.join(self.broken())} ({subject}){self._excused()}"
             return CheckResult(name, Verdict.INVALID, summary, full, first.to_json(faults))
         if nothing is not None or not self.checked:
             why = nothing or f"nothing to check ({subject})"
             return CheckResult(name, Verdict.UNKNOWN, why, full, exercised=False)
         if self.unproven:
             why = "; ".join(f"{each}: {reason}" for each, reason in self.unproven.items())
-            return CheckResult(name, Verdict.UNKNOWN, f"nothing is wrong, but not proven: {why}", full)
-        return CheckResult(name, Verdict.VALID, f"{self._held()} ({subject})", full)
+            return CheckResult(
+                name, Verdict.UNKNOWN, f"nothing is wrong, but not proven: {why}{self._excused()}", full
+            )
+        return CheckResult(name, Verdict.VALID, self._held(subject), full)
 
-    def _held(self) -> str:
+    def _held(self, subject: str) -> str:
         held = [each for each in self.names if self.state(each) == "valid"]
         remarks = self.counts.get("remarks", 0)
         more = f"; {remarks} remarks on what is not promised" if remarks else ""
         if idle := [each for each in self.names if self.state(each) == "not exercised"]:
             more += f"; not exercised: {', '.join(idle)}"
-        if self.known_bugs:
-            more += f"; known bugs met: {', '.join(self.known_bugs)}"
-        return f"kept: {', '.join(held) or 'what was looked at'}{more}"
+        return f"kept: {', '.join(held) or 'what was looked at'} ({subject}){more}{self._excused()}"
+
+    def _excused(self) -> str:
+        broken = [each for each in self.names if self.state(each) == KNOWN]
+        which = f", which broke: {', '.join(broken)}" if broken else ""
+        return f"; known bugs met: {', '.join(self.known_bugs)}{which}" if self.known_bugs else ""
 
     def _details(self, guarantee: str) -> dict[str, Any]:
         return {

@@ -164,7 +164,7 @@ def _reused(said: Sequence[_Said], _history: Iterable[Operation]) -> Iterator[st
             yield f"two writes were given revision {first.revision}, {whose}"
 
 
-def _phantom(said: Sequence[_Said], history: Iterable[Operation]) -> Iterator[str]:
+def _garbage(said: Sequence[_Said], history: Iterable[Operation]) -> Iterator[str]:
     for reader in said:
         for key, value in reader.shown.items():
             if value is not None and not any((key, value) in _tried(each) for each in history):
@@ -190,7 +190,7 @@ _RULES: Final[Mapping[str, Sequence[_Rule]]] = {
     TAKEN_TWICE: (_older, _reused),
     TWO_WRITES: (_reused,),
 }
-_OF_A_READ: Final[Sequence[_Rule]] = (_phantom, _early, _lost)
+_OF_A_READ: Final[Sequence[_Rule]] = (_garbage, _early, _lost)
 
 
 def _plainly(explanation: Mapping[str, Any]) -> str:

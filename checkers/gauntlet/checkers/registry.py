@@ -64,7 +64,9 @@ CHECKERS: dict[str, Checker] = {
         check_etcd,
         "Every answer is what the store held at its revision, none is stale, and each write happened once.",
     ),
-    "cluster": Checker(check_cluster, "A term has one leader, and members hold the same data."),
+    "cluster": Checker(
+        check_cluster, "What members say of themselves agrees: terms, hashes, members and alarms."
+    ),
     "auth": Checker(
         check_auth, "Nobody is answered without the right to ask, and nobody refused who has it."
     ),

@@ -22,6 +22,7 @@ QUANTILES = (0.5, 0.9, 0.99, 0.999, 1.0)
 LEAST_SUCCESS = 0.5
 SEEN = "seen"  # in Run.notes: ids of the writes without an answer that the store shows
 OUTAGE_NS = 1_000_000_000  # no operation succeeded for so long: the cluster was out of service
+REST_NS = 250_000_000  # after a call, in which its client is about to ask again
 
 
 class Windows:
@@ -46,6 +47,11 @@ class Windows:
         """Does [start, end] meet any fault?"""
         return bisect_left(self.ends, start) < bisect_right(self.starts, end)
 
+    def within(self, start: float, end: float) -> float:
+        """How much of [start, end] they cover."""
+        met = range(bisect_left(self.ends, start), bisect_right(self.starts, end))
+        return sum(min(end, self.ends[each]) - max(start, self.starts[each]) for each in met)
+
 
 def quantiles(latencies_ns: Sequence[int]) -> dict[str, float]:
     """Latency quantiles in ms by nearest rank; empty for no latencies."""
@@ -56,14 +62,21 @@ def quantiles(latencies_ns: Sequence[int]) -> dict[str, float]:
     return {f"p{100 * q:g}": ordered[min(last, int(q * len(ordered)))] / 1e6 for q in QUANTILES}
 
 
-def _service(succeeded: Sequence[Operation]) -> dict[str, float]:
+def _service(operations: Sequence[Operation]) -> dict[str, float]:
     """What clients got of the whole run: successes a second, the latency that 99 % kept to, and the seconds
-    of all outages together."""
+    of all outages together. While nobody asks there is none."""
+    succeeded = [each for each in operations if each.is_ok]
     ends = sorted(each.return_time_ns or each.call_time_ns for each in succeeded)
     if not ends:
         return {}
     latencies = [(each.return_time_ns or each.call_time_ns) - each.call_time_ns for each in succeeded]
-    gaps = [later - earlier for earlier, later in pairwise([0, *ends])]
+    asked = Windows(
+        [
+            {"start_ns": each.call_time_ns, "end_ns": (each.return_time_ns or each.call_time_ns) + REST_NS}
+            for each in operations
+        ]
+    )
+    gaps = [asked.within(*gap) for gap in pairwise([0, *ends]) if gap[1] - gap[0] >= OUTAGE_NS]
     return {
         "ok_per_second": round(len(ends) / max(ends[-1] / 1e9, 1e-9), 1),
         "p99_ms": round(quantiles(latencies)["p99"], 3),
@@ -125,7 +138,8 @@ def check_stats(run: Run) -> CheckResult:
             for name, by_outcome in sorted(counts.items())
         },
         "latency_ms": {name: quantiles(values) for name, values in sorted(latencies.items())},
-        "service": _service([operation for operation in run.history if operation.is_ok]),
+        "service": _service(run.history),
+        "elections": max(0, len(run.leader_changes) - 1) if run.leader_changes is not None else None,
         "outside_faults": clear,
         "inside_faults": faulty,
         "faults": len(run.faults),

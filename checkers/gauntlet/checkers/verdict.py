@@ -73,10 +73,11 @@ def overall(results: Iterable[CheckResult], required: Container[str] | None = No
 
 def first_explanation(results: Iterable[CheckResult]) -> dict[str, Any] | None:
     """The explanation to show first: of the first check that failed and can name two or more operations that
-    contradict each other; else of the first that can say anything. One operation alone convinces nobody."""
+    contradict each other; else of the first that can say anything. One operation alone convinces nobody.
+    Locks and elections come last: they are made of keys and leases, and show the bugs of those as well."""
     explanations = [
         result.explanation
-        for result in results
+        for result in sorted(results, key=lambda result: result.name in ("lock", "election"))
         if result.verdict is Verdict.INVALID and result.explanation is not None
     ]
     pairs = (found for found in explanations if len(found.get("operations", ())) > 1)

@@ -57,7 +57,7 @@ def read(lines: Iterable[str], format: str, model: str) -> History:
     ValueError for a model that the format has no words for."""
     if format == JSONL:
         history = History(read_operations(lines))
-        return _with_sets(history) if model == "set" else history
+        return history
     if model not in jepsen.VOCABULARIES:
         raise ValueError(f"{FORMATS[format]} has no operations for the model {model}")
     if format == KV and not model.startswith("kv"):
@@ -66,15 +66,6 @@ def read(lines: Iterable[str], format: str, model: str) -> History:
     history = jepsen.read_events(source(lines), *jepsen.VOCABULARIES[model])
     if not history:
         raise HistoryError(f"there is no operation in it ({FORMATS[format]} was expected)")
-    return history
-
-
-def _with_sets(history: History) -> History:
-    """JSON has no sets: a read shows a list. One that shows an element twice stays what it is."""
-    for operation in history:
-        shown = operation.response
-        if operation.call == ("read",) and isinstance(shown, tuple) and len(set(shown)) == len(shown):
-            operation.response = frozenset(shown)
     return history
 
 

@@ -1,6 +1,6 @@
 """A set. Calls: ``("add", element)``, ``("remove", element)`` answered by whether it was there (or by
-nothing), ``("contains", element)`` answered by a bool, ``("read",)`` answered by a frozenset of all
-elements."""
+nothing), ``("contains", element)`` answered by a bool, ``("read",)`` answered by a frozenset or a
+tuple of all elements."""
 
 from __future__ import annotations
 
@@ -17,6 +17,12 @@ Elements = frozenset[Hashable]
 def _element(call: Any) -> Hashable:
     """None for a read of all."""
     return call[1] if len(call) == 2 else None
+
+
+def _seen(operation: Operation) -> object:
+    """JSON has no sets: a read shows a list. One that shows an element twice stays what it is."""
+    shown = operation.response
+    return frozenset(shown) if isinstance(shown, tuple) and len(set(shown)) == len(shown) else shown
 
 
 class Set(Model[Elements]):
@@ -42,7 +48,7 @@ class Set(Model[Elements]):
                     return state
                 return Rejected("membership is the other way round", element in state, operation.response)
             case ("read",):
-                if operation.is_unknown or operation.response == state:
+                if operation.is_unknown or _seen(operation) == state:
                     return state
                 return Rejected("the set holds other elements", state, operation.response)
         raise ValueError(f"not an operation of a set: {operation.call!r}")
@@ -57,8 +63,7 @@ class Set(Model[Elements]):
         return parts
 
     def describe(self, operation: Operation) -> str:
-        if operation.is_ok and isinstance(operation.response, frozenset):
-            seen = operation.response
+        if operation.is_ok and isinstance(seen := _seen(operation), frozenset):
             shown = (
                 f"{len(seen)} elements" if len(seen) > 8 else "{" + ", ".join(sorted(map(repr, seen))) + "}"
             )
@@ -77,7 +82,7 @@ class Set(Model[Elements]):
             call: Any = operation.call
             if id(operation) in reads or _element(call) in gone:
                 continue
-            seen, given = operation.response, operation
+            seen, given = _seen(operation), operation
             if call == ("read",) and isinstance(seen, frozenset) and seen & gone:
                 given = replace(operation, response=seen - gone)
             staying.append((operation, given))

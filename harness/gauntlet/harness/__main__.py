@@ -22,9 +22,6 @@ def main() -> None:
     if sys.argv[1:2] == ["ctl"]:  # scripts call it in loops: it does not wait for the other commands to load
         sys.exit(run_ctl(sys.argv[2:]))
     answer(leave())
-    sys.path.append(
-        ""
-    )  # --workload module:Class is looked for where one stands; last, so that it hides nothing
     from gauntlet.harness.cli import call
 
     code = call(sys.argv[1:])

@@ -173,6 +173,7 @@ def _defaults_of_the_project(context: click.Context, _param: click.Parameter, ig
     help="For endpoints: cacert, cert, key, user and password as TOML. Else from ETCDCTL_CACERT and so on.",
 )
 @load(
+    "-w",
     "--workload",
     metavar="NAME",
     default=_DEFAULT.workload,
@@ -339,7 +340,7 @@ def init(**values: Any) -> int:
 @cluster("--nodes", metavar="N", type=int, help="Members of the cluster.")
 @cluster("--flag", "flags", metavar="FLAG", multiple=True, help="One more flag for members. Repeatable.")
 @cluster("--env", metavar="NAME=VALUE", multiple=True, help="One more variable for members. Repeatable.")
-@load("--workload", metavar="NAME", help="What clients do.", **_offered(completion.workloads))
+@load("-w", "--workload", metavar="NAME", help="What clients do.", **_offered(completion.workloads))
 @load("--duration", metavar="SECONDS", type=float, help="How long the load of a run lasts.")
 @load("--rate", metavar="N", type=float, help="Steps a second at the most.")
 @load("--clients", metavar="N", type=int, help="Clients, spread evenly over the members.")
@@ -383,6 +384,7 @@ def hunt(**values: Any) -> int:
 @cluster("--flag", "flags", metavar="FLAG", multiple=True, help="One more flag for members. Repeatable.")
 @cluster("--env", metavar="NAME=VALUE", multiple=True, help="One more variable for members. Repeatable.")
 @load(
+    "-w",
     "--workload",
     metavar="NAME",
     default=SIMULATED.workload,

@@ -47,11 +47,13 @@ def body(result: RunResult, width: int | None) -> Iterator[str]:
     if numbers.get("failed") and result.verdict is Verdict.VALID:
         yield _row("", FAILURES, width)
     by_kind = {kind: sum(each.values()) for kind, each in results["stats"].get("counts", {}).items()}
-    if by_kind and result.verdict is Verdict.VALID:
+    if by_kind and result.verdict is not Verdict.INVALID:
         kinds = sorted(by_kind, key=lambda kind: -by_kind[kind])
         yield _row("calls", ", ".join(f"{kind} {by_kind[kind]:,}" for kind in kinds), width)
     if outage := results["stats"].get("service", {}).get("outage_seconds"):
         yield _row("no service", f"{outage:.1f} s, in gaps of a second or more", width)
+    if elections := results["stats"].get("elections"):
+        yield _row("elections", f"{elections} of a new leader among the members", width)
     under = ", ".join(f"{name} {count}" for name, count in results["faults"]["by_name"].items())
     if under:
         yield _row("under", under, width)

@@ -85,6 +85,13 @@ def judge(directory: RunDirectory, tell: Tell = quietly, strict: bool | None = N
     # Nobody administers somebody else's cluster.
     found = [each for each in found if each.exercised or each.name not in set(Maintenance.checks) - {*asked}]
     members = directory.read_members()
+    if members.get("nothing_answered"):
+        stats = next(each for each in found if each.name == "stats")
+        if stats.verdict is Verdict.VALID:
+            stats.verdict, stats.summary = (
+                Verdict.UNKNOWN,
+                f"no call of the workload {plan.workload} succeeded",
+            )
     interrupted = stored.get("state") == INTERRUPTED
     left_out = (stored.get("schedule") or {}).get("refused") or {}
     faults = {**summarize_faults(directory.faults()), "left_out": left_out}
@@ -140,7 +147,9 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
     stored = directory.read_plan()
     plan = Plan.from_json(stored)
     if not (plan.strict if strict is None else strict):
-        run.known = recognise(known_to(plan, (stored.get("versions") or {}).get("members") or {}))
+        bugs = known_to(plan, (stored.get("versions") or {}).get("members") or {})
+        # What looks like a bug whose requests were never sent is another one.
+        run.known = recognise(bug for bug in bugs if plan.strict or bug.asks is None)
     run.leader_changes = directory.leader_changes()
     run.direct = not without_proxy(plan.target).startswith("endpoints:")
     return run
@@ -165,8 +174,14 @@ def check_faults(faults: Mapping[str, Any], members: Mapping[str, Any]) -> Check
     summary = (
         f"{faults['took_effect']} of {faults['total']} faults took effect" if faults["total"] else "none"
     )
+    if refused := {each["name"]: each["reason"] for each in faults.get("refused", ())}:
+        summary += f"; refused: {', '.join(f'{name} ({why})' for name, why in refused.items())}"
     if faults.get("left_out"):
-        summary += f"; left out: {', '.join(faults['left_out'])}"
+        by_reason: dict[str, list[str]] = {}
+        for name, why in faults["left_out"].items():
+            by_reason.setdefault(why.removeprefix(f"{name} "), []).append(name)
+        groups = (f"{', '.join(names)} ({why})" for why, names in by_reason.items())
+        summary += f"; left out: {', '.join(groups)}"
     return CheckResult("faults", Verdict.VALID, summary, dict(faults))
 
 

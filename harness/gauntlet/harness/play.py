@@ -15,8 +15,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AsyncExitStack
+from functools import partial
 from typing import Any
 
 from gauntlet.api.errors import RpcError
@@ -78,6 +79,7 @@ class Play:
             "hashes": None,
         }
         self._loading = True
+        self._of_workload: list[Client] = []  # not the harness's own, nor the administrator's
 
     async def run(self) -> None:
         """Stopped when it was asked to stop, with everything healed and written down so far."""
@@ -112,6 +114,7 @@ class Play:
             context = FaultContext(self.target, leader.current, clients.connect)
             try:
                 await self._load(workloads, context, watch)
+                self.members["nothing_answered"] = not any(client.answered for client in self._of_workload)
                 await self._recover()
                 await self._let_leases_expire(workloads)
                 self._phase("reading every key on every member")
@@ -155,12 +158,22 @@ class Play:
         settings = settings_of(self.plan)
         shared: dict[type[Workload], dict[str, Any]] = {kind: {} for kind in kinds}
         found = []
+
+        def noted(connect: Callable[[str], Client], kind: type[Workload], member: str) -> Client:
+            client = connect(member)
+            if kind is not Maintenance:
+                self._of_workload.append(client)
+            return client
+
         for number, kind in enumerate(kinds):
-            etcd = clients.connect(members[number % len(members)])
+            connect, by_gateway = (
+                partial(noted, each, kind) for each in (clients.connect, clients.by_gateway)
+            )
+            etcd = connect(members[number % len(members)])
             etcd.only = frozenset(filter(None, self.plan.calls.split(",")))
             place = Place(
-                *(etcd.number, members, clients.connect, shared[kind], list(self.target.spares.values())),
-                gateway=None if self.target.gateway is None else clients.by_gateway,
+                *(etcd.number, members, connect, shared[kind], list(self.target.spares.values())),
+                gateway=None if self.target.gateway is None else by_gateway,
             )
             found.append(kind(etcd, settings, place))
         return found

@@ -36,7 +36,7 @@ def test_verdicts_and_words(tmp_path: Path, capsys: pytest.CaptureFixture[str]) 
     assert "a key-value history of the Go checker porcupine" in said
     assert command.main([bad, "--model", "kv"]) == 1
     said = capsys.readouterr().out
-    assert "phantom write" in said
+    assert "garbage read" in said
     assert "line 3 to line 4  client 1  get('a') -> '2'" in said
     assert command.main([bad, "--model", "kv", "--json", "--jobs", "2"]) == 1
     assert json.loads(capsys.readouterr().out)["explanation"]["operations"] == [1]

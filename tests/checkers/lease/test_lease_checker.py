@@ -330,3 +330,25 @@ def test_a_change_of_members_is_named_where_a_lease_lives_too_long() -> None:
 def test_a_wrong_answer_from_memory_accuses_no_right_one(lines: list[Any], label: str) -> None:
     """As a leader gives it that has not carried out yet what another member has answered."""
     assert judged(lines).details["labels"] == {label: 1}
+
+
+def test_a_keep_alive_tells_the_ttl_of_the_grant_and_excuses_nothing_by_another() -> None:
+    assert broken(judged([grant(0), keep(1, ttl=5000)])) == ["ttl"]
+    assert broken(judged([grant(0), put(0.2), keep(1, ttl=4), present(600)])) == ["ends", "ttl"]
+
+
+def test_near_a_fault_a_keep_alive_after_the_end_proves_nothing() -> None:
+    fault = {"start_ns": 0, "end_ns": SECOND // 2}
+    assert not broken(judged([grant(0), revoke(1), keep(2), put(3, error=GONE)], faults=[fault]))
+
+
+def test_the_lock_and_election_services_write_the_keys_that_they_are_named() -> None:
+    unlock = call("Lock/Unlock", 1, {"key": "k"}, answer(3))
+    assert not broken(judged([grant(0), put(0.2), unlock, absent(2)]))
+    proclaim = call("Election/Proclaim", 1, {"leader": {"key": "k", "lease": 7}}, answer(3))
+    assert not broken(judged([grant(0), proclaim, left(2, 3, keys=["k"])]))
+
+
+def test_a_slow_grant_may_come_after_a_whole_life_of_its_id() -> None:
+    slow = grant(0, ttl=60) | {"return_ns": 5 * SECOND, "client": "slow"}
+    assert not broken(judged([slow, grant(1, ttl=2)]))

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from gauntlet.checkers.election.check import judge_elections
 from gauntlet.checkers.lock.check import judge_locks
-from gauntlet.checkers.lock.holds import World
+from gauntlet.checkers.lock.holds import Context
 from gauntlet.checkers.verdict import CheckResult
 from porcupine.history import Operation
 from porcupine.search import Verdict
@@ -23,11 +23,11 @@ def broken(result: CheckResult) -> list[str]:
 
 
 def locks_of(made: tuple[list[Operation], list[Operation]]) -> CheckResult:
-    return judge_locks(made[0], World(made[1], leader_changes=()))
+    return judge_locks(made[0], Context(made[1], leader_changes=()))
 
 
 def elections_of(made: tuple[list[Operation], list[Operation]]) -> CheckResult:
-    return judge_elections(made[0], World(made[1], leader_changes=()))
+    return judge_elections(made[0], Context(made[1], leader_changes=()))
 
 
 LOCKS: dict[str, Make] = {
@@ -134,17 +134,17 @@ def test_an_overlap_after_the_lease_ended_is_a_remark(lines: Any, parse: Any) ->
 
 def test_an_overlap_of_holders_with_unknown_leases_is_not_decided(lines: Any, parse: Any) -> None:
     made = parse([lines.lock(1, 0.2, 2, 2), lines.unlock(1, 5, 6), lines.lock(2, 1, 3, 5)])
-    result = judge_locks(made[0], World(made[1]))
+    result = judge_locks(made[0], Context(made[1]))
     assert result.verdict is Verdict.UNKNOWN
     assert result.details["guarantees"]["exclusion"]["state"] == "not proven"
 
 
 def test_without_locks_there_is_nothing_to_check(lines: Any, parse: Any) -> None:
     made = parse([lines.grant(1)])
-    result = judge_locks(made[0], World(made[1]))
+    result = judge_locks(made[0], Context(made[1]))
     assert result.verdict is Verdict.UNKNOWN
     assert "nothing to check" in result.summary
-    assert judge_elections(made[0], World(made[1])).verdict is Verdict.UNKNOWN
+    assert judge_elections(made[0], Context(made[1])).verdict is Verdict.UNKNOWN
 
 
 ELECTIONS: dict[str, Make] = {

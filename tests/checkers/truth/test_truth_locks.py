@@ -140,7 +140,7 @@ def _long(lines: list[Message]) -> set[int]:
     return {line["response"]["ID"] for line in grants if line["request"]["TTL"] == 600}
 
 
-def _tenures(lines: list[Message], take: str, leave: str) -> list[tuple[Message, Message]]:
+def _holds(lines: list[Message], take: str, leave: str) -> list[tuple[Message, Message]]:
     """(what acquired, what let go) of those with a long lease, in turn. Letting go without an answer may
     still take away a key that its client has later."""
     lost = {line["client"] for line in lines if line["rpc"] == leave and line["outcome"] == "unknown"}
@@ -164,7 +164,7 @@ def _too_early(lines: list[Message], rng: random.Random, take: str, leave: str) 
     """One is told that it holds before the one before it has let go."""
     pairs = [
         (first, second)
-        for first, second in pairwise(_tenures(lines, take, leave))
+        for first, second in pairwise(_holds(lines, take, leave))
         if first[0]["request"]["lease"] != second[0]["request"]["lease"]
         and first[0]["return_ns"] + 2 < first[1]["call_ns"]
         and second[0]["call_ns"] < first[1]["call_ns"]
@@ -199,7 +199,7 @@ def _writes(lines: list[Message]) -> list[Message]:
 def a_holder_refused(rng: random.Random, lines: list[Message]) -> bool:
     writes = [
         write
-        for taken, left in _tenures(lines, "Lock/Lock", "Lock/Unlock")
+        for taken, left in _holds(lines, "Lock/Lock", "Lock/Unlock")
         for write in _writes(lines)
         if write["client"] == taken["client"] and taken["return_ns"] <= write["call_ns"] <= left["call_ns"]
     ]

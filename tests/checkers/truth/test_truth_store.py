@@ -243,6 +243,7 @@ ALTERATIONS: list[Alteration] = [
 
 def test_with_one_thing_altered_it_is_not() -> None:
     done: Counter[str] = Counter()
+    undecided = 0
     for seed in SEEDS:
         rng = random.Random(f"{seed}:altered")
         alter = ALTERATIONS[seed % len(ALTERATIONS)]
@@ -252,4 +253,6 @@ def test_with_one_thing_altered_it_is_not() -> None:
             verdict, results = judged(lines)
             assert verdict is not Verdict.VALID, f"seed {seed}, {alter.__name__}\n{told(results)}"
             done[alter.__name__] += 1
+            undecided += verdict is Verdict.UNKNOWN
     assert len(done) == len(ALTERATIONS), done
+    assert undecided <= done.total() / 50

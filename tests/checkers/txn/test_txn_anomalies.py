@@ -81,7 +81,7 @@ CASES: dict[str, tuple[set[str], set[str], list[str]]] = {
         {"read-uncommitted"},
         ["1 0-9: ax1", "2 20-29: rx1,1"],
     ),
-    "an element of nobody": ({"phantom-value"}, {"read-uncommitted"}, ["1 0-9: ax1", "2 0-9: rx1,7"]),
+    "an element of nobody": ({"garbage-read"}, {"read-uncommitted"}, ["1 0-9: ax1", "2 0-9: rx1,7"]),
     "an append upon a failed one": (
         {"dirty-update", "G1a"},
         {"read-committed"},
@@ -155,7 +155,7 @@ CASES: dict[str, tuple[set[str], set[str], list[str]]] = {
         {"read-uncommitted"},
         ["1 0-9: rx2; wx1", "2 0-9: rx1; wx2"],
     ),
-    "registers: a value of nobody": ({"phantom-value"}, {"read-uncommitted"}, ["1 0-9: rx7"]),
+    "registers: a value of nobody": ({"garbage-read"}, {"read-uncommitted"}, ["1 0-9: rx7"]),
     "registers: stale read": (
         {"G-single-realtime"},
         {"strong-snapshot-isolation"},

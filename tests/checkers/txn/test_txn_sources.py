@@ -35,7 +35,7 @@ EDN = """
         ("nil", "[1]", None),
         ("[1]", "nil", "G-single-realtime"),
         ("nil", "[1 2]", "G1a"),
-        ("[]", "[1 7]", "phantom-value"),
+        ("[]", "[1 7]", "garbage-read"),
     ],
 )
 def test_jepsen_histories(seen: str, later: str, anomaly: str | None) -> None:
@@ -177,7 +177,7 @@ def test_a_value_that_lies_is_refuted_by_both() -> None:
                 each[2] = [*each[2][:-1], 1000]
         result = judge(records)
         assert result.verdict is Verdict.INVALID
-        assert "phantom-value" in result.details["by_value"]["anomalies"]
+        assert "garbage-read" in result.details["by_value"]["anomalies"]
 
 
 @pytest.mark.parametrize(

@@ -447,3 +447,8 @@ def test_without_a_history_most_lost_events_are_seen(world: Callable[..., Any]) 
         caught += judge_watchers(made.watchers, compactions=[]).verdict is Verdict.INVALID
     assert done >= 20
     assert caught >= 0.8 * done, f"{caught} of {done}"
+
+
+def test_two_different_events_of_one_key_and_revision_are_a_verdict() -> None:
+    twice = watch(created(1), events(A2, {"type": "DELETE", "kv": {"key": "a", "mod_revision": 2}}))
+    assert judge_watchers(twice).verdict is Verdict.INVALID

@@ -14,6 +14,7 @@ from gauntlet.workloads.client import Client
 from gauntlet.workloads.workload import Swarm, Workload, beside, step
 
 USERS: Final = ("ann", "ben", "cleo")
+FORGETFUL: Final = "dora"  # does nothing but get new passwords
 ROLES: Final = ("reader", "writer", "keeper")
 # Any file does as the secret. This one is the same on every machine, and in every container.
 SIGNED_TOKENS: Final = "--auth-token=jwt,sign-method=HS256,priv-key=/proc/sys/kernel/ostype"
@@ -42,7 +43,7 @@ class Auth(Workload):
         if self.is_root:
             for role in ROLES:
                 await self.make("RoleAdd", pb.AuthRoleAddRequest(name=role))
-            for user in USERS:
+            for user in (*USERS, FORGETFUL):
                 await self.make("UserAdd", pb.AuthUserAddRequest(name=user, password=user))
             self.place.shared["ready"] = True
         else:
@@ -120,6 +121,15 @@ class Auth(Workload):
             "UserChangePassword", pb.AuthUserChangePasswordRequest(name=user, password=user)
         )
 
+    @step(1)
+    async def change_a_password(self) -> None:
+        """Another member is asked at once, with this password or another."""
+        self.only(root=True)
+        new, tried = (self.pick("one", "two", FORGETFUL) for _ in range(2))
+        change = pb.AuthUserChangePasswordRequest(name=FORGETFUL, password=new)
+        await self.administer("UserChangePassword", change)
+        await self.elsewhere.call("Auth/Authenticate", pb.AuthenticateRequest(name=FORGETFUL, password=tried))
+
     @step(0.5)
     async def come_and_go(self) -> None:
         """Users and roles that nobody needs."""
@@ -158,7 +168,8 @@ class Auth(Workload):
     async def try_passwords(self) -> None:
         """As somebody who knows none for certain."""
         self.only(root=False)
-        request = pb.AuthenticateRequest(name=self.pick("guest", "visitor"), password=self.pick("one", "two"))
+        name = self.pick("guest", "visitor", FORGETFUL, *USERS)
+        request = pb.AuthenticateRequest(name=name, password=self.pick("one", "two"))
         await self.etcd.call("Auth/Authenticate", request)
 
     @step(6)

@@ -103,6 +103,7 @@ class Client:
         self.member = member
         self.timeout = timeout
         self.by_gateway = False  # does the connection send unary calls as JSON?
+        self.answered = 0  # calls without an error, and messages of streams
         self.user = ""  # who it is logged in as
         self.only: frozenset[str] = frozenset()  # the kinds of calls that it may make; empty: all
         self._password = ""
@@ -144,6 +145,7 @@ class Client:
             line["return_ns"] = history.now()
             line["outcome"] = "ok"
             line["response"] = plain(answer)
+            self.answered += rpc != "Auth/Authenticate"
         except RpcError as error:
             line["return_ns"] = history.now()
             if error.definite:
@@ -407,6 +409,7 @@ class Stream:
     """A streaming call, each of its messages a line of the history."""
 
     def __init__(self, client: Client, rpc: str, history: History) -> None:
+        self._client = client
         self._history = history
         self._raw: RawStream | None = None
         self._broken: RpcError | None = None  # why a send failed, until an end is written
@@ -453,6 +456,7 @@ class Stream:
             self._write("ended", {"code": "OK", "message": ""})
         else:
             self._write("response", plain(answer))
+            self._client.answered += 1
         return answer
 
     async def close(self) -> None:
@@ -506,6 +510,8 @@ _RESULTS: Final = {
 
 def compare(key: Data, target: str, result: str, value: Data | int, range_end: Data = b"") -> pb.Compare:
     """`compare("a", "mod", "=", 5)`: target version, create, mod, value or lease; result =, !=, > or <."""
+    if target not in _TARGETS or result not in _RESULTS:
+        raise ValueError(f"compare takes one of {', '.join(_TARGETS)} and one of {', '.join(_RESULTS)}")
     number, field = _TARGETS[target]
     operand: Any = value if isinstance(value, int) else data(value)
     return pb.Compare(

@@ -169,16 +169,26 @@ def _by_gateway(*labels: str) -> Shows:
     )
 
 
+LAG: Final = 2_000_000_000  # ns by which a leader that serves may be behind in carrying entries out
+
+
+def _soon_after(operations: Sequence[Operation], first: tuple[type, ...], asked: tuple[type, ...]) -> bool:
+    """Was the second of them asked while a leader may not have carried out the first?"""
+    if len(operations) != 2 or not (
+        isinstance(operations[0].call, first) and isinstance(operations[1].call, asked)
+    ):
+        return False
+    return operations[1].call_time_ns - (operations[0].return_time_ns or 0) < LAG
+
+
 def _renewed_too_late(finding: Finding, operations: Sequence[Operation]) -> bool:
-    return finding.label == "lease came back" and isinstance(operations[-1].call, c.KeepAlive)
+    return finding.label == "lease came back" and _soon_after(operations, (object,), (c.KeepAlive,))
 
 
 def _before_the_leader_knew(finding: Finding, operations: Sequence[Operation]) -> bool:
     """It answered of a lease without the grant or the end that another member had told of."""
-    if not operations or not isinstance(operations[-1].call, (c.KeepAlive, c.TimeToLive)):
-        return False
-    granted = isinstance(operations[0].call, c.Grant)
-    return finding.label == "lease came back" or (finding.label == "lease ended early" and granted)
+    first = {"lease came back": (object,), "lease ended early": (c.Grant,)}.get(finding.label, ())
+    return _soon_after(operations, first, (c.KeepAlive, c.TimeToLive))
 
 
 def _without_the_right(inner: bool) -> Shows:
@@ -216,13 +226,13 @@ KNOWN_BUGS: Final = (
         "CVE-2023-32082",
         "any user is told the keys of a lease",
         {"3.4": (0, 25), "3.5": (0, 8)},
-        _label("told keys of a lease without the right"),
+        _label("told keys of a lease without the right", "told a new key of a lease without the right"),
     ),
     KnownBug(
         "keys of a lease",
         "a user is told keys of a lease that were attached after the member had checked who may read them",
         {"3.4": (26, None), **NEWEST, "3.5": (9, None)},
-        _label("told keys of a lease without the right"),
+        _label("told a new key of a lease without the right"),
     ),
     KnownBug(
         "etcd#21694",
@@ -299,6 +309,12 @@ KNOWN_BUGS: Final = (
         "inner txns put keys although the store is out of space",
         {"3.4": (0, None), "3.5": (0, 32), "3.6": (0, 13), "3.7": (0, 0)},
         _label("inner txn put a key without space"),
+    ),
+    KnownBug(
+        "alarm lowered with another",
+        "when the alarm CORRUPT is lowered, writes are taken again although NOSPACE is still on",
+        {"3.4": (0, None), "3.5": (0, None)},
+        _label("write without space after another alarm was lowered"),
     ),
     KnownBug(
         "etcd#14758",
@@ -415,7 +431,7 @@ KNOWN_BUGS: Final = (
         "hash without keys",
         "the hash of a store without keys changes while it is compacted: members call each other corrupt",
         NEWEST,
-        _label("hash of a store without keys changed", "member calls its store corrupt"),
+        _label("hash of a store without keys changed", "member calls a store without keys corrupt"),
     ),
 )
 

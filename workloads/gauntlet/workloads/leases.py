@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from gauntlet.workloads.client import Client
 from gauntlet.workloads.workload import Workload, step, together
 
 
@@ -29,8 +28,10 @@ class Lease(Workload):
     async def use_at_once(self, lease: int) -> None:
         """Sessions renew through any member, and that may not know yet what this one has answered."""
         if self.swarm.share("use leases at once", (0.0, 1.0, 1.0)):
-            ask = self.pick(Client.renew, Client.renew, Client.time_to_live)
-            await together(ask(etcd, lease) for etcd in self.everywhere)
+            asks = self.one_in(3)
+            await together(
+                etcd.time_to_live(lease) if asks else etcd.renew(lease) for etcd in self.everywhere
+            )
 
     @step(8)
     async def put(self) -> None:

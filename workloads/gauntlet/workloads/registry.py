@@ -54,9 +54,12 @@ def find(name: str) -> Sequence[type[Workload]]:
         return [known[name]]
     if ":" in name:
         try:
-            return [imported("workload", name, Workload)]
+            kind = imported("workload", name, Workload)
         except ValueError as error:
             raise UnknownWorkload(str(error)) from error
+        if (mistake := kind.mistake()) is not None:
+            raise UnknownWorkload(f"workload {name}: {mistake}")
+        return [kind]
     raise UnknownWorkload(unknown("workload", name, sorted([*known, MIXED]), "gauntlet workloads"))
 
 

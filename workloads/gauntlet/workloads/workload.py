@@ -21,11 +21,12 @@ judge nothing. An `RpcError` may leave a step: the client rests for a moment and
 from __future__ import annotations
 
 import asyncio
+import inspect
 import random
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import cache
-from typing import Any, ClassVar, Final, Protocol, TypeVar
+from typing import Any, ClassVar, Final, Protocol, TypeVar, cast
 
 from gauntlet.api.errors import RpcError
 from gauntlet.workloads.client import Avoided, Client
@@ -161,6 +162,28 @@ class Workload:
     def name(cls) -> str:
         """The name in plans and reports: the class name in lower case."""
         return cls.__name__.lower()
+
+    @classmethod
+    def mistake(cls) -> str | None:
+        """What is wrong with the class, if that can be told before a cluster is started."""
+        steps = _marked(cls, "weight")
+        if not steps:
+            return "it has no method that is marked with @step(WEIGHT)"
+        if isinstance(cast(object, cls.checks), str):
+            return f'checks is a text; write ("{cls.checks}",)'
+        wanted = [
+            *((method, ("self",)) for method in (*steps, cls.begin)),
+            *((method, ("self", "etcd")) for method in (*_marked(cls, "beside"), cls.finish)),
+            (cls.__init__, ("self", "etcd", "settings", "place")),
+        ]
+        for method, parameters in wanted:
+            if method is not cls.__init__ and not inspect.iscoroutinefunction(method):
+                return f"{method.__name__} must be an `async def`"
+            try:
+                inspect.signature(method).bind(*parameters)
+            except TypeError:
+                return f"{method.__name__} must take ({', '.join(parameters)})"
+        return None
 
     @classmethod
     def about(cls) -> str:

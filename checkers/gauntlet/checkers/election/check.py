@@ -27,7 +27,7 @@ from gauntlet.checkers.etcd.expected import agrees
 from gauntlet.checkers.etcd.known import Known
 from gauntlet.checkers.guarantees import Tally
 from gauntlet.checkers.history import Run
-from gauntlet.checkers.lock.holds import Holders, World, fail, holder_at
+from gauntlet.checkers.lock.holds import Context, Holders, fail, holder_at
 from gauntlet.checkers.lock.records import (
     Campaign,
     Done,
@@ -60,7 +60,7 @@ GUARANTEES = (
 
 
 @dataclass(slots=True)
-class _Sight:
+class _Observation:
     """The key created at `token` led at some revision from `low` to `high`."""
 
     operation: Operation
@@ -69,23 +69,23 @@ class _Sight:
     high: int
 
 
-def judge_elections(calls: Sequence[Operation], world: World) -> CheckResult:
+def judge_elections(calls: Sequence[Operation], context: Context) -> CheckResult:
     """calls: of `lock.records`."""
     tally = Tally(GUARANTEES)
     kinds = (Campaign, Proclaim, Resign, Leader, Observe)
     ours = [each for each in calls if isinstance(each.call, kinds)]
-    holders, _ = Holders.judged(ours, tally, world)
+    holders, _ = Holders.judged(ours, tally, context)
     names: dict[bytes, list[Operation]] = {}
     for operation in ours:
         if operation.is_ok:
             names.setdefault(name_of(operation), []).append(operation)
-        elif world.known is not None:
-            _refusal(operation, world.known, tally)
+        elif context.known is not None:
+            _refusal(operation, context.known, tally)
     for group in names.values():
         _Election(group, tally).judge()
-        if world.known is not None:
+        if context.known is not None:
             for operation in group:
-                _leader(operation, world.known, tally)
+                _leader(operation, context.known, tally)
     details = {
         "elected": len(holders.held),
         "elections": len(names),
@@ -94,7 +94,7 @@ def judge_elections(calls: Sequence[Operation], world: World) -> CheckResult:
         "resigned": sum(isinstance(each.call, Resign) and each.is_ok for each in ours),
     }
     nothing = None if any(each.is_ok for each in ours) else "no election was held: there is nothing to check"
-    return tally.result(NAME, f"{len(holders.held)} leaders", details, world.faults, nothing)
+    return tally.result(NAME, f"{len(holders.held)} leaders", details, context.faults, nothing)
 
 
 class _Election:
@@ -103,13 +103,13 @@ class _Election:
     def __init__(self, group: Sequence[Operation], tally: Tally) -> None:
         self.group = group
         self.tally = tally
-        self.sights = [found for each in group if (found := _sight(each)) is not None]
-        self.by_high = sorted(self.sights, key=lambda each: each.high)
+        self.observations = [found for each in group if (found := _observation(each)) is not None]
+        self.by_high = sorted(self.observations, key=lambda each: each.high)
         self.highs = [each.high for each in self.by_high]
-        self.youngest: list[_Sight] = []
-        for sight in self.by_high:
-            best = self.youngest[-1] if self.youngest else sight
-            self.youngest.append(sight if sight.token > best.token else best)
+        self.youngest: list[_Observation] = []
+        for observation in self.by_high:
+            best = self.youngest[-1] if self.youngest else observation
+            self.youngest.append(observation if observation.token > best.token else best)
 
     def judge(self) -> None:
         self._one_leader()
@@ -118,36 +118,44 @@ class _Election:
         self._resign()
         self._proclaim()
 
-    def _younger_before(self, revision: int, token: int) -> _Sight | None:
+    def _younger_before(self, revision: int, token: int) -> _Observation | None:
         """One that showed, for a revision before this one, a leader with a younger key."""
         place = bisect_left(self.highs, revision)
         found = self.youngest[place - 1] if place else None
         return found if found is not None and found.token > token else None
 
     def _one_leader(self) -> None:
-        at: dict[int, _Sight] = {}
-        for sight in self.sights:
-            if sight.low != sight.high:
+        at: dict[int, _Observation] = {}
+        for observation in self.observations:
+            if observation.low != observation.high:
                 continue
             self.tally.saw("one_leader")
-            other = at.setdefault(sight.low, sight)
-            if other.token != sight.token:
+            other = at.setdefault(observation.low, observation)
+            if other.token != observation.token:
                 text = (
-                    f"At revision {sight.low} there were two leaders, by {words(other.operation)} and by "
-                    f"{words(sight.operation)}."
+                    f"At revision {observation.low} there were two leaders, by {words(other.operation)} "
+                    f"and by {words(observation.operation)}."
                 )
-                fail(self.tally, "one_leader", "two leaders", text, other.operation, sight.operation)
+                fail(self.tally, "one_leader", "two leaders", text, other.operation, observation.operation)
 
     def _order(self) -> None:
-        for sight in self.sights:
+        for observation in self.observations:
             self.tally.saw("order")
-            other = self._younger_before(sight.low, sight.token)
+            other = self._younger_before(observation.low, observation.token)
             if other is not None:
                 text = (
                     f"{words(other.operation)} showed a leader at revision {other.high}, and "
-                    f"{words(sight.operation)} a leader with an older key at revision {sight.low}."
+                    f"{words(observation.operation)} a leader with an older key at revision "
+                    f"{observation.low}."
                 )
-                fail(self.tally, "order", "an older key led later", text, other.operation, sight.operation)
+                fail(
+                    self.tally,
+                    "order",
+                    "an older key led later",
+                    text,
+                    other.operation,
+                    observation.operation,
+                )
 
     def _observe(self) -> None:
         last: dict[str, Operation] = {}
@@ -170,11 +178,13 @@ class _Election:
                 if answer.revision is not None and (first is None or _revision(first) > answer.revision):
                     gone[call.token] = operation
         self.tally.saw("resign", len(gone))
-        for sight in self.sights:
-            resigned = gone.get(sight.token)
-            if resigned is not None and sight.low >= _revision(resigned):
-                text = f"{words(sight.operation)} showed a leader that had resigned by {words(resigned)}."
-                fail(self.tally, "resign", "led after resigning", text, resigned, sight.operation)
+        for observation in self.observations:
+            resigned = gone.get(observation.token)
+            if resigned is not None and observation.low >= _revision(resigned):
+                text = (
+                    f"{words(observation.operation)} showed a leader that had resigned by {words(resigned)}."
+                )
+                fail(self.tally, "resign", "led after resigning", text, resigned, observation.operation)
         for operation in self.group:
             call = operation.call
             resigned = gone.get(call.token or 0) if isinstance(call, Proclaim) else None
@@ -242,12 +252,12 @@ def _refusal(operation: Operation, known: Known, tally: Tally) -> None:
         fail(tally, "leader", "leader denied", text, operation)
 
 
-def _sight(operation: Operation) -> _Sight | None:
+def _observation(operation: Operation) -> _Observation | None:
     answer = operation.response
     if not isinstance(answer, Seen) or answer.revision is None or answer.kv.create_revision is None:
         return None
     low = answer.revision if isinstance(operation.call, Leader) else answer.kv.mod_revision
-    return _Sight(operation, answer.kv.create_revision, low or 0, answer.revision)
+    return _Observation(operation, answer.kv.create_revision, low or 0, answer.revision)
 
 
 def _place(operation: Operation) -> tuple[int, int]:
@@ -264,4 +274,6 @@ def check_elections(run: Run) -> CheckResult:
     """The run's elections."""
     known = watched_store(run)
     found = recipes(run, None if known is None else known.store)
-    return judge_elections(found, World(run.history if found else (), known, run.faults, run.leader_changes))
+    return judge_elections(
+        found, Context(run.history if found else (), known, run.faults, run.leader_changes)
+    )

@@ -25,8 +25,8 @@ from typing import Any, Final
 
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.expected import Difference, agrees, carry_out, check
+from gauntlet.checkers.etcd.observations import puts
 from gauntlet.checkers.etcd.shown import Shown
-from gauntlet.checkers.etcd.sights import puts
 from gauntlet.checkers.etcd.versions import Change, Store, View, within
 from gauntlet.checkers.etcd.words import STALE_ANSWER, TAKEN_TWICE, TWO_WRITES, gap, operation_words, text
 from gauntlet.checkers.guarantees import Finding, Tally, seconds
@@ -231,7 +231,7 @@ class Answers:
         for put in puts(call):
             if put.ignore_value or put.ignore_lease:
                 there = self.store.get(put.key, last) is not None
-                if not there or any(_may_delete(each, put.key) for each in self.operations):
+                if not there or any(_may_take_away(each, put.key) for each in self.operations):
                     return high
         return min(high, last)
 
@@ -363,20 +363,21 @@ class Owners:
         return list(owners.values())
 
 
-def _may_delete(operation: Operation, key: bytes) -> bool:
+def _may_take_away(operation: Operation, key: bytes) -> bool:
     """Could it take the key away without anybody being told? By the end of a lease, or without an answer."""
     if isinstance(operation.call, c.Grant) or recipe(operation.call) is not None:
         return True
-    return operation.is_unknown and _deletes(operation.call, key)
+    return operation.is_unknown and may_delete(operation.call, key)
 
 
-def _deletes(call: Any, key: bytes) -> bool:
+def may_delete(call: Any, key: bytes) -> bool:
+    """Does any way of the call delete the key?"""
     if isinstance(call, c.Delete):
         return within(key, call.key, call.end)
     if not isinstance(call, c.Txn):
         return False
     ways = (*call.success, *call.failure) if call.compare else call.success
-    return any(_deletes(each, key) for each in ways)
+    return any(may_delete(each, key) for each in ways)
 
 
 def _untold(operation: Operation) -> bool:

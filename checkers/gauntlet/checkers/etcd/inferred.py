@@ -29,9 +29,17 @@ from typing import Any, Final
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.answers import recipe
 from gauntlet.checkers.etcd.expected import agrees, carry_out, check
+from gauntlet.checkers.etcd.observations import (
+    Observation,
+    as_answered,
+    concerned,
+    named,
+    observations,
+    puts,
+    written_by,
+)
 from gauntlet.checkers.etcd.possible import Done, Possible, Write, after, anything
 from gauntlet.checkers.etcd.shown import Shown
-from gauntlet.checkers.etcd.sights import Sight, as_answered, concerned, named, puts, sights, written_by
 from gauntlet.checkers.etcd.versions import Change, Store, View
 from gauntlet.checkers.etcd.words import TWO_WRITES
 from gauntlet.checkers.guarantees import Finding
@@ -128,7 +136,7 @@ class Inference:
         if not self.store.whole:
             looked_at.update(key for each in calls for key in named(each))
         self._names = names = sorted(looked_at)
-        self._sights: dict[bytes, list[Sight]] = {key: [] for key in names}
+        self._observations: dict[bytes, list[Observation]] = {key: [] for key in names}
         self._done: dict[bytes, list[Done]] = {key: [] for key in names}
         self._by_key: dict[bytes, list[Write]] = {key: [] for key in names}
         for write in self.writes:
@@ -146,7 +154,7 @@ class Inference:
             if isinstance(each.call, c.Revoke) and isinstance(each.response, c.RevokeAnswer)
         }
         for key in names:
-            self._sights[key].sort(key=attrgetter("revision"))
+            self._observations[key].sort(key=attrgetter("revision"))
             self._done[key].sort(key=itemgetter(0))
         self._seen = self._seen_in_gaps()
         self._segments = {key: list(self._cut(key)) for key in names}
@@ -161,9 +169,9 @@ class Inference:
     def _look(self, operation: Operation) -> None:
         call, answer = operation.call, c.answer_of(operation)
         revision = answer.revision or 0
-        for key, sight in sights(operation, self._names):
-            if sight.revision >= self.store.first:
-                self._sights[key].append(sight)
+        for key, observation in observations(operation, self._names):
+            if observation.revision >= self.store.first:
+                self._observations[key].append(observation)
         keys = concerned(call, self._names)
         if self.answered.get(revision) is operation and revision not in self.told:
             for key in keys & written_by(as_answered(call, answer), self._names):
@@ -175,8 +183,8 @@ class Inference:
     def _seen_in_gaps(self) -> dict[int, dict[bytes, c.KV]]:
         """What was read of the pairs that were written at each gap, or made there."""
         seen: dict[int, dict[bytes, c.KV]] = {gap: {} for gap in self.gaps}
-        for key, those in self._sights.items():
-            for kv in (sight.kv for sight in those if sight.kv is not None):
+        for key, those in self._observations.items():
+            for kv in (observation.kv for observation in those if observation.kv is not None):
                 made = kv.create_revision or 0
                 if made in seen and made != kv.mod_revision:
                     seen[made].setdefault(key, c.KV(key, None, made, made, 1, None))
@@ -194,7 +202,7 @@ class Inference:
             (revision, after(key, None, revision, what) is not None) for revision, what in self._done[key]
         ]
         revisions = [revision for revision, _ in done]
-        for at, seen, _ in self._sights[key]:
+        for at, seen, _ in self._observations[key]:
             between = done[bisect_right(revisions, since) : bisect_right(revisions, at)]
             last, there = between[-1] if between else (since, kv is not None)
             if seen is None and there:
@@ -443,7 +451,7 @@ class Inference:
             return False
         keys = {key for each in operations for key in concerned(each.call, self._names)}
         changes = self.store.changes.get(finding.revision or 0, ())
-        keys.update(key for key, _ in changes if key in self._sights)
+        keys.update(key for key, _ in changes if key in self._observations)
         return (
             finding.revision in self._unwritten
             or not keys
@@ -476,8 +484,8 @@ class Inference:
         found = self._contradictions.get(key)
         if found is None:
             begin = {self.store.get(key, self.store.first)} if self.store.whole else anything(key)
-            sights, done, writes = self._sights[key], self._done[key], self._by_key[key]
-            possible = Possible(key, begin, sights, done, self.gaps, writes, bool(self._ends))
+            observations, done, writes = self._observations[key], self._done[key], self._by_key[key]
+            possible = Possible(key, begin, observations, done, self.gaps, writes, bool(self._ends))
             found = self._contradictions[key] = set(map(id, possible.contradictions()))
         return found
 
@@ -489,7 +497,7 @@ class Inference:
         at = call.revision if call.revision > 0 else answer.revision or 0
         for kv in answer.kvs or ():
             due = self.store.get(kv.key, at)
-            if kv.key not in self._sights and (due is None or not agrees(kv, due)):
+            if kv.key not in self._observations and (due is None or not agrees(kv, due)):
                 return True
         return False
 

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.expected import agrees
-from gauntlet.checkers.etcd.sights import UNTOLD, Sight, as_answered, deletes, each_of, puts
+from gauntlet.checkers.etcd.observations import UNTOLD, Observation, as_answered, deletes, each_of, puts
 from gauntlet.checkers.etcd.versions import Change, within
 from porcupine.history import Operation
 
@@ -45,7 +45,7 @@ class Possible:
 
     key: bytes
     begin: set[State]
-    sights: Sequence[Sight]
+    observations: Sequence[Observation]
     done: Sequence[Done]
     gaps: Sequence[int]
     writes: Sequence[Write]
@@ -53,12 +53,12 @@ class Possible:
 
     def contradictions(self) -> Iterator[Operation]:
         """Whose answers show what the key cannot have been after all that was shown before."""
-        told = [sight.kv for sight in self.sights if sight.kv is not None]
+        told = [observation.kv for observation in self.observations if observation.kv is not None]
         mods, creates = {kv.mod_revision for kv in told}, {kv.create_revision for kv in told}
         events: list[tuple[int, int, Any]] = [(revision, 0, what) for revision, what in self.done]
         if self.leases or self.writes:
             events += [(gap, 0, None) for gap in self.gaps]
-        events += [(sight.revision, 1, sight) for sight in self.sights]
+        events += [(observation.revision, 1, observation) for observation in self.observations]
         states = self.begin
         for revision, looks, what in sorted(events, key=lambda event: event[:2]):
             if looks:

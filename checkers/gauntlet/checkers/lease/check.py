@@ -42,7 +42,7 @@ def judge_leases(
         ends.left_behind(tally)
     lines = {number: credible(line, tally) for number, line in lines.items()}
     for line in lines.values():
-        judge_lease(line, evidence, tally)
+        judge_lease(line, tally)
     Keys(evidence, lines, tally).judge()
     strangers(operations, tally)
     expired = sum(

@@ -13,7 +13,7 @@ from gauntlet.checkers.etcd.answers import lies_below, recipe
 from gauntlet.checkers.etcd.known import Known
 from gauntlet.checkers.etcd.versions import within
 from gauntlet.checkers.guarantees import Tally
-from gauntlet.checkers.lease.evidence import Evidence, Sighting, Touch, words
+from gauntlet.checkers.lease.evidence import Evidence, Observation, Touch, words
 from porcupine.history import Operation
 
 
@@ -41,7 +41,7 @@ class Ends:
             if seen is None or any(self._deleted(change.key, begun, seen[0]) for change in changes):
                 continue
             end = Operation("", c.Expire(lease), begun, seen[0], response=c.RevokeAnswer(revision))
-            self.evidence.of(lease).gone.append(Sighting(end, begun, seen[0], True))
+            self.evidence.of(lease).gone.append(Observation(end, begun, seen[0], True))
 
     def _deleted(self, key: bytes, begun: int, back: int) -> bool:
         """May a client have done it, whose answer does not tell?"""

@@ -4,8 +4,8 @@ All of it is interval knowledge from the client's side: an operation took effect
 return. An operation of unknown outcome may still do so until `linger` after the client gave up.
 
 Answers about leases come from the leader's memory, not from the log: a leader that was cut off may answer
-from the past. So `firm` says of each sighting whether it can be relied upon: revocations, puts and reads went
-through the log or a quorum; keep-alives and time-to-live answers count when no fault was near.
+from the past. So `firm` says of each observation whether it can be relied upon: revocations, puts and reads
+went through the log or a quorum; keep-alives and time-to-live answers count when no fault was near.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ class Bounds:
 
 
 @dataclass(slots=True)
-class Sighting:
+class Observation:
     """The lease was there, or was gone, at a moment between `call` and `back`."""
 
     operation: Operation
@@ -70,9 +70,9 @@ class Renewal:
 class Lease:
     id: int
     renewals: list[Renewal] = field(default_factory=list)
-    revokes: list[Sighting] = field(default_factory=list)  # also those that may have happened
-    alive: list[Sighting] = field(default_factory=list)
-    gone: list[Sighting] = field(default_factory=list)
+    revokes: list[Observation] = field(default_factory=list)  # also those that may have happened
+    alive: list[Observation] = field(default_factory=list)
+    gone: list[Observation] = field(default_factory=list)
     answers: list[Operation] = field(default_factory=list)  # of time-to-live, for a lease that is there
     keys: set[bytes] = field(default_factory=set)
 
@@ -82,9 +82,10 @@ class Lease:
 
     @property
     def ttl(self) -> int | None:
-        """As grants and keep-alives tell it; None when that is not known, or not one."""
-        ttls = {renewal.ttl for renewal in self.renewals if renewal.sure}
-        return ttls.pop() if len(ttls) == 1 else None
+        """The longest that it can have had, under any of its grants; None when no answer told one."""
+        if not any(renewal.sure for renewal in self.renewals):
+            return None
+        return max(renewal.ttl or 0 for renewal in self.renewals)
 
 
 @dataclass(slots=True)
@@ -99,7 +100,7 @@ class Touch:
 
 
 @dataclass(slots=True)
-class Sight:
+class KeyRead:
     """A linearizable read of one key."""
 
     operation: Operation
@@ -112,7 +113,7 @@ class Evidence:
     leases: dict[int, Lease] = field(default_factory=dict)
     touches: dict[bytes, list[Touch]] = field(default_factory=dict)
     wide: list[tuple[c.Delete, Touch]] = field(default_factory=list)  # deletes of ranges
-    sights: list[Sight] = field(default_factory=list)
+    reads: list[KeyRead] = field(default_factory=list)
 
     def of(self, number: int) -> Lease:
         return self.leases.setdefault(number, Lease(number))
@@ -142,7 +143,14 @@ def _session(operation: Operation, evidence: Evidence, bounds: Bounds) -> None:
     """The lock and election services begin with a session, which may renew its lease, whatever becomes of the
     call."""
     rpc, request = cast(c.Other, operation.call)
-    number = request.get("leader", request).get("lease", 0)
+    about = request.get("leader", request)
+    number = about.get("lease", 0)
+    if rpc in ("Lock/Unlock", "Election/Resign", "Election/Proclaim"):  # they write whatever key is named
+        key = c.data(about.get("key", ""))
+        touch = Touch(operation, operation.call_time_ns, back_of(operation, bounds), 0)
+        evidence.touches.setdefault(key, []).append(touch)
+        if number and rpc == "Election/Proclaim":
+            evidence.of(number).keys.add(key)
     if number and rpc.startswith(("Lock/", "Election/")):
         lease = evidence.of(number)
         lease.renewals.append(
@@ -161,7 +169,7 @@ def _lease_call(operation: Operation, evidence: Evidence, windows: Windows, boun
         case c.Grant():
             number = answer.id if isinstance(answer, c.GrantAnswer) else call.id
             if answer == c.LEASE_EXISTS:
-                evidence.of(number).alive.append(Sighting(operation, begin, back, True))
+                evidence.of(number).alive.append(Observation(operation, begin, back, True))
             elif number and not isinstance(answer, c.Refused):
                 ttl = call.ttl if answer is None or answer.ttl is None else answer.ttl
                 sure = operation.is_ok
@@ -172,28 +180,28 @@ def _lease_call(operation: Operation, evidence: Evidence, windows: Windows, boun
                 lease.renewals.append(Renewal(operation, begin, back, None, False, False))
             elif isinstance(answer, c.KeepAliveAnswer) and answer.ttl > 0:
                 lease.renewals.append(Renewal(operation, begin, back, answer.ttl, True, False))
-                lease.alive.append(Sighting(operation, begin, back, not near))
+                lease.alive.append(Observation(operation, begin, back, not near))
             else:
-                lease.gone.append(Sighting(operation, begin, back, not near))
+                lease.gone.append(Observation(operation, begin, back, not near))
         case c.Revoke():
             lease = evidence.of(call.id)
             if answer == c.LEASE_NOT_FOUND:
-                lease.gone.append(Sighting(operation, begin, back, True))
+                lease.gone.append(Observation(operation, begin, back, True))
                 return
-            lease.revokes.append(Sighting(operation, begin, back, operation.is_ok))
+            lease.revokes.append(Observation(operation, begin, back, operation.is_ok))
             if operation.is_ok:
-                lease.gone.append(Sighting(operation, begin, back, True))
+                lease.gone.append(Observation(operation, begin, back, True))
         case c.Leases() if isinstance(answer, c.LeasesAnswer):  # of the member alone, which may be behind
             for number in answer.ids:
-                evidence.of(number).alive.append(Sighting(operation, begin, back, False))
+                evidence.of(number).alive.append(Observation(operation, begin, back, False))
         case c.TimeToLive() if isinstance(answer, c.TimeToLiveAnswer):
             lease = evidence.of(call.id)
             # Ran out and not yet revoked: a TTL of 0 or less, but still what was granted.
             if answer.granted_ttl or answer.ttl > 0:
-                lease.alive.append(Sighting(operation, begin, back, not near))
+                lease.alive.append(Observation(operation, begin, back, not near))
                 lease.answers.append(operation)
             elif answer.ttl < 0:
-                lease.gone.append(Sighting(operation, begin, back, not near))
+                lease.gone.append(Observation(operation, begin, back, not near))
 
 
 def _key_calls(operation: Operation, evidence: Evidence, bounds: Bounds) -> None:
@@ -202,11 +210,11 @@ def _key_calls(operation: Operation, evidence: Evidence, bounds: Bounds) -> None
     begin, back = operation.call_time_ns, back_of(operation, bounds)
     if isinstance(answer, c.Refused):
         if answer == c.LEASE_NOT_FOUND and isinstance(call, c.Put) and call.lease:
-            evidence.of(call.lease).gone.append(Sighting(operation, begin, back, True, call.key))
+            evidence.of(call.lease).gone.append(Observation(operation, begin, back, True, call.key))
         return
     if isinstance(call, c.Range):
         if isinstance(answer, c.RangeAnswer) and not c.is_serializable(call):
-            _sight(operation, call, answer, evidence)
+            _read(operation, call, answer, evidence)
         return
     for write, taken in _writes(call, answer):
         revision = None if answer is None or not taken else answer.revision
@@ -224,17 +232,17 @@ def _key_calls(operation: Operation, evidence: Evidence, bounds: Bounds) -> None
         if lease:
             evidence.of(lease).keys.add(write.key)
             if taken and operation.is_ok:
-                evidence.of(lease).alive.append(Sighting(operation, begin, back, True, write.key))
+                evidence.of(lease).alive.append(Observation(operation, begin, back, True, write.key))
 
 
-def _sight(operation: Operation, call: c.Range, answer: c.RangeAnswer, evidence: Evidence) -> None:
+def _read(operation: Operation, call: c.Range, answer: c.RangeAnswer, evidence: Evidence) -> None:
     plain = not (call.revision or call.count_only or call.limit) and call[8:12] == (0, 0, 0, 0)
     if not plain or answer.kvs is None:
         return
     for kv in answer.kvs:
-        evidence.sights.append(Sight(operation, kv.key, kv))
+        evidence.reads.append(KeyRead(operation, kv.key, kv))
     if not call.end and not answer.kvs:
-        evidence.sights.append(Sight(operation, call.key, None))
+        evidence.reads.append(KeyRead(operation, call.key, None))
 
 
 def _writes(call: Any, answer: Any) -> Iterator[tuple[c.Put | c.Delete, bool]]:

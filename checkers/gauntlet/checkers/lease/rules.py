@@ -32,10 +32,10 @@ from gauntlet.checkers.lease.evidence import (
     NEVER,
     Bounds,
     Evidence,
+    KeyRead,
     Lease,
+    Observation,
     Renewal,
-    Sight,
-    Sighting,
     Touch,
     words,
 )
@@ -45,7 +45,7 @@ from porcupine.history import Operation
 GUARANTEES = ("lives", "ends", "final", "unique", "ttl", "keys_go", "keys_stay", "granted")
 SECOND = 1_000_000_000
 SESSIONS = ("Lock/Lock", "Election/Campaign", "Election/Proclaim", "Election/Resign")
-Timed = TypeVar("Timed", Sighting, Touch)
+Timed = TypeVar("Timed", Observation, Touch)
 
 
 def last_called(items: Sequence[Timed]) -> list[Timed]:
@@ -68,6 +68,8 @@ class Timeline:
         members: Windows | None = None,
     ) -> None:
         self.lease = lease
+        self.ttl = lease.ttl
+        self.grants = lease.grants
         self.windows = windows
         self.bounds = bounds
         self.all_changes = all_changes  # does `windows` hold every leader change
@@ -103,7 +105,7 @@ class Timeline:
         return renewal.call + int((renewal.ttl or 0) * SECOND * (1 - self.bounds.drift))
 
     def _end(self, renewal: Renewal) -> int:
-        ttl = renewal.ttl if renewal.ttl is not None else self.lease.ttl
+        ttl = renewal.ttl if renewal.ttl is not None else self.ttl
         if ttl is None or renewal.back == NEVER:
             return NEVER
         return renewal.back + int(ttl * SECOND * (1 + self.bounds.drift))
@@ -128,7 +130,7 @@ class Timeline:
     def latest_end(self, before: int) -> int:
         """The last moment at which it can still be there, going by what was called before this one."""
         place = bisect_left(self._calls, before)
-        ttl = self.lease.ttl
+        ttl = self.ttl
         if not place or ttl is None or self.kept_by(before) is None:  # it may be older than the history
             return NEVER
         end = self._latest[place - 1]
@@ -148,7 +150,7 @@ class Timeline:
     def too_long(self, label: str, until: int) -> str:
         """What to call a life that is longer than the renewals give it. A change of members renews nothing;
         where one came in time, that may be the bug."""
-        longest = int((self.lease.ttl or 0) * SECOND * (1 + self.bounds.drift))
+        longest = int((self.ttl or 0) * SECOND * (1 + self.bounds.drift))
         changed = self.members.touches(until - longest - self.bounds.late - self.bounds.settle, until)
         return f"{label} after a change of members" if changed else label
 
@@ -157,7 +159,11 @@ class Timeline:
         return bool(self._calls) and not self.windows.touches(self._calls[0] - self.bounds.settle, until)
 
     def may_be_granted(self, after: int, before: int) -> bool:
-        return any(grant.back >= after and grant.call <= before for grant in self.lease.grants)
+        return any(grant.back >= after and grant.call <= before for grant in self.grants)
+
+    def is_ours(self, call: int) -> bool:
+        """Until a grant is answered, its id may be that of a lease from before the history began."""
+        return any(grant.sure and grant.back <= call for grant in self.grants)
 
 
 def credible(line: Timeline, tally: Tally) -> Timeline:
@@ -165,8 +171,8 @@ def credible(line: Timeline, tally: Tally) -> Timeline:
     wrong is accused, and left out: else it would accuse every right answer after it."""
     logged = line.without(_from_memory)
     gone, alive = (
-        [each for each in sightings if _from_memory(each.operation)]
-        for sightings in (line.lease.gone, line.lease.alive)
+        [each for each in observations if _from_memory(each.operation)]
+        for observations in (line.lease.gone, line.lease.alive)
     )
     wrong = {id(each.operation) for each in (*_lives(logged, gone, tally), *_final(logged, alive, tally))}
     return line.without(lambda operation: id(operation) in wrong) if wrong else line
@@ -176,7 +182,7 @@ def _from_memory(operation: Operation) -> bool:
     return isinstance(operation.call, (c.KeepAlive, c.TimeToLive))
 
 
-def judge_lease(line: Timeline, evidence: Evidence, tally: Tally) -> None:
+def judge_lease(line: Timeline, tally: Tally) -> None:
     """Rules 1 to 5 for one lease."""
     lease = line.lease
     _lives(line, lease.gone, tally)
@@ -188,22 +194,25 @@ def judge_lease(line: Timeline, evidence: Evidence, tally: Tally) -> None:
     tally.saw("final", sum(each.firm for each in lease.gone))
     _unique(line, tally)
     for operation in lease.answers:
-        _answer(line, operation, evidence, tally)
+        _answer(line, operation, tally)
+    for renewal in lease.renewals:
+        if renewal.sure and not renewal.is_grant:
+            _as_granted(line, renewal.operation, renewal.ttl, tally)
 
 
-def _renewed(line: Timeline, sightings: Iterable[Sighting]) -> Iterator[tuple[Sighting, Renewal]]:
+def _renewed(line: Timeline, observations: Iterable[Observation]) -> Iterator[tuple[Observation, Renewal]]:
     """Where the lease was gone although nobody had revoked it, with the renewal that keeps it longest."""
-    for gone in sightings:
+    for gone in observations:
         revoked = isinstance(gone.operation.call, c.Revoke) and gone.operation.response != c.LEASE_NOT_FOUND
         renewal = line.kept_by(gone.call) if gone.firm and not revoked else None
         if renewal is not None and not line.may_be_revoked(renewal.call, gone.back):
             yield gone, renewal
 
 
-def _lives(line: Timeline, sightings: Iterable[Sighting], tally: Tally) -> list[Sighting]:
+def _lives(line: Timeline, observations: Iterable[Observation], tally: Tally) -> list[Observation]:
     """Accuses those that saw the lease gone too early, and gives them."""
     wrong = []
-    for gone, renewal in _renewed(line, sightings):
+    for gone, renewal in _renewed(line, observations):
         if gone.back < line.earliest_end(renewal):
             text = (
                 f"Lease {line.lease.id:x} was gone by {words(gone.operation)}, although "
@@ -214,7 +223,7 @@ def _lives(line: Timeline, sightings: Iterable[Sighting], tally: Tally) -> list[
     return wrong
 
 
-def _ends(line: Timeline, alive: Sighting, tally: Tally) -> None:
+def _ends(line: Timeline, alive: Observation, tally: Tally) -> None:
     end = line.latest_end(alive.call)
     if end == NEVER:
         return
@@ -230,23 +239,24 @@ def _ends(line: Timeline, alive: Sighting, tally: Tally) -> None:
     tally.accuse("ends", label, text, last.operation, alive.operation)
 
 
-def _final(line: Timeline, sightings: Iterable[Sighting], tally: Tally) -> list[Sighting]:
-    """Accuses those that saw the lease after its end, and gives them."""
+def _final(line: Timeline, observations: Iterable[Observation], tally: Tally) -> list[Observation]:
+    """Gives those that saw the lease after its end, and accuses the firm ones."""
     firm = sorted((each for each in line.lease.gone if each.firm), key=lambda each: each.back)
     backs = [each.back for each in firm]
     latest = last_called(firm)
     wrong = []
-    for alive in sightings:
+    for alive in observations:
         place = bisect_left(backs, alive.call)
-        if not alive.firm or not place:
+        if not place:
             continue
         gone = latest[place - 1]
         if line.may_be_granted(gone.call, alive.back):
             continue
-        text = f"Lease {line.lease.id:x} was gone by {words(gone.operation)}, and there again for "
-        text += f"{words(alive.operation)}."
-        tally.accuse("final", "lease came back", text, gone.operation, alive.operation)
         wrong.append(alive)
+        if alive.firm:
+            text = f"Lease {line.lease.id:x} was gone by {words(gone.operation)}, and there again for "
+            text += f"{words(alive.operation)}."
+            tally.accuse("final", "lease came back", text, gone.operation, alive.operation)
     return wrong
 
 
@@ -260,8 +270,9 @@ def _unique(line: Timeline, tally: Tally) -> None:
             text = f"The id {line.lease.id:x} was given by {words(first)} and again by {words(second)}."
             tally.accuse("unique", "lease id given twice", text, first, second)
             continue
-        alive = other.back < line.earliest_end(one) and not line.may_be_revoked(one.call, other.back)
-        if alive:
+        back = max(one.back, other.back)  # either may have come first
+        short = other.back < line.earliest_end(one) and one.back < line.earliest_end(other)
+        if short and not line.may_be_revoked(one.call, back):
             text = f"Lease {line.lease.id:x} was granted by {words(second)} while it lived by {words(first)}."
             tally.accuse("unique", "lease granted twice", text, first, second)
     for grant in grants:
@@ -271,26 +282,36 @@ def _unique(line: Timeline, tally: Tally) -> None:
             tally.accuse("unique", "another lease id", text, grant.operation)
 
 
-def _answer(line: Timeline, operation: Operation, evidence: Evidence, tally: Tally) -> None:
+def _as_granted(line: Timeline, operation: Operation, told: int | None, tally: Tally) -> bool:
+    """Rule 5 for the whole TTL that an answer tells: can it be right?"""
+    if told is None or not line.is_ours(operation.call_time_ns):
+        return told is not None
+    tally.saw("ttl")
+    # The answer that tells of a raised TTL may have been lost.
+    if any(
+        each.ttl == told or (not each.sure and (each.ttl or 0) <= told <= line.bounds.least_ttl)
+        for each in line.grants
+    ):
+        return True
+    grant = next(each for each in line.grants if each.sure)
+    text = (
+        f"Lease {line.lease.id:x}: {words(operation)} tells of {told} s, but {words(grant.operation)} "
+        f"gave it {grant.ttl} s."
+    )
+    tally.accuse("ttl", "wrong granted TTL", text, grant.operation, operation)
+    return False
+
+
+def _answer(line: Timeline, operation: Operation, tally: Tally) -> None:
     """Rule 5 for a time-to-live answer about a lease that is there."""
     answer = operation.response
     assert isinstance(answer, c.TimeToLiveAnswer)
     tally.saw("ttl")
     about = f"Lease {line.lease.id:x}: {words(operation)}"
     back = operation.return_time_ns or operation.call_time_ns
-    granted = answer.granted_ttl
-    grants = {each.ttl: each.operation for each in line.lease.grants if each.ttl is not None}
-    # Until a grant has been answered, it may be a lease with the same id from before the history began.
-    ours = any(each.sure and each.back <= operation.call_time_ns for each in line.lease.grants)
-    # The answer that tells of a raised TTL may have been lost.
-    unsure = [each.ttl for each in line.lease.grants if not each.sure and each.ttl is not None]
-    right = granted is not None and (
-        not ours or granted in grants or any(ttl <= granted <= line.bounds.least_ttl for ttl in unsure)
-    )
-    if granted is not None and not right:
-        ttl, grant = next(iter(grants.items()))
-        text = f"{about} tells of {granted} s, but {words(grant)} gave it {ttl} s."
-        tally.accuse("ttl", "wrong granted TTL", text, grant, operation)
+    granted, ours = answer.granted_ttl, line.is_ours(operation.call_time_ns)
+    grants = {each.ttl: each.operation for each in line.grants if each.ttl is not None}
+    right = _as_granted(line, operation, granted, tally)
     kept = line.certainly_alive(operation.call_time_ns, back)
     if kept is not None:
         least = (line.earliest_end(kept) - back) // SECOND
@@ -325,46 +346,46 @@ class Keys:
         self.lines = lines
         self.tally = tally
         self._touched: dict[bytes, _Touches] = {}
-        self._gone: dict[int, tuple[list[int], list[Sighting]]] = {}
+        self._gone: dict[int, tuple[list[int], list[Observation]]] = {}
         leased = {key for line in lines.values() for key in line.lease.keys}
         for key in leased:
             wide = [touch for delete, touch in evidence.wide if within(key, delete.key, delete.end)]
             self._touched[key] = _Touches([*evidence.touches.get(key, ()), *wide])
 
     def judge(self) -> None:
-        for sight in self.evidence.sights:
-            if sight.key not in self._touched:
+        for read in self.evidence.reads:
+            if read.key not in self._touched:
                 continue
-            if sight.kv is None:
-                self._absent(sight)
+            if read.kv is None:
+                self._absent(read)
             else:
-                self._present(sight, sight.kv)
+                self._present(read, read.kv)
 
-    def _present(self, sight: Sight, kv: c.KV) -> None:
+    def _present(self, read: KeyRead, kv: c.KV) -> None:
         number = kv.lease
         if number is None:
-            put = self._touched[sight.key].by_revision.get(kv.mod_revision or 0)
+            put = self._touched[read.key].by_revision.get(kv.mod_revision or 0)
             number = put.lease if put is not None else 0
         line = self.lines.get(number)
         if not number or line is None:
             return
-        back = sight.operation.return_time_ns or sight.operation.call_time_ns
-        gone = self._gone_before(line.lease, sight.operation.call_time_ns)
+        back = read.operation.return_time_ns or read.operation.call_time_ns
+        gone = self._gone_before(line.lease, read.operation.call_time_ns)
         self.tally.saw("keys_go")
         if gone is not None and not line.may_be_granted(gone.call, back):
             text = (
-                f"Lease {number:x} was gone by {words(gone.operation)}, but its key {sight.key!r} was still "
-                f"there for {words(sight.operation)}."
+                f"Lease {number:x} was gone by {words(gone.operation)}, but its key {read.key!r} was still "
+                f"there for {words(read.operation)}."
             )
-            self.tally.accuse("keys_go", "key outlived its lease", text, gone.operation, sight.operation)
+            self.tally.accuse("keys_go", "key outlived its lease", text, gone.operation, read.operation)
         else:
             _ends(
                 line,
-                Sighting(sight.operation, sight.operation.call_time_ns, back, True, sight.key),
+                Observation(read.operation, read.operation.call_time_ns, back, True, read.key),
                 self.tally,
             )
 
-    def _gone_before(self, lease: Lease, call: int) -> Sighting | None:
+    def _gone_before(self, lease: Lease, call: int) -> Observation | None:
         if lease.id not in self._gone:
             firm = sorted((each for each in lease.gone if each.firm), key=lambda each: each.back)
             latest = last_called(firm)
@@ -373,14 +394,14 @@ class Keys:
         place = bisect_left(backs, call)
         return latest[place - 1] if place else None
 
-    def _absent(self, sight: Sight) -> None:
-        operation = sight.operation
+    def _absent(self, read: KeyRead) -> None:
+        operation = read.operation
         call, back = operation.call_time_ns, operation.return_time_ns or operation.call_time_ns
-        put = self._touched[sight.key].last_before(call)
+        put = self._touched[read.key].last_before(call)
         if put is None or not put.lease or not put.operation.is_ok:
             return
         line = self.lines[put.lease]
-        if self._touched[sight.key].others(put, back) or line.may_be_revoked(put.call, back):
+        if self._touched[read.key].others(put, back) or line.may_be_revoked(put.call, back):
             return
         self.tally.saw("keys_stay")
         kept = line.certainly_alive(call, back)
@@ -389,7 +410,7 @@ class Keys:
             return
         proof = kept.operation if kept is not None else later.operation if later is not None else operation
         text = (
-            f"The key {sight.key!r} was gone for {words(operation)}, although nobody had deleted or "
+            f"The key {read.key!r} was gone for {words(operation)}, although nobody had deleted or "
             f"overwritten it since {words(put.operation)} and lease {put.lease:x} lived, by {words(proof)}."
         )
         self.tally.accuse("keys_stay", "key gone before its lease", text, put.operation, operation, proof)

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from gauntlet.checkers.etcd.check import watched_store
 from gauntlet.checkers.guarantees import Tally
 from gauntlet.checkers.history import Run
-from gauntlet.checkers.lock.holds import Holders, World
+from gauntlet.checkers.lock.holds import Context, Holders
 from gauntlet.checkers.lock.records import Lock, Unlock, recipes
 from gauntlet.checkers.verdict import CheckResult
 from porcupine.history import Operation
@@ -16,14 +16,14 @@ NAME = "lock"
 GUARANTEES = ("granted", "order", "exclusion", "kept", "fencing")
 
 
-def judge_locks(calls: Sequence[Operation], world: World) -> CheckResult:
+def judge_locks(calls: Sequence[Operation], context: Context) -> CheckResult:
     """calls: of `lock.records`."""
     tally = Tally(GUARANTEES)
     ours = [each for each in calls if isinstance(each.call, (Lock, Unlock))]
-    holders, writes = Holders.judged(ours, tally, world)
+    holders, writes = Holders.judged(ours, tally, context)
     holders.order()
     held = holders.held
-    lost = holders.lost_updates(world.operations)
+    lost = holders.lost_updates(context.operations)
     details = {
         "acquired": len(held),
         "names": len({hold.name for hold in held}),
@@ -33,11 +33,11 @@ def judge_locks(calls: Sequence[Operation], world: World) -> CheckResult:
         "unfenced_updates_lost": lost,
     }
     nothing = None if held else "no lock was acquired: there is nothing to check"
-    return tally.result(NAME, f"{len(held)} locks", details, world.faults, nothing)
+    return tally.result(NAME, f"{len(held)} locks", details, context.faults, nothing)
 
 
 def check_locks(run: Run) -> CheckResult:
     """The run's locks."""
     known = watched_store(run)
     found = recipes(run, None if known is None else known.store)
-    return judge_locks(found, World(run.history if found else (), known, run.faults, run.leader_changes))
+    return judge_locks(found, Context(run.history if found else (), known, run.faults, run.leader_changes))

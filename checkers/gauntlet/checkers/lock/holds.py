@@ -100,6 +100,10 @@ def holds(operations: Sequence[Operation], others: Sequence[Operation]) -> list[
         if isinstance(call, (Unlock, Resign)) and (operation.is_ok or operation.is_unknown):
             for hold in found.get((call.name, call.key), ()):
                 _released(hold, operation)
+        elif isinstance(call, (Lock, Campaign)) and operation.is_unknown:
+            # Who gives up takes the key away, and a later try with the same lease has the same key.
+            for hold in found.get((call.name, b"%s/%x" % (call.name, call.lease)), ()):
+                hold.deletions.append(operation)
         elif isinstance(call, Proclaim) and operation.is_ok:
             _shown(found.get((call.name, call.key), ()), call.token, operation)
     by_key = {key: group for (_, key), group in found.items()}
@@ -165,7 +169,7 @@ def guarded_writes(operations: Iterable[Operation], held: Sequence[Hold]) -> lis
 
 
 @dataclass(slots=True)
-class World:
+class Context:
     """What holders are judged by. operations: the run's history, which tells of leases and guarded writes.
     known: what the store held, where somebody watched it. leader_changes: of etcd's own leader."""
 
@@ -190,17 +194,19 @@ class Holders:
             line = lines.get(hold.lease)
             if hold.release is None:
                 # It never let go: it may think that it holds for as long as its lease can live.
-                ends = line is not None and line.lease.ttl is not None
+                ends = line is not None and line.ttl is not None
                 hold.end = line.latest_end(NEVER) if line is not None and ends else hold.start
 
     @classmethod
-    def judged(cls, ours: Sequence[Operation], tally: Tally, world: World) -> tuple[Holders, list[Guarded]]:
+    def judged(
+        cls, ours: Sequence[Operation], tally: Tally, context: Context
+    ) -> tuple[Holders, list[Guarded]]:
         """What locks and elections have in common: grants, exclusion, fencing, and keys that are kept.
         `ours`: the calls of their own."""
-        held = holds(ours, world.operations)
-        _, lines = timelines(world.operations, world.faults, world.leader_changes, world.bounds)
-        writes = guarded_writes(world.operations, held)
-        holders = cls(held, lines, tally, world.known)
+        held = holds(ours, context.operations)
+        _, lines = timelines(context.operations, context.faults, context.leader_changes, context.bounds)
+        writes = guarded_writes(context.operations, held)
+        holders = cls(held, lines, tally, context.known)
         holders.shown(writes)
         holders.granted()
         holders.exclusion()

@@ -24,7 +24,7 @@ DIRTY_UPDATE = "dirty-update"
 INCOMPATIBLE_ORDER = "incompatible-order"
 DUPLICATE_ELEMENTS = "duplicate-elements"
 CYCLIC_VERSIONS = "cyclic-versions"
-PHANTOM = "phantom-value"
+GARBAGE_READ = "garbage-read"
 NO_ORDER = "no-order"  # found by search, where no rule above tells more
 WRONG_REVISION = "revision-mismatch"  # refutes no model: etcd promises that revisions tell the truth
 
@@ -45,7 +45,7 @@ TITLES = {
     INCOMPATIBLE_ORDER: "incompatible orders of one list",
     DUPLICATE_ELEMENTS: "an element appended once is there twice",
     CYCLIC_VERSIONS: "cyclic order of versions",
-    PHANTOM: "a value nobody wrote",
+    GARBAGE_READ: "a value nobody wrote",
     NO_ORDER: "no order explains all of it",
     WRONG_REVISION: "revisions and values disagree",
 }
@@ -67,7 +67,7 @@ SERIALIZABLE = ("serializable", "strong-session-serializable", STRICT_SERIALIZAB
 
 # model -> (the weaker models it implies, the anomalies it is the weakest to forbid)
 _MODELS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
-    "read-uncommitted": ((), (G0, DUPLICATE_ELEMENTS, PHANTOM, CYCLIC_VERSIONS)),
+    "read-uncommitted": ((), (G0, DUPLICATE_ELEMENTS, GARBAGE_READ, CYCLIC_VERSIONS)),
     "read-committed": (("read-uncommitted",), (G1A, G1B, G1C, DIRTY_UPDATE, INCOMPATIBLE_ORDER)),
     "read-atomic": (("read-committed",), (INTERNAL,)),
     "cursor-stability": (("read-committed",), (LOST_UPDATE,)),

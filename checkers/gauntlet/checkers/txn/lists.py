@@ -19,9 +19,9 @@ from gauntlet.checkers.txn.anomalies import (
     DUPLICATE_ELEMENTS,
     G1A,
     G1B,
+    GARBAGE_READ,
     INCOMPATIBLE_ORDER,
     INTERNAL,
-    PHANTOM,
     Anomaly,
 )
 from gauntlet.checkers.txn.graph import RW, WR, WW, Graph
@@ -181,7 +181,7 @@ class Lists(Analysis):
                 self.findings.add(Anomaly(G1A, text, [failed[element], read.txn]))
             else:
                 text = f"{full(read.txn)} read {element} in {read.key}, which nobody appended."
-                self.findings.add(Anomaly(PHANTOM, text, [read.txn]))
+                self.findings.add(Anomaly(GARBAGE_READ, text, [read.txn]))
 
     def add_edges(self, graph: Graph) -> None:
         for key, order in self.order.items():

@@ -19,7 +19,7 @@ from __future__ import annotations
 from bisect import bisect_right
 
 from gauntlet.checkers.txn.analysis import Analysis, Read
-from gauntlet.checkers.txn.anomalies import CYCLIC_VERSIONS, G1A, G1B, INTERNAL, PHANTOM, Anomaly
+from gauntlet.checkers.txn.anomalies import CYCLIC_VERSIONS, G1A, G1B, GARBAGE_READ, INTERNAL, Anomaly
 from gauntlet.checkers.txn.graph import FREE, RW, RW_TIME, WR, WW, WW_TIME, Graph
 from gauntlet.checkers.txn.records import READ, WRITE, Key, Txn, Txns, Value
 from gauntlet.checkers.txn.words import full, name, read_text, value_text
@@ -93,7 +93,7 @@ class Registers(Analysis):
                 self.findings.add(Anomaly(G1A, text, [failed, txn]))
             else:
                 text = f"{full(txn)} read {key} = {value}, which nobody wrote."
-                self.findings.add(Anomaly(PHANTOM, text, [txn]))
+                self.findings.add(Anomaly(GARBAGE_READ, text, [txn]))
         elif value in self.writers.intermediate.get(key, ()):
             text = f"{full(txn)} read {key} = {value}, but {full(writer)} wrote the key again after that."
             self.findings.add(Anomaly(G1B, text, [writer, txn]))

@@ -22,7 +22,7 @@ from collections.abc import Sequence
 from operator import itemgetter
 
 from gauntlet.checkers.guarantees import Tally, seconds
-from gauntlet.checkers.watch.event_log import Clash, EventLog, same
+from gauntlet.checkers.watch.event_log import Disagreement, EventLog, same
 from gauntlet.checkers.watch.records import Delivery, Event, KeyValue, Watcher
 from gauntlet.checkers.watch.single_watcher import Circumstances, agrees, report, told
 
@@ -57,20 +57,22 @@ def span(watcher: Watcher) -> tuple[int, int] | None:
 def compare(watchers: Sequence[Watcher], log: EventLog, tally: Tally, circumstances: Circumstances) -> None:
     """All watchers. Without a history the watchers' own events are the yardstick, and what none of them saw
     is not proven."""
-    for clash in log.clashes:
-        _clash(clash, tally)
+    for disagreement in log.disagreements:
+        _disagreement(disagreement, tally)
     if len(watchers) > 1:
         tally.saw("agreement", sum(1 for _ in log.seen_by))
     for watcher in watchers:
         _Comparison(watcher, log, tally, circumstances).judge()
 
 
-def _clash(clash: Clash, tally: Tally) -> None:
-    (one, event), (other, different) = clash.one, clash.other
+def _disagreement(disagreement: Disagreement, tally: Tally) -> None:
+    (one, event), (other, different) = disagreement.one, disagreement.other
     text = (
         f"{one} was sent {event} {_details(event)}, and {other} was sent {different} {_details(different)}."
     )
-    evidence = [(_delivery_of(watcher, each), each) for watcher, each in (clash.one, clash.other)]
+    evidence = [
+        (_delivery_of(watcher, each), each) for watcher, each in (disagreement.one, disagreement.other)
+    ]
     report(tally, "agreement", "watchers disagree", text, other, *evidence)
 
 

@@ -37,7 +37,7 @@ class Compaction:
 
 
 @dataclass(slots=True)
-class Clash:
+class Disagreement:
     """Two watchers that were told different things about one key at one revision."""
 
     one: tuple[Watcher, Event]
@@ -83,7 +83,7 @@ class EventLog:
         self.first = min(self.sure, default=self.last + 1)
         self.complete = complete and effects is not None
         self.seen_by: dict[tuple[int, str], Watcher] = {}
-        self.clashes: list[Clash] = []
+        self.disagreements: list[Disagreement] = []
         found: dict[tuple[int, str], Event] = {}
         for watcher in watchers:
             self._collect(watcher, found)
@@ -110,7 +110,7 @@ class EventLog:
                 if known is event:
                     seen_by[place] = watcher
                 elif known != event and not same(known, event):
-                    self.clashes.append(Clash((seen_by[place], known), (watcher, event)))
+                    self.disagreements.append(Disagreement((seen_by[place], known), (watcher, event)))
 
     def accounts_for(self, revision: int) -> bool:
         """Does the history say what this revision did (nothing, where it names no effect)?"""

@@ -9,11 +9,11 @@ from typing import Any, Final
 
 from gauntlet.checkers.story import in_words, tell
 from gauntlet.harness.hunt.findings import Finding
-from gauntlet.harness.hunt.promises import promised
 from gauntlet.harness.hunt.script import SCRIPT
 from gauntlet.harness.hunt.symptoms import FINDINGS, Symptom, evidence
 from gauntlet.harness.judge import judge, read_run
 from gauntlet.harness.plan import SIMULATED, Plan
+from gauntlet.harness.promises import promised
 from gauntlet.harness.report import write_report as write_page
 from gauntlet.harness.rundir import RunDirectory, write_lines
 from gauntlet.harness.versions import gauntlet_version

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
+from gauntlet.harness.promises import meaning
 from gauntlet.harness.report.about import certificate_of, cost
 from gauntlet.harness.report.data import OUTCOMES, Record, RunFiles
 from gauntlet.harness.report.html import chip, facts, fold, table, text
@@ -43,8 +44,20 @@ def _checks(run: RunFiles) -> str:
     folded = fold("Evidence and cost", table(["Check", "What stands behind it", "Cost"], behind))
     return (
         f'<section id="checks"><h2>Checks</h2>{table(["Check", "Verdict", "In one sentence"], rows)}'
-        f"{folded if behind else ''}</section>"
+        f"{_promises(checks)}{folded if behind else ''}</section>"
     )
+
+
+def _promises(checks: Sequence[Mapping[str, Any]]) -> str:
+    rows = []
+    for check in checks:
+        name = str(check.get("name"))
+        for promise, found in ((check.get("details") or {}).get("guarantees") or {}).items():
+            state = {"valid": "kept", "invalid": "broken"}.get(found["state"], found["state"])
+            said = meaning(name, promise).replace("`", "")
+            rows.append([*map(text, (f"{name}: {promise}", state, f"{found['checked']:,}", said))])
+    heads = ["Promise", "State", "Times tried", "What it says"]
+    return fold("Promise by promise", table(heads, rows)) if rows else ""
 
 
 def _stats(run: RunFiles) -> Mapping[str, Any]:

@@ -14,7 +14,7 @@ UNTOLD: Final = (None, None, None, None, None)
 """The fields of a pair of which only the key is known."""
 
 
-class Sight(NamedTuple):
+class Observation(NamedTuple):
     """A key as an answer shows it at a revision; None: it is absent."""
 
     revision: int
@@ -91,12 +91,12 @@ def named(operation: Operation) -> Iterator[bytes]:
 # ---- answers ----
 
 
-def sights(operation: Operation, names: Sequence[bytes]) -> Iterator[tuple[bytes, Sight]]:
+def observations(operation: Operation, names: Sequence[bytes]) -> Iterator[tuple[bytes, Observation]]:
     """What the answer to an operation shows of the keys among sorted names."""
     answer: Any = operation.response
     for at, key, kv in _shown(operation.call, answer, answer.revision, c.effective(answer), names):
         if inside(names, key, b""):
-            yield key, Sight(at, kv, operation)
+            yield key, Observation(at, kv, operation)
 
 
 _Shown = Iterator[tuple[int, bytes, c.KV | None]]

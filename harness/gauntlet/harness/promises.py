@@ -40,9 +40,12 @@ def promised(check: str, promise: str) -> Promise:
     quoted = _QUOTED.get((check, promise))
     if quoted is not None:
         return Promise(f'"{quoted}"', _PAGE)
-    ours = _ours()
-    words = ours.get((check, promise)) or ours.get(("", check)) or "the cluster serves"
-    return Promise(words, OURS)
+    return Promise(meaning(check, promise) or meaning("", check) or "the cluster serves", OURS)
+
+
+def meaning(check: str, promise: str) -> str:
+    """In our own words; empty for a check that is none of ours."""
+    return _ours().get((check, promise), "")
 
 
 @cache
