@@ -136,7 +136,7 @@ class Forgetful(Model[object]):
     def init(self) -> object:
         return None
 
-    def step(self, state: object, operation: Operation) -> object:  # type: ignore[return]  # on purpose
+    def step(self, state: object, operation: Operation) -> object:  # type: ignore[return]  # noqa: RET503
         if operation.call != ("read",):
             return 1
         if operation.response == state:

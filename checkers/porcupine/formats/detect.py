@@ -56,8 +56,7 @@ def read(lines: Iterable[str], format: str, model: str) -> History:
     """The history of the lines for a model of `porcupine.models`. HistoryError names a broken line;
     ValueError for a model that the format has no words for."""
     if format == JSONL:
-        history = History(read_operations(lines))
-        return history
+        return History(read_operations(lines))
     if model not in jepsen.VOCABULARIES:
         raise ValueError(f"{FORMATS[format]} has no operations for the model {model}")
     if format == KV and not model.startswith("kv"):
