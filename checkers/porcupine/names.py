@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import importlib
-import os
 import sys
 import traceback
 from collections.abc import Iterable
@@ -28,8 +27,8 @@ def imported(what: str, name: str, kind: type) -> Any:
     """The class that `module:Class` names; the working directory is searched last. ValueError says in a line
     why there is none: also for an error in the module."""
     module, _, attribute = name.partition(":")
-    if not {"", os.getcwd()} & {*sys.path}:
-        sys.path.append(os.getcwd())
+    if "" not in sys.path:
+        sys.path.append("")
     try:
         found = getattr(importlib.import_module(module), attribute)
     except Exception as error:
@@ -45,7 +44,7 @@ def imported(what: str, name: str, kind: type) -> Any:
 def where(error: BaseException, module: str) -> str:
     """The last line of that module that the error passed, as ` (bank.py, line 7)`; or nothing."""
     places = [
-        f" ({os.path.basename(frame.f_code.co_filename)}, line {line})"
+        f" ({module.rpartition('.')[2]}.py, line {line})"
         for frame, line in traceback.walk_tb(error.__traceback__)
         if frame.f_globals.get("__name__") == module
     ]

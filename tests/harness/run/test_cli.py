@@ -92,7 +92,7 @@ def test_wrong_words_are_one_line_and_code_3(
 )
 def test_a_workload_from_where_one_stands(name: str, words: str, tmp_path: Path) -> None:
     (tmp_path / "mine.py").write_text(
-        "import pytest\nfrom gauntlet.workloads.workload import Workload\nclass Mine(Workload): ...\n"
+        "import pytest\nfrom gauntlet.workloads.kv import KV\nclass Mine(KV): ...\n"
     )
     gauntlet = Path(sys.executable).with_name("gauntlet")
     command = [gauntlet, "run", "--target", "endpoints:127.0.0.1:1", "--faults", "kill", "--workload", name]

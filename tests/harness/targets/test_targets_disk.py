@@ -68,6 +68,23 @@ def test_writes_fail_until_they_are_left_alone(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
+def test_of_two_faults_that_come_at_once_the_later_holds(tmp_path: Path) -> None:
+    async def main() -> None:
+        data, log = tmp_path / "data", tmp_path / "log"
+        data.mkdir()
+        disk = Disk(data, tmp_path / "m1.strace")
+        child = spawn([sys.executable, "-c", PROGRAM, str(data / "db")], log)
+        try:
+            await says(log, "ok")
+            await asyncio.gather(disk.slow(child.pid, 10), disk.fail(child.pid, errno.EIO))
+            await says(log, str(errno.EIO))
+        finally:
+            await disk.undisturbed()
+            await child.stop(0)
+
+    asyncio.run(main())
+
+
 def test_a_process_waits_until_somebody_reads_what_it_prints(tmp_path: Path) -> None:
     async def main() -> None:
         data, log = tmp_path / "data", tmp_path / "log"

@@ -48,6 +48,7 @@ class Disk:
         self._held = trace.with_suffix(".held")
         self._strace: Child | None = None
         self._slow = False  # is it only that?
+        self._changing = asyncio.Lock()  # a process has one tracer, and faults overlap
 
     async def fail(self, pid: int, error: int) -> None:
         """Every write and sync of the process gives this errno."""
@@ -60,7 +61,6 @@ class Disk:
 
     async def hold_log(self, pid: int, log: Path) -> None:
         """What the process prints into this file is taken when `not_slow` is called: until then it waits."""
-        await self.undisturbed()
         options = "-f", "-qq", "-A", "-o", str(self._held), "-e", "trace=write,writev"
         await self._attach(pid, [log], *options, "-e", f"inject=write,writev:delay_enter={_HELD}")
         self._slow = True
@@ -71,6 +71,10 @@ class Disk:
             await self.undisturbed()
 
     async def undisturbed(self) -> None:
+        async with self._changing:
+            await self._detach()
+
+    async def _detach(self) -> None:
         strace, self._strace, self._slow = self._strace, None, False
         if strace is not None:
             await strace.stop(grace=5.0)
@@ -104,7 +108,6 @@ class Disk:
         return DiskCounts(disk.count("(INJECTED)"), disk.count("(DELAYED)"), len(_BEGUN.findall(held)))
 
     async def _inject(self, pid: int, what: str) -> None:
-        await self.undisturbed()
         options = "-f", "-qq", "-A", "-o", str(self._trace), "-e", f"trace={_CALLS}"
         await self._attach(pid, self._files(), *options, "-e", f"inject={_CALLS}:{what}")
 
@@ -116,9 +119,11 @@ class Disk:
         strace = shutil.which("strace")
         if strace is None:
             raise TargetError("there is no strace any more")
-        started = self._strace = spawn([strace, "-p", str(pid), *options, *_only(files)], self._trace)
         holds = f"strace does not take hold of process {pid}"
-        await _until(lambda: started.returncode is not None or _is_traced(pid), holds)
+        async with self._changing:
+            await self._detach()
+            started = self._strace = spawn([strace, "-p", str(pid), *options, *_only(files)], self._trace)
+            await _until(lambda: started.returncode is not None or _is_traced(pid), holds)
         if started.returncode is not None and _lives(pid):  # else it has ended of its first write
             raise TargetError(holds)
 
