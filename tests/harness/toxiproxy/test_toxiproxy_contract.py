@@ -438,3 +438,35 @@ def test_toxics_are_taken_off_beside_a_limit_that_is_at_work(
             assert (kept.toxicity, kept.attributes) == (1, {"rate": 1})
 
     run(main())
+
+
+def test_toxics_are_taken_off_in_any_order_although_the_sender_has_gone(
+    api: Toxiproxy, run: Run, tcp_server: Serving
+) -> None:
+    """The real server would lose count of them on such a connection, and panic at the next one."""
+
+    async def main() -> None:
+        received: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
+
+        async def take(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            writer.write(b"!")
+            received.set_result(await reader.read())
+
+        async with tcp_server(take) as upstream:
+            reader, writer = await asyncio.open_connection(*make(api, upstream))
+            await reader.readexactly(1)
+            for name, ms in (("short", 1), ("held", 3_600_000)):
+                late = {"name": name, "stream": "upstream", "attributes": {"latency": ms}}
+                await asyncio.to_thread(api.add_toxic, "p", "latency", **late)
+            writer.write(b"last words")
+            writer.write_eof()
+            assert await stays_silent(reader, 0.2)
+            for name in ("short", "held"):
+                await asyncio.to_thread(api.remove_toxic, "p", name)
+            await asyncio.to_thread(
+                api.add_toxic, "p", "latency", stream="upstream", attributes={"latency": 1}
+            )
+            assert await asyncio.wait_for(received, 30) == b"last words"
+            writer.close()
+
+    run(main())

@@ -295,23 +295,33 @@ class Toxiproxy:
         return self._demand_toxic(proxy, wanted)
 
     def remove_toxic(self, proxy: str, name: str) -> None:
-        """The real server answers nobody about this proxy until what the toxic still held has been taken.
+        """The real server takes off safely only the last toxic of a stream, so later ones are taken off
+        first, and put on again.
 
-        Behind a limit of 1 KB/s that is minutes, so other limits are switched off meanwhile; a new rate would
-        make the server panic. On a connection whose receiver has gone it is 5 s for every piece. So a delay
-        is first made 0: then the server tries to deliver, and forgets such a connection.
+        Else it answers nobody about this proxy until they have passed what the toxic still held: minutes,
+        behind a limit of 1 KB/s. And on a connection whose sender has gone it loses count of them, and
+        panics.
         """
         toxics = self.proxy(proxy).toxics
-        limits = [each for each in toxics if each.type == "bandwidth" and each.name != name]
-        for each in limits:
-            self.update_toxic(proxy, each.name, toxicity=0.0)
-        try:
-            if any(each.name == name and each.type == "latency" for each in toxics):
-                self.update_toxic(proxy, name, attributes={"latency": 0, "jitter": 0})
-            self._handle(proxy).destroy_toxic(_quoted(name))
-        finally:
-            for each in limits:
-                self.update_toxic(proxy, each.name, toxicity=each.toxicity)
+        later = list(itertools.dropwhile(lambda each: each.name != name, toxics))
+        later = [each for each in later if each.stream == later[0].stream]
+        if not later:
+            raise ToxiproxyRefused(404, "toxic not found")
+        for each in reversed(later):
+            # Where the receiver has gone, what a delay holds costs 5 s a piece; without a delay the server
+            # tries to deliver, and forgets such a connection.
+            if each.type == "latency":
+                self.update_toxic(proxy, each.name, attributes={"latency": 0, "jitter": 0})
+            self._handle(proxy).destroy_toxic(_quoted(each.name))
+        for each in later[1:]:
+            self.add_toxic(
+                proxy,
+                each.type,
+                name=each.name,
+                stream=each.stream,
+                toxicity=each.toxicity,
+                attributes=each.attributes,
+            )
         if self.proxy(proxy).toxic(name) is not None:
             raise StateMismatch(f"toxic {name} of {proxy} is still there after it was removed")
 
