@@ -49,7 +49,7 @@ SAFEGUARDS: dict[str, list[tuple[str, str, str, str]]] = {
     "test_apply test_node_auth": [
         ("leases get their keys back", "apply.py", "self.lessor.attach(lease_id, key)", "pass"),
         ("long entries are checked", "apply.py", "self._check(request)\n            late", "late"),
-        ("a replay makes no tokens", "apply.py", "index <= self.replay_until", "False"),
+        ("a replay makes no tokens", "apply.py", "index <= last_index", "False"),
         ("nested puts count for the quota", "quota.py", "txn_cost(operation.request_txn)", "0"),
     ],
     "test_operations": [

@@ -54,6 +54,7 @@ APPLIED_AT_ONCE = 1000
 
 # An entry that only a later version, or a part of etcd that this node lacks, could have proposed.
 UNKNOWN_REQUEST = RpcError(errors.Code.UNIMPLEMENTED, "etcdserver: unknown request in the log", definite=True)
+UNKNOWN_ACTION = RpcError(errors.Code.INVALID_ARGUMENT, "etcdserver: unknown alarm action", definite=True)
 
 
 @dataclass(slots=True)
@@ -99,8 +100,9 @@ class StateMachine:
         self.alarms = Alarms(nothing)
         self.auth = AuthStore(nothing, SimpleTokens() if tokens is None else tokens)
         self.permissions = Permissions(self.auth, self.lessor)
-        self.replay_until = 0
-        """Up to here entries are read from this member's own log again: tokens that they made have ended."""
+        self.replay_until = 0, 0
+        """The index and term at which this member's log ended at its start. Entries up to there are read
+        again: tokens that they made have ended. A later leader may replace some; those are new."""
         self._quota = quota_bytes
         self._compaction_batch = compaction_batch
         self._persist_checkpoints = persist_checkpoints
@@ -341,15 +343,18 @@ class StateMachine:
         elif request.action == pb.AlarmRequest.ACTIVATE:
             if request.alarm != pb.NONE:
                 response.alarms.append(self.alarms.activate(request.memberID, request.alarm))
-        else:
+        elif request.action == pb.AlarmRequest.DEACTIVATE:
             lowered = self.alarms.deactivate(request.memberID, request.alarm)
             if lowered is not None:
                 response.alarms.append(lowered)
+        else:  # etcd's members end here
+            raise UNKNOWN_ACTION.fresh()
         return Applied(response)
 
     def _authenticate(self, request: pb.InternalAuthenticateRequest, now: float) -> Applied:
         index = self.applied_index
-        if index <= self.replay_until:
+        last_index, last_term = self.replay_until
+        if index <= last_index and self.applied_term <= last_term:
             raise errors.AUTH_FAILED.fresh()
         # Upstream takes the index before it moves on to this entry; members of both must make the same token.
         token = self.auth.authenticate(request.name, request.simple_token, index - 1, now)

@@ -191,7 +191,7 @@ class Node:
         self._unsaved_bytes = 0  # in the log, since it began anew
         self._recovering: dict[int, tuple[int, float]] = {}  # followers: which snapshot they were sent, when
         self._stopped = False
-        machine.replay_until = storage.last_index()
+        machine.replay_until = storage.last_index(), storage.term(storage.last_index())
         self._tell_peers()
 
     # What others ask of the member.

@@ -153,6 +153,9 @@ def test_both_ways_to_look_up(kernel: bool) -> None:
             assert lookup.find(peer, listener.getsockname(), {"me": os.getpid()}) == "me"
             assert lookup.find(peer, listener.getsockname(), {"init": 1}) is None
             assert lookup.inode(("127.0.0.1", 1), ("127.0.0.1", 2)) is None
+            assert not lookup.has_gone(peer, listener.getsockname())
+            ours.close()
+            assert lookup.has_gone(peer, listener.getsockname()) is (lookup._netlink is not None)
     if kernel:
         lookup.close()
 

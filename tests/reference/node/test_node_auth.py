@@ -205,6 +205,23 @@ def test_a_member_that_restarts_forgets_tokens_and_remembers_users(servers: list
     assert isinstance(other.call(other.kv.range, pb.RangeRequest(key=b"a/1"), shows(token)), bytes)
 
 
+def test_a_login_counts_where_it_replaces_the_end_of_the_log_of_before(servers: list[Server]) -> None:
+    """The leader ends with entries that nobody else has."""
+    world = servers[0].world
+    member = world.members[servers[0].node.config.member_id]
+    world.holds = lambda _message: True
+    for _ in range(10):
+        member.node.propose("put", pb.PutRequest(key=b"k"), lambda _applied: None)
+    world.settle()
+    world.crash(member)
+    world.held.clear()
+    world.let_go()
+    world.leader()
+    world.restart(member)
+    world.tick(20)
+    assert Server(world, member).token("alice", "pw")
+
+
 def test_nobody_is_asked_while_authentication_is_off(world: MakeWorld) -> None:
     cluster = world(1)
     server = Server(cluster, cluster.leader())

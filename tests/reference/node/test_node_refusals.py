@@ -200,3 +200,14 @@ def test_an_entry_that_passes_the_quota_raises_the_alarm_before_its_answer(world
     node.propose("put", put, lambda got: heard.extend((got.error, node.machine.alarms.active(pb.NOSPACE))))
     cluster.settle()
     assert heard == [errors.NO_SPACE, True]
+
+
+def test_an_alarm_action_without_a_name_lowers_nothing(world: MakeWorld) -> None:
+    cluster = world(1)
+    leader = cluster.leader()
+    cluster.ask(leader, alarm=pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, alarm=pb.NOSPACE))
+    assert (
+        cluster.ask(leader, alarm=pb.AlarmRequest(action=-1, alarm=pb.NOSPACE)).error.code
+        is Code.INVALID_ARGUMENT
+    )
+    assert leader.node.machine.alarms.active(pb.NOSPACE)

@@ -39,7 +39,7 @@ class Replacement:
         Others may change the members meanwhile: then it is turned away, and starts with the new list."""
         for _ in range(JOINS):
             await self._until_done(self._add)
-            await until_it_serves(self._member)
+            await until_it_serves(self._member, SECONDS)
             if not self._member.turned_away:
                 return
         raise TargetError(f"{self._member.name} was turned away {JOINS} times")

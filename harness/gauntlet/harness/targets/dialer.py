@@ -32,6 +32,15 @@ class DialerLookup:
 
     def __init__(self) -> None:
         self._netlink = _open_netlink()
+        with (
+            socket.create_server(("127.0.0.1", 0)) as server,
+            socket.create_connection(server.getsockname()) as own,
+        ):
+            if self._netlink is not None and not self._ask_kernel(
+                self._netlink, own.getsockname(), own.getpeername()
+            ):
+                self.close()  # a kernel without that module says "no such socket" of all
+                self._netlink = None
 
     def close(self) -> None:
         if self._netlink is not None:
@@ -56,10 +65,12 @@ class DialerLookup:
 
     def inode(self, local: Address, remote: Address) -> int | None:
         if self._netlink is not None:
-            found = self._ask_kernel(self._netlink, local, remote)
-            if found is not None:
-                return found
+            return self._ask_kernel(self._netlink, local, remote)
         return _ask_proc(local, remote)
+
+    def has_gone(self, dialer: Address, ours: Address) -> bool:
+        """Has the dialer closed its end, for certain? /proc/net/tcp may leave a line out while it changes."""
+        return self._netlink is not None and self.inode(dialer, ours) is None
 
     def _ask_kernel(self, netlink: socket.socket, local: Address, remote: Address) -> int | None:
         source = socket.inet_aton(local[0]).ljust(16, b"\0")

@@ -122,7 +122,8 @@ class Switchboard:
             self.lookups.count += 1
             self.lookups.total_us += spent
             self.lookups.max_us = max(self.lookups.max_us, spent)
-            if found is not None or loop.time() > deadline:
+            # To look again and again for those who gave up would make the next ones give up too.
+            if found is not None or loop.time() > deadline or self._lookup.has_gone(end.peer, end.ours):
                 return found
             await asyncio.sleep(0.02)
         return None
