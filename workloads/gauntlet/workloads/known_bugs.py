@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.guarantees import Finding
 from google.protobuf.message import Message
@@ -130,6 +131,10 @@ def _names_too_long(rpc: str, request: Any) -> bool:
 
 def _unknown_alarm_action(rpc: str, request: Any) -> bool:
     return rpc == "Maintenance/Alarm" and request.action not in request.AlarmAction.values()
+
+
+def _unknown_alarm(rpc: str, request: Any) -> bool:
+    return rpc == "Maintenance/Alarm" and request.alarm not in pb.AlarmType.values()
 
 
 # ---- findings ----
@@ -408,6 +413,13 @@ KNOWN_BUGS: Final = (
         NEWEST,
         _log(r"maintenanceServer\)\.Alarm"),
         _unknown_alarm_action,
+    ),
+    KnownBug(
+        "alarm without a name",
+        "all members end when an alarm is raised of a kind that the API does not have",
+        {"3.4": (0, None), "3.5": (0, None)},
+        _log(r"unimplemented alarm activation"),
+        _unknown_alarm,
     ),
     KnownBug(
         "watch without prev_kv",

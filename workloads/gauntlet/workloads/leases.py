@@ -13,7 +13,7 @@ class Lease(Workload):
     async def begin(self) -> None:
         self.held: list[int] = self.place.shared.setdefault("leases", [])
 
-    @step(1)
+    @step(2)
     async def grant(self) -> None:
         """Others may use an id that was chosen while it is being granted."""
         chosen = self.random.randrange(1, 1 << 40) if self.often("chosen id") else 0
@@ -27,11 +27,8 @@ class Lease(Workload):
 
     async def use_at_once(self, lease: int) -> None:
         """Sessions renew through any member, and that may not know yet what this one has answered."""
-        if self.swarm.share("use leases at once", (0.0, 1.0, 1.0)):
-            asks = self.one_in(3)
-            await together(
-                etcd.time_to_live(lease) if asks else etcd.renew(lease) for etcd in self.everywhere
-            )
+        asks = self.one_in(4)
+        await together(etcd.time_to_live(lease) if asks else etcd.renew(lease) for etcd in self.everywhere)
 
     @step(8)
     async def put(self) -> None:
@@ -45,7 +42,7 @@ class Lease(Workload):
     async def renew(self) -> None:
         await self.etcd.renew(self.pick(*self.held))
 
-    @step(0.5)
+    @step(1)
     async def revoke(self) -> None:
         """Others who hold it do not know, and may renew it at once."""
         lease = self.pick(*self.held)

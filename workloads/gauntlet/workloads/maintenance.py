@@ -53,7 +53,7 @@ class Maintenance(Workload):
     async def hold_back(self) -> None:
         """A member that is defragmented carries nothing out, so again and again it falls behind the others,
         as long as they write. That comes by itself to followers, and hardly ever to the leader."""
-        if not self.swarm.share("hold the leader back", (0.0, 0.0, 1.0)):
+        if not self.swarm.share("hold the leader back", (0.0, 1.0)):
             self.pick()
         now = asyncio.get_running_loop().time
         etcd, until = await self.the_leader(), now() + HELD_SECONDS
