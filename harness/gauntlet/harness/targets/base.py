@@ -250,6 +250,8 @@ class Member:
             body = json.loads(answer.body)
         except (OSError, ValueError):
             return False
+        if b"user name is empty" in answer.body:  # 3.5.0 refuses its own read, once it has made it
+            return True
         return answer.status == 200 and isinstance(body, dict) and body.get("health") in ("true", True)
 
     async def received_snapshots(self) -> int:
