@@ -101,7 +101,14 @@ def a_wrong_previous_pair(rng: random.Random, lines: list[Message]) -> bool:
 
 
 def deleted_more(rng: random.Random, lines: list[Message]) -> bool:
-    deletes = _answered(lines, "KV/DeleteRange")
+    """One that found nothing right after a lease had taken the key may as well have deleted it."""
+    told = (event for line in _events(lines) for event in line["response"]["events"])
+    gone = {event["kv"]["mod_revision"] for event in told if "type" in event}
+    deletes = [
+        line
+        for line in _answered(lines, "KV/DeleteRange")
+        if "deleted" in line["response"] or line["response"]["header"]["revision"] not in gone
+    ]
     if deletes:
         response = rng.choice(deletes)["response"]
         response["deleted"] = response.get("deleted", 0) + 1
