@@ -270,9 +270,14 @@ class Play:
 
     async def _let_leases_expire(self, workloads: Sequence[Workload]) -> None:
         """Every fault may extend a lease, so only a quiet time shows one that never ends. A simulated run is
-        too short to have any, and waiting costs it little."""
+        too short to have any, and waiting costs it little. A real one waits only if it is about leases, and
+        had faults."""
         of_leases = any(workload.checks[:1] == ("lease",) for workload in workloads)
-        if of_leases and self.plan.target == SIMULATED.target and not self._found_down:
+        worth_it = self.plan.target == SIMULATED.target or (
+            self.plan.workload == "lease" and self.faults.faults
+        )
+        if of_leases and worth_it and not self._found_down:
+            self._phase("letting leases run out")
             await self.stop.unless(asyncio.sleep(EXPIRY_SECONDS))
 
     async def _tidy(self, direct: Mapping[str, EtcdClient]) -> None:
