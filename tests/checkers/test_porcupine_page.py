@@ -133,6 +133,8 @@ def test_a_model_of_ones_own_from_the_command_line(
 
 
 class Forgetful(Model[object]):
+    """Returns nothing for a wrong read, on purpose: mypy and ruff would find that."""
+
     def init(self) -> object:
         return None
 

@@ -6,13 +6,15 @@ import asyncio
 import errno
 import signal
 import sys
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
 from random import Random
 
 import pytest
 import support
 from gauntlet.harness.targets.disk import Disk, can_trace
-from gauntlet.harness.tools.spawn import spawn
+from gauntlet.harness.tools.spawn import Child, spawn
 
 pytestmark = pytest.mark.skipif(not can_trace(), reason="strace is not here, or may not trace processes")
 
@@ -45,13 +47,23 @@ async def says(log: Path, line: str) -> None:
             await asyncio.sleep(0.02)
 
 
+@asynccontextmanager
+async def writing(folder: Path, *others: Path) -> AsyncIterator[tuple[Disk, Child, Path]]:
+    """The program at work on a file of its disk, and on others; and where it prints."""
+    data, log = folder / "data", folder / "log"
+    data.mkdir()
+    disk = Disk(data, folder / "m1.strace")
+    child = spawn([sys.executable, "-c", PROGRAM, str(data / "db"), *map(str, others)], log)
+    try:
+        yield disk, child, log
+    finally:
+        await disk.undisturbed()
+        await child.stop(0)
+
+
 def test_writes_fail_until_they_are_left_alone(tmp_path: Path) -> None:
     async def main() -> None:
-        data, log = tmp_path / "data", tmp_path / "log"
-        data.mkdir()
-        disk = Disk(data, tmp_path / "m1.strace")
-        child = spawn([sys.executable, "-c", PROGRAM, str(data / "db"), str(tmp_path / "other")], log)
-        try:
+        async with writing(tmp_path, tmp_path / "other") as (disk, child, log):
             await says(log, "ok ok")
             await disk.fail(child.pid, errno.ENOSPC)
             await says(log, f"{errno.ENOSPC} ok")
@@ -61,37 +73,23 @@ def test_writes_fail_until_they_are_left_alone(tmp_path: Path) -> None:
             await disk.slow(child.pid, 10)
             while not disk.counts().slowed:
                 await says(log, "ok ok")
-        finally:
-            await disk.undisturbed()
-            await child.stop(0)
 
     asyncio.run(main())
 
 
 def test_of_two_faults_that_come_at_once_the_later_holds(tmp_path: Path) -> None:
     async def main() -> None:
-        data, log = tmp_path / "data", tmp_path / "log"
-        data.mkdir()
-        disk = Disk(data, tmp_path / "m1.strace")
-        child = spawn([sys.executable, "-c", PROGRAM, str(data / "db")], log)
-        try:
+        async with writing(tmp_path) as (disk, child, log):
             await says(log, "ok")
             await asyncio.gather(disk.slow(child.pid, 10), disk.fail(child.pid, errno.EIO))
             await says(log, str(errno.EIO))
-        finally:
-            await disk.undisturbed()
-            await child.stop(0)
 
     asyncio.run(main())
 
 
 def test_a_process_waits_until_somebody_reads_what_it_prints(tmp_path: Path) -> None:
     async def main() -> None:
-        data, log = tmp_path / "data", tmp_path / "log"
-        data.mkdir()
-        disk = Disk(data, tmp_path / "m1.strace")
-        child = spawn([sys.executable, "-c", PROGRAM, str(data / "db")], log)
-        try:
+        async with writing(tmp_path) as (disk, child, log):
             await says(log, "ok")
             await disk.hold_log(child.pid, log)
             await support.until(lambda: disk.counts().held, "a line that waits")
@@ -100,9 +98,6 @@ def test_a_process_waits_until_somebody_reads_what_it_prints(tmp_path: Path) -> 
             assert said(log) == lines
             await disk.not_slow()
             await says(log, "ok")
-        finally:
-            await disk.undisturbed()
-            await child.stop(0)
 
     asyncio.run(main())
 

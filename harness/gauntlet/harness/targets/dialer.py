@@ -32,15 +32,6 @@ class DialerLookup:
 
     def __init__(self) -> None:
         self._netlink = _open_netlink()
-        with (
-            socket.create_server(("127.0.0.1", 0)) as server,
-            socket.create_connection(server.getsockname()) as own,
-        ):
-            if self._netlink is not None and not self._ask_kernel(
-                self._netlink, own.getsockname(), own.getpeername()
-            ):
-                self.close()  # a kernel without that module says "no such socket" of all
-                self._netlink = None
 
     def close(self) -> None:
         if self._netlink is not None:
@@ -65,31 +56,32 @@ class DialerLookup:
 
     def inode(self, local: Address, remote: Address) -> int | None:
         if self._netlink is not None:
-            return self._ask_kernel(self._netlink, local, remote)
+            return _ask_kernel(self._netlink, local, remote)
         return _ask_proc(local, remote)
 
     def has_gone(self, dialer: Address, ours: Address) -> bool:
         """Has the dialer closed its end, for certain? /proc/net/tcp may leave a line out while it changes."""
         return self._netlink is not None and self.inode(dialer, ours) is None
 
-    def _ask_kernel(self, netlink: socket.socket, local: Address, remote: Address) -> int | None:
-        source = socket.inet_aton(local[0]).ljust(16, b"\0")
-        target = socket.inet_aton(remote[0]).ljust(16, b"\0")
-        body = _REQUEST.pack(socket.AF_INET, socket.IPPROTO_TCP, 0, 0xFFFFFFFF)
-        body += _PORTS.pack(local[1], remote[1]) + source + target
-        body += struct.pack("=I", 0) + b"\xff" * 8  # any interface, no cookie
-        try:
-            netlink.send(
-                _HEADER.pack(_HEADER.size + len(body), _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST, 1, 0) + body
-            )
-            answer = netlink.recv(4096)
-        except OSError:
-            return None
-        kind = _HEADER.unpack_from(answer)[1]
-        if kind == _NLMSG_ERROR or len(answer) < _HEADER.size + _REPLY.size:
-            return None
-        inode = int(_REPLY.unpack_from(answer, _HEADER.size)[9])
-        return inode or None
+
+def _ask_kernel(netlink: socket.socket, local: Address, remote: Address) -> int | None:
+    source = socket.inet_aton(local[0]).ljust(16, b"\0")
+    target = socket.inet_aton(remote[0]).ljust(16, b"\0")
+    body = _REQUEST.pack(socket.AF_INET, socket.IPPROTO_TCP, 0, 0xFFFFFFFF)
+    body += _PORTS.pack(local[1], remote[1]) + source + target
+    body += struct.pack("=I", 0) + b"\xff" * 8  # any interface, no cookie
+    try:
+        netlink.send(
+            _HEADER.pack(_HEADER.size + len(body), _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST, 1, 0) + body
+        )
+        answer = netlink.recv(4096)
+    except OSError:
+        return None
+    kind = _HEADER.unpack_from(answer)[1]
+    if kind == _NLMSG_ERROR or len(answer) < _HEADER.size + _REPLY.size:
+        return None
+    inode = int(_REPLY.unpack_from(answer, _HEADER.size)[9])
+    return inode or None
 
 
 def _open_netlink() -> socket.socket | None:
@@ -98,7 +90,15 @@ def _open_netlink() -> socket.socket | None:
     except (OSError, AttributeError):
         return None
     netlink.settimeout(0.2)
-    return netlink
+    # A kernel without the module for it says "no such socket" of all.
+    with (
+        socket.create_server(("127.0.0.1", 0)) as server,
+        socket.create_connection(server.getsockname()) as own,
+    ):
+        if _ask_kernel(netlink, own.getsockname(), own.getpeername()):
+            return netlink
+    netlink.close()
+    return None
 
 
 def _ask_proc(local: Address, remote: Address) -> int | None:
