@@ -240,6 +240,13 @@ def test_who_starts_anew_may_have_forgotten_the_last_revisions() -> None:
         assert check_cluster(run).verdict is verdict
 
 
+@pytest.mark.parametrize(("then", "verdict"), [(8, Verdict.VALID), (7, Verdict.INVALID)])
+def test_an_event_may_be_one_revision_ahead_of_its_member(then: int, verdict: Verdict) -> None:
+    event = answer(9, events=[{"kv": kv("a", "1", 9, 9, 1)}])
+    watch = watcher({"key": "a"}, (0.1, answer(5, created=True)), (0.2, event))
+    assert check_cluster(of([*watch, told(1, revision=then)])).verdict is verdict
+
+
 def test_behind_somebody_s_endpoint_may_be_any_member() -> None:
     run = run_of(*WRONG["two members with one id"], *WRONG["member with another id"])
     assert not run.direct

@@ -1,7 +1,8 @@
 """Proof that a run can fail: each mutant lacks one safeguard, and the node passes the plan that it fails.
 
 `MUTANTS` break what holds the cluster together and need faults. Those of `one_rule.py` break one rule of a
-service each, and the check of that rule has to find it, whatever the others say.
+service each, and the check of that rule has to find it, whatever the others say. So it is with those of
+`one_member.py` and the checks that look at members.
 
 In CI one rule of each check and all mutants are tried in simulated time, and some mutants on real processes,
 for longer where the machine is too slow for a short run to show anything. The campaign tries all rules, and
@@ -20,9 +21,12 @@ import subprocess
 import sys
 import time
 from pathlib import Path
+from typing import Any
 
 import pytest
+from gauntlet.checkers.registry import CHECKERS
 from gauntlet.harness import plan
+from gauntlet.harness.judge import MEMBER_CHECKS
 from gauntlet.harness.testing import Settings, run_once
 from gauntlet.reference import mutants
 
@@ -66,6 +70,31 @@ RULES = {
     "set": {"write_lost": "set", "last_key_missing": "set", "reads_of_the_past": "set"},
     "counter": {"write_lost": "counter", "compares_ignored": "counter", "reads_of_the_past": "counter"},
     "queue": {"sort_ignored": "queue", "compares_ignored": "queue", "write_lost": "queue"},
+}
+# Check -> its verdict, and its mutants with what it says of each. `stats` and `faults` accuse nobody: they
+# refuse to let a run pass.
+OF_MEMBERS = {
+    "logs": (
+        "invalid",
+        {
+            "handler_raises": "ZeroDivisionError",
+            "callback_raises": "IndexError",
+            "leads_without_election": "two leaders in a term",
+        },
+    ),
+    "members": (
+        "invalid",
+        dict.fromkeys(("ends_without_a_word", "killed_by_a_signal", "cannot_start_again"), "ended"),
+    ),
+    "hashes": (
+        "invalid",
+        dict.fromkeys(("values_differ", "keys_differ", "deletes_differ"), "members differ"),
+    ),
+    "stats": ("unknown", dict.fromkeys(("too_busy", "times_out", "says_nothing"), "outside faults")),
+    "faults": (
+        "unknown",
+        dict.fromkeys(("hangs_at_restart", "snapshots_ignored", "only_one_election"), "does not serve"),
+    ),
 }
 # What only a loss of power shows, which no real cluster has.
 DURABILITY = (
@@ -143,16 +172,25 @@ def check_mutant(name: str, seed: int, directory: Path, tries: int = 1) -> float
     return took
 
 
-def is_found(check: str, name: str, command: list[str | Path], out: Path) -> bool:
-    """Whether that run ends invalid, and by this check, whatever the others say."""
-    command += ["--workload", RULES[check][name], "--out", out]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=180, check=False)
+def said_by(check: str, command: list[str | Path], out: Path) -> dict[str, Any]:
+    """The result of this check in that run."""
+    done = subprocess.run([*command, "--out", out], capture_output=True, text=True, timeout=180, check=False)
     print(done.stdout[-4000:], done.stderr[-2000:], sep="\n")
     assert done.returncode in (0, 1, 2)
     assert not STALE_PATCH.search(done.stdout + done.stderr)
     checks = json.loads((out / "results.json").read_text())["checks"]
     shutil.rmtree(out)
-    return any(each["name"] == check and each["verdict"] == "invalid" for each in checks)
+    return next((each for each in checks if each["name"] == check), {})
+
+
+def said_within_a_minute(check: str, script: str, name: str, workload: str, folder: Path) -> dict[str, Any]:
+    """On real processes, with the options of everybody who names the workload."""
+    target = f"etcd:{launcher(folder, HERE / script, name)}"
+    command = [sys.executable, "-m", "gauntlet.harness", "run", "--target", target, "--seed", str(SEEDS[1])]
+    started = time.monotonic()
+    said = said_by(check, [*command, "--workload", workload], folder / "run")
+    assert time.monotonic() - started < LIMIT
+    return said
 
 
 def check_control(faults: str, seconds: int, seed: int, directory: Path) -> None:
@@ -208,19 +246,33 @@ def test_a_check_finds_a_broken_rule(check: str, tmp_path: Path) -> None:
     """In simulated time, for some seconds."""
     name = next(iter(RULES[check]))
     command = [sys.executable, HERE / "simulated.py", name, "run", "--target", "simulated"]
-    command += ["--faults", "none", "--duration", "6", "--rate", "50"]
-    assert any(is_found(check, name, [*command, "--seed", str(seed)], tmp_path / "run") for seed in SEEDS)
+    command += ["--workload", RULES[check][name], "--faults", "none", "--duration", "6", "--rate", "50"]
+    said = (said_by(check, [*command, "--seed", str(seed)], tmp_path / "run") for seed in SEEDS)
+    assert any(each.get("verdict") == "invalid" for each in said)
+
+
+def test_every_check_of_a_run_has_three_mutants() -> None:
+    mutants_of = RULES | {check: names for check, (_, names) in OF_MEMBERS.items()}
+    assert {check for check, names in mutants_of.items() if len(names) >= 3} == {*CHECKERS, *MEMBER_CHECKS}
 
 
 @pytest.mark.campaign
 @pytest.mark.parametrize(("check", "name"), [(check, name) for check in RULES for name in RULES[check]])
 def test_every_check_finds_all_its_broken_rules(check: str, name: str, tmp_path: Path) -> None:
-    """On real processes, with the options of everybody who names the workload."""
-    target = f"etcd:{launcher(tmp_path, HERE / 'one_rule.py', name)}"
-    command = [sys.executable, "-m", "gauntlet.harness", "run", "--target", target, "--seed", str(SEEDS[1])]
-    started = time.monotonic()
-    assert is_found(check, name, command, tmp_path / "run")
-    assert time.monotonic() - started < LIMIT
+    assert (
+        said_within_a_minute(check, "one_rule.py", name, RULES[check][name], tmp_path)["verdict"] == "invalid"
+    )
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize(
+    ("check", "name"), [(check, name) for check, (_, names) in OF_MEMBERS.items() for name in names]
+)
+def test_every_check_of_members_finds_its_mutants(check: str, name: str, tmp_path: Path) -> None:
+    verdict, reasons = OF_MEMBERS[check]
+    said = said_within_a_minute(check, "one_member.py", name, "register", tmp_path)
+    assert said["verdict"] == verdict
+    assert reasons[name] in json.dumps(said)
 
 
 @pytest.mark.chaos

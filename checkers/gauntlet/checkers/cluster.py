@@ -3,7 +3,8 @@
 1. hashes: members that are asked for the hash of their store at one revision, and compacted at the same one,
    answer the same. None calls the store corrupt, unless somebody told it to or its disk was broken.
 2. terms, revisions: the term of a member never goes back, nor does the revision that it has reached; in the
-   header of no answer.
+   header of no answer. But etcd hands the events of a revision to its watchers a moment before the store
+   counts it: they prove only that the member has reached the one before.
 3. identity: all answers come from one cluster, and a member keeps an id of its own.
 4. learners: a learner becomes a voter by MemberPromote alone, and only one that serves: it can vote for
    nothing before it has started. A member that starts tells its addresses a moment after it can be promoted.
@@ -130,20 +131,21 @@ class _Highest:
         self._restarts = restarts
         self._told: dict[object, tuple[list[int], list[tuple[int, Header]]]] = defaultdict(lambda: ([], []))
 
-    def more_before(self, value: int, header: Header) -> tuple[int, Header] | None:
-        """An answer that had come when this one was asked for, and told more."""
+    def more_before(self, value: int, reached: int, header: Header) -> tuple[int, Header] | None:
+        """An answer that had come when this one was asked for, and proved more than its `value`. `reached` is
+        what this one proves."""
         times, told = self._told[header.member_id or header.member]
-        if not told or value > told[-1][0]:
+        if not told or reached > told[-1][0]:
             times.append(header.back)
-            told.append((value, header))
+            told.append((reached, header))
             return None
-        if value == told[-1][0]:
+        if value >= told[-1][0]:
             return None
         place = bisect_left(times, header.call)
         if not place or told[place - 1][0] <= value:
             return None
         if self._restarts.touches(times[place - 1], header.call):
-            times[:], told[:] = [header.back], [(value, header)]
+            times[:], told[:] = [header.back], [(reached, header)]
             return None
         return told[place - 1]
 
@@ -155,8 +157,11 @@ def _never_back(run: Run, tally: Tally) -> None:
     for header in run.headers:
         status = statuses.get(header.id)
         term = header.raft_term if status is None else status.get("raftTerm", 0)
-        for what, highest, value in (("term", terms, term), ("revision", revisions, header.revision)):
-            before = highest.more_before(value, header) if value else None
+        for what, highest, value, reached in (
+            ("term", terms, term, term),
+            ("revision", revisions, header.revision, header.revision - header.of_events),
+        ):
+            before = highest.more_before(value, reached, header) if value else None
             if before is not None:
                 more, by = before
                 text = f"{_of(header)} was at {what} {value}, after {_of(by)} had been at {more}"

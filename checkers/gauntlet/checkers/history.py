@@ -59,6 +59,7 @@ class Header(NamedTuple):
     member_id: int
     revision: int
     raft_term: int
+    of_events: bool  # does it stand on what a watcher was told of keys?
 
 
 @dataclass(slots=True)
@@ -146,7 +147,8 @@ def decoded(records: Iterable[tuple[int, Fields]]) -> Run:
 def _header(record: Fields, header: Fields, call: int, back: int) -> Header:
     get = header.get
     about = get("cluster_id", 0), get("member_id", 0), get("revision", 0), get("raft_term", 0)
-    return Header(record["id"], record.get("member", ""), call, back, *about)
+    of_events = "events" in record["response"] or record["rpc"] == "Election/Observe"
+    return Header(record["id"], record.get("member", ""), call, back, *about, of_events)
 
 
 @dataclass(slots=True)

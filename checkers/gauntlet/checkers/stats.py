@@ -21,6 +21,7 @@ from porcupine.search import Verdict
 QUANTILES = (0.5, 0.9, 0.99, 0.999, 1.0)
 LEAST_SUCCESS = 0.5
 SEEN = "seen"  # in Run.notes: ids of the writes without an answer that the store shows
+IDLE = "idle"  # in Run.notes: the name of the workload, if all that succeeded was asked by somebody else
 OUTAGE_NS = 1_000_000_000  # no operation succeeded for so long: the cluster was out of service
 REST_NS = 250_000_000  # after a call, in which its client is about to ask again
 
@@ -145,11 +146,11 @@ def check_stats(run: Run) -> CheckResult:
         "faults": len(run.faults),
         "errors": dict(sorted(errors.items(), key=lambda item: -item[1])[:20]),
     }
-    verdict, summary = _judge(clear, faulty)
+    verdict, summary = _judge(clear, faulty, run.notes.get(IDLE))
     return CheckResult("stats", verdict, summary, details)
 
 
-def _judge(outside: Mapping[str, Any], inside: Mapping[str, Any]) -> tuple[Verdict, str]:
+def _judge(outside: Mapping[str, Any], inside: Mapping[str, Any], idle: str | None) -> tuple[Verdict, str]:
     total, ok, seen = outside["operations"], outside["ok"], outside["seen"]
     if total + inside["operations"] == 0:
         return Verdict.UNKNOWN, "no operation was recorded"
@@ -157,6 +158,8 @@ def _judge(outside: Mapping[str, Any], inside: Mapping[str, Any]) -> tuple[Verdi
         return Verdict.UNKNOWN, "no operation succeeded"
     if total and (ok + seen) / total < LEAST_SUCCESS:
         return Verdict.UNKNOWN, f"only {ok + seen} of {total} operations outside faults succeeded"
+    if idle is not None:
+        return Verdict.UNKNOWN, f"no call of the workload {idle} succeeded"
     during = (
         f"{inside['ok']} of {inside['operations']} during faults" if inside["operations"] else "no faults"
     )

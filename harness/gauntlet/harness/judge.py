@@ -20,6 +20,7 @@ from typing import Any, TypeVar
 
 from gauntlet.checkers.history import Run, read
 from gauntlet.checkers.registry import judge as judge_history
+from gauntlet.checkers.stats import IDLE
 from gauntlet.checkers.verdict import EXIT_CODES, CheckResult, first_explanation, overall
 from gauntlet.harness.known import known_to
 from gauntlet.harness.member_logs import check_logs
@@ -79,19 +80,14 @@ def judge(directory: RunDirectory, tell: Tell = quietly, strict: bool | None = N
     kernel = choose().name
     begin = time.monotonic()
     asked = (*checks(kinds), *plan.checks)
+    members = directory.read_members()
     with gc_paused():  # the history is millions of objects, and no garbage
         run = read_run(directory, strict)
+        if members.get("nothing_answered"):
+            run.notes[IDLE] = plan.workload
         found = _check_history(run, directory, (*asked, *Maintenance.checks), tell)
     # Nobody administers somebody else's cluster.
     found = [each for each in found if each.exercised or each.name not in set(Maintenance.checks) - {*asked}]
-    members = directory.read_members()
-    if members.get("nothing_answered"):
-        stats = next(each for each in found if each.name == "stats")
-        if stats.verdict is Verdict.VALID:
-            stats.verdict, stats.summary = (
-                Verdict.UNKNOWN,
-                f"no call of the workload {plan.workload} succeeded",
-            )
     interrupted = stored.get("state") == INTERRUPTED
     left_out = (stored.get("schedule") or {}).get("refused") or {}
     faults = {**summarize_faults(directory.faults()), "left_out": left_out}

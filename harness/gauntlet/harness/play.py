@@ -43,6 +43,7 @@ from gauntlet.workloads.workload import Place, Settings, Workload
 CONNECT_SECONDS = 20.0
 ROOT = "root"  # the user, its role and its password, on clusters of ours
 HEALTHY_SECONDS = 30.0  # until every member serves after faults
+SECOND_CHANCE = 5.0  # the same where the schedule has waited in vain
 WATCH_SECONDS = 3.0  # until a member lets the store be read, so that it can be watched
 DRAIN_SECONDS = 5.0  # until every member has told of the last change
 LOST_SECONDS = 1.0  # the same where a member ended by itself: the others may have no quorum
@@ -259,8 +260,9 @@ class Play:
     async def _recover(self) -> None:
         self._phase("waiting until every member serves")
         begin = self.clock.seconds()
+        seconds = SECOND_CHANCE if self.members["faults_broke_off"] else HEALTHY_SECONDS
         try:
-            await self.stop.unless(self.target.wait_healthy(HEALTHY_SECONDS))
+            await self.stop.unless(self.target.wait_healthy(seconds))
         except TargetError as error:
             if not self._note_deaths():
                 unhealthy = {"error": str(error), "log": error.detail, "at_ns": self.clock.ns()}

@@ -87,6 +87,8 @@ class Store:
     unknown: float = 0.0
     tick: int = 1  # steps that the history's clock cannot tell apart
     values: int = 0  # that there are to write; 0: each is a new one
+    revision: int = 0  # at which a serializable store is when the recording begins; 0: it tells of none
+    modified: dict[Any, int] = field(default_factory=dict)
     late: list[_Running] = field(default_factory=list)
     committed: dict[Any, list[Any]] = field(default_factory=dict)
     versions: list[tuple[Any, Any]] = field(default_factory=list)  # (key, value) in the order of commits
@@ -151,10 +153,11 @@ class _Running:
     snapshot: dict[Any, list[Any]] | None = None
     base: dict[Any, int] = field(default_factory=dict)
     results: list[Micro] = field(default_factory=list)
+    revisions: dict[str, Any] = field(default_factory=dict)
 
     def operation(self, now: int) -> Operation:
         micro = self.results if self.outcome == "ok" else self.micro
-        return operation(self.client, self.called, now, micro, self.outcome)
+        return operation(self.client, self.called, now, micro, self.outcome, **self.revisions)
 
     def step(self, store: Store) -> bool:
         """False when it is over."""
@@ -198,12 +201,19 @@ class _Running:
         return True
 
     def carry_out(self, store: Store, state: dict[Any, list[Any]]) -> None:
+        if store.revision:  # others write to the store as well
+            store.revision += store.rng.choice([0, 0, 3]) + any(f != "r" for f, _, _ in self.micro)
+        seen = []
         for f, key, value in self.micro:
+            seen.append(store.modified.get(key, 0) if f == "r" else None)
             if f == "r":
                 self.results.append((f, key, store.read(state, key)))
             else:
                 state.setdefault(key, []).append(value)
+                store.modified[key] = store.revision
                 self.results.append((f, key, value))
+        if store.revision:
+            self.revisions = {"revision": store.revision, "mod_revisions": tuple(seen)}
 
     def _commit(self, store: Store) -> bool:
         writes = [(key, value) for f, key, value in self.micro if f != "r"]

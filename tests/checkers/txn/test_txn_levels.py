@@ -37,6 +37,7 @@ def test_a_serializable_store_shows_nothing(store: MakeStore, lists: bool) -> No
     for seed in range(2 * HISTORIES):
         rng = random.Random(f"{seed}:serializable")
         drawn = {"tick": rng.choice([1, 1, 3, 20]), "values": rng.choice([0, 0, 0, 3, 30])}
+        drawn["revision"] = rng.choice([0, 1, rng.randrange(1, 1 << 40)])
         made = store("serializable", rng, lists, failing=0.1, unknown=0.1, **drawn)
         run = made.run(rng.randint(2, 40), clients=rng.randint(1, 6), keys=rng.randint(1, 4))
         result = check_transactions(run)

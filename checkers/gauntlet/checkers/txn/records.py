@@ -15,8 +15,9 @@ and, when it was answered, has a response with
     mod_revisions    one entry per micro-operation: the key's mod_revision that a read saw (0: absent), null
                      for writes and where it is not known
 
-Rules: no value is written to a key twice (by operations that may have happened); keys hold either lists or
-registers; an ok transaction answers exactly the micro-operations that were asked.
+Rules: keys begin empty, at whatever revision the store is; no value is written to a key twice (by operations
+that may have happened); keys hold either lists or registers; an ok transaction answers exactly the
+micro-operations that were asked.
 """
 
 from __future__ import annotations
