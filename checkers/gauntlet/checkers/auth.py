@@ -63,6 +63,8 @@ ONLY_ROOT: Final = frozenset(
 
 Span = tuple[bytes, bytes]
 """[start, end); an end of FROM_KEY has none."""
+Range = tuple[bytes, bytes]
+"""As it was written: a key without an end, and the range that holds only that key, are two permissions."""
 
 
 class Needed(NamedTuple):
@@ -75,7 +77,7 @@ class Rights:
 
     def __init__(self, operations: Iterable[Operation]) -> None:
         self.roles: dict[tuple[str, str], Presence] = {}  # (user, role)
-        self.permissions: dict[tuple[str, str, Span], Presence] = {}  # (role, kind, span)
+        self.permissions: dict[tuple[str, str, Range], Presence] = {}  # (role, kind, range)
         self.names: dict[tuple[str, str], Presence] = {}  # (USER or ROLE, name)
         self.passwords: dict[tuple[str, str], Presence] = {}  # (user, password)
         self.enabled = Presence([Moment(-1, -1, False)])  # it may have been on before
@@ -121,20 +123,20 @@ class Rights:
                 self.names.setdefault((ROLE, role), Presence()).taken.append(at)
             case "Auth/RoleGrantPermission":
                 permission = request.get("perm", {})
-                kind, span = permission.get("permType", READ), _span(permission)
+                kind, keys = permission.get("permType", READ), _range(permission)
                 for each in (READ, WRITE):
-                    item = self._permission(request.get("name", ""), each, span)
+                    item = self._permission(request.get("name", ""), each, keys)
                     # A grant on the same range replaces what was there.
                     (item.given if kind in (each, "READWRITE") else item.replaced).append(at)
             case "Auth/RoleRevokePermission":
                 for each in (READ, WRITE):
-                    self._permission(request.get("role", ""), each, _span(request)).taken.append(at)
+                    self._permission(request.get("role", ""), each, _range(request)).taken.append(at)
 
     def _role(self, user: str, role: str) -> Presence:
         return self.roles.setdefault((user, role), Presence())
 
-    def _permission(self, role: str, kind: str, span: Span) -> Presence:
-        return self.permissions.setdefault((role, kind, span), Presence())
+    def _permission(self, role: str, kind: str, keys: Range) -> Presence:
+        return self.permissions.setdefault((role, kind, keys), Presence())
 
     def _password(self, user: str, request: Mapping[str, Any], at: Moment) -> None:
         password = HASHED if request.get("hashedPassword") else request.get("password", "")[:BCRYPT_READS]
@@ -161,8 +163,8 @@ class Rights:
         return needed is not None and _covered(
             needed.span,
             (
-                span
-                for (role, kind, span), item in self.permissions.items()
+                _plain(*keys)
+                for (role, kind, keys), item in self.permissions.items()
                 if role in roles
                 and kind == needed.kind
                 and item.possible(call, back, lagging=lagging, kept=kept)
@@ -180,8 +182,8 @@ class Rights:
         return needed is not None and _covered(
             needed.span,
             (
-                span
-                for (role, kind, span), item in self.permissions.items()
+                _plain(*keys)
+                for (role, kind, keys), item in self.permissions.items()
                 if role in roles and kind == needed.kind and item.certain(call, back)
             ),
         )
@@ -317,7 +319,7 @@ def _told(operation: Operation, call: c.Other, rights: Rights, tally: Tally) -> 
     match call.rpc:
         case "Auth/RoleGrantPermission":
             tally.saw("administration")
-            start, end = _span(request.get("perm", {}))
+            start, end = _plain(*_range(request.get("perm", {})))
             if end != c.FROM_KEY and end <= start:
                 text = f"{describe(operation)} was accepted, although there is no key in that range"
                 _fail(tally, "administration", "permission for no key", text, operation)
@@ -339,14 +341,14 @@ def _told(operation: Operation, call: c.Other, rights: Rights, tally: Tally) -> 
             )
         case "Auth/RoleGet" if request.get("role") != ROOT:
             there = {
-                (kind, _span(each))
+                (kind, _range(each))
                 for each in response.get("perm", ())
                 for kind in (READ, WRITE)
                 if each.get("permType", READ) in (kind, "READWRITE")
             }
             told = (
-                (_words([Needed(kind, span)]), item, (kind, span) in there)
-                for (role, kind, span), item in rights.permissions.items()
+                (_words([Needed(kind, _plain(*keys))]), item, (kind, keys) in there)
+                for (role, kind, keys), item in rights.permissions.items()
                 if role == request.get("role", "")
             )
     for what, item, shown in told:
@@ -440,8 +442,8 @@ def _plain(key: bytes, end: bytes) -> Span:
     return key, end or key + b"\0"
 
 
-def _span(request: Mapping[str, Any]) -> Span:
-    return _plain(c.data(request.get("key", "")), c.data(request.get("range_end", "")))
+def _range(request: Mapping[str, Any]) -> Range:
+    return c.data(request.get("key", "")), c.data(request.get("range_end", ""))
 
 
 def _covered(wanted: Span, spans: Iterable[Span]) -> bool:

@@ -87,7 +87,7 @@ def simulated(seed: int) -> list[Message]:
 
     def change() -> tuple[str, Message]:
         role, user, key = rng.choice(ROLES), rng.choice(USERS[:2]), rng.choice(KEYS)
-        span = message(key=key, range_end=rng.choice(["", "e"]))
+        span = message(key=key, range_end=rng.choice(["", "e", key + "\0"]))
         kind = message(permType=rng.choice(["READ", "WRITE", "READWRITE"]))
         return rng.choice(
             [
