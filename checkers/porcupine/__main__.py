@@ -23,7 +23,7 @@ from porcupine.kernel import KernelError
 from porcupine.model import Model
 from porcupine.models import MODELS, by_name
 from porcupine.models.keyed import Keyed, On
-from porcupine.names import imported, unknown, where
+from porcupine.names import unknown, where
 from porcupine.search import Budget, Verdict
 from porcupine.words import table
 
@@ -91,26 +91,14 @@ def _refuse_empty(path: str) -> None:
             raise HistoryError("the file is empty")
 
 
-def named(name: str) -> Model[Any]:
-    """A model of ours, or ``module:Class``, found from the working directory too. ValueError says why not."""
-    if ":" not in name:
-        return by_name(name)
-    kind = imported("model", name, Model)
-    try:
-        made: Model[Any] = kind()
-    except TypeError as error:
-        raise ValueError(f"cannot make the model {name}: {error}") from error
-    return made
-
-
 def model_for(name: str, history: Sequence[Any]) -> Model[Any]:
     """The model of that name, for one object or, where the calls have keys, for many."""
-    one = named(name)
+    one = by_name(name)
     return Keyed(one) if isinstance(history[0].call, On) else one
 
 
 def _run(asked: argparse.Namespace) -> int:
-    named(asked.model)
+    by_name(asked.model)
     begun = time.monotonic()
     format, history = load(asked.file, asked.format, asked.model)
     model = model_for(asked.model, history)

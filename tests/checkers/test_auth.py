@@ -89,6 +89,12 @@ RIGHT = {
     "a permission for all keys from one on": [
         auth("RoleGrantPermission", 0.5, name="reader", perm={"key": "b", "range_end": "\0"})
     ],
+    "a key, and the range that holds only it, are two permissions": [
+        allow(0.5, "READ"),
+        auth("RoleGrantPermission", 0.7, name="reader", perm={"key": "a", "range_end": "a\0"}),
+        TAKEN,
+        role({"key": "a", "range_end": "a\0"}),
+    ],
     "the new password": [ANN, CHANGED, auth("Authenticate", 2, name="ann", password="two")],
 }
 

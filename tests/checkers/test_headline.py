@@ -111,3 +111,12 @@ def test_the_words_of_an_explanation_begin_with_the_sentence() -> None:
     assert said[0] == f"stale answer: {sentence}"
     assert "      faults then: m2 isolated" in said
     assert explanation["text"] not in "\n".join(said), "the operations tell it already"
+
+
+def test_where_one_operation_does_not_show_the_contradiction_the_text_does() -> None:
+    watch = watcher({"key": "k"}, (0.1, answer(9, created=True)))
+    explanation = judge_one(
+        "cluster", run_of(watch, call("Maintenance/Status", 1, {}, answer(7)))
+    ).explanation
+    assert explanation is not None
+    assert "m1 at 1.100 s was at revision 7, after m1 at 0.100 s had been at 9." in in_words(explanation)

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from gauntlet.harness.cli import call as gauntlet
 from porcupine import HistoryError, Model, Operation, Outcome, Rejected, check
 from porcupine import __main__ as command
 from porcupine.models import Kv, Register, Set
@@ -130,6 +131,8 @@ def test_a_model_of_ones_own_from_the_command_line(
     assert "pay(1)" in (tmp_path / "page.html").read_text(encoding="utf-8")
     assert command.main(["h.jsonl", "--model", "my_bank:Shop"]) == 3
     assert "no model 'my_bank:Shop'" in capsys.readouterr().err
+    assert gauntlet(["check", "h.jsonl", "--model", "my_bank:Bank"]) == 0
+    assert "bank         valid" in capsys.readouterr().out
 
 
 class Forgetful(Model[object]):

@@ -37,7 +37,7 @@ class Administered(Register):
 
 
 def run(kind: type[Workload], path: Path, **changes: Any) -> RunResult:
-    plan = SIMULATED.changed({"workload": f"{__name__}:{kind.__name__}", "faults": "none", **changes})
+    plan = SIMULATED.changed({"workload": kind, "faults": "none", **changes})
     return run_once(Settings(plan), path)
 
 
@@ -45,6 +45,11 @@ def test_a_workload_of_which_nothing_succeeds_proves_nothing(tmp_path: Path) -> 
     result = run(Refused, tmp_path, duration=2)
     assert result.verdict is Verdict.UNKNOWN
     assert "no call of the workload" in result.results["undecided"]["reason"]
+
+
+def test_a_check_that_saw_nothing_asks_for_another_workload(tmp_path: Path) -> None:
+    undecided = run(Register, tmp_path, duration=2, checks=["queue"]).results["undecided"]
+    assert undecided["advice"][0] == "a workload whose calls it judges"
 
 
 def test_a_newcomer_that_is_turned_away_starts_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

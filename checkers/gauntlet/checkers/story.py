@@ -118,14 +118,17 @@ def what_was_due(explanation: Mapping[str, Any]) -> str:
 
 def in_words(explanation: Mapping[str, Any]) -> list[str]:
     """The explanation as lines of text: the headline, the operations, then expected against got. The long
-    text only where no operations tell the same."""
+    text only where neither the headline nor the operations tell the same."""
     label, told = explanation.get("label", "no label"), explanation.get("story") or ()
     headline = explanation.get("headline") or explanation.get("text", "")
-    lines = [headline if headline.startswith(f"{label}:") else f"{label}: {headline}"]
+    plain = headline.startswith(f"{label}:")
+    lines = [headline if plain else f"{label}: {headline}"]
+    if (not told or (plain and len(told) == 1)) and explanation.get("text", "").rstrip(
+        "."
+    ) != headline.rstrip("."):
+        lines += ["", explanation["text"]]
     if told:
         lines += ["", "the operations:"]
-    elif explanation.get("text", "").rstrip(".") != headline.rstrip("."):
-        lines += ["", explanation["text"]]
     for each in told:
         where = f" on {each['member']}" if each.get("member") else ""
         when = (

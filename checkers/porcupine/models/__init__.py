@@ -12,7 +12,7 @@ from porcupine.models.mutex import FencedMutex, Mutex
 from porcupine.models.queue import PriorityQueue, Queue, Stack
 from porcupine.models.register import Register
 from porcupine.models.sets import Set
-from porcupine.names import unknown
+from porcupine.names import imported, unknown
 
 MODELS: dict[str, type[Model[Any]]] = {
     model.name: model
@@ -33,7 +33,14 @@ MODELS: dict[str, type[Model[Any]]] = {
 
 
 def by_name(name: str) -> Model[Any]:
-    """A new model with its defaults; ValueError says which was meant, or which there are."""
+    """A new model with its defaults: one of ours, or ``module:Class``, found from the working directory too.
+    ValueError says why not, which was meant, or which there are."""
+    if ":" in name:
+        try:
+            made: Model[Any] = imported("model", name, Model)()
+        except TypeError as error:
+            raise ValueError(f"cannot make the model {name}: {error}") from error
+        return made
     if name not in MODELS:
         raise ValueError(unknown("model", name, sorted(MODELS)))
     return MODELS[name]()

@@ -430,7 +430,8 @@ def simulate(seeds: int | None, seed: int | None, **values: Any) -> int:
 @option(
     "--model",
     metavar="NAME",
-    help="What it must agree with; `gauntlet checks` lists them. A run directory needs none.",
+    help="What it must agree with; `gauntlet checks` lists them, and module:Class names your own. A run "
+    "directory needs none.",
     **_offered(completion.models),
 )
 @option(

@@ -120,8 +120,8 @@ class Plan:
         return cls(**known)
 
     def changed(self, changes: Mapping[str, Any]) -> Self:
-        """With other values, by the names of the fields; a list does for a tuple. PlanError names everything
-        that is wrong with them."""
+        """With other values, by the names of the fields; a list does for a tuple, and a class for its
+        `module:Class`. PlanError names everything that is wrong with them."""
         known = [field.name for field in dataclasses.fields(self)]
         wrong = []
         plan = self.to_json()
@@ -129,7 +129,7 @@ class Plan:
             try:
                 if name not in known:
                     raise PlanError(unknown("argument", name, known))
-                plan[name] = list(value) if isinstance(value, tuple) else value
+                plan[name] = list(map(_named, value)) if isinstance(value, tuple | list) else _named(value)
                 self.from_json({name: plan[name]})
             except PlanError as error:
                 wrong.append(str(error))
@@ -167,6 +167,10 @@ class Plan:
         if colon and member.startswith("m") and member[1:].isdigit():
             return member, rest
         return None, setting
+
+
+def _named(value: object) -> object:
+    return f"{value.__module__}:{value.__qualname__}" if isinstance(value, type) else value
 
 
 DEFAULT = Plan()

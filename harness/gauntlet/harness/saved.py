@@ -4,7 +4,8 @@ A *model* here is one of three things:
 
 - a checker of `gauntlet.checkers`, by its name; of set, counter and queue too, which look for an order where
   their rules are not exact;
-- any other model of `porcupine.models`: searched, with an order or a contradiction as certificate;
+- any other model of `porcupine.models`, or anybody's: searched, with an order or a contradiction as
+  certificate;
 - ``run``: the checkers that a run's own workload names. Only for run directories.
 """
 
@@ -21,7 +22,7 @@ from typing import Any, Final, TypeVar
 
 from gauntlet.checkers import history, txn
 from gauntlet.checkers.history import Run
-from gauntlet.checkers.registry import CHECKERS, UnknownCheck, cost, find, installed, judge_one
+from gauntlet.checkers.registry import CHECKERS, cost, find, installed, judge_one
 from gauntlet.checkers.registry import judge as judge_run
 from gauntlet.checkers.robustness import operations, watches
 from gauntlet.checkers.story import explained, tell
@@ -41,6 +42,7 @@ from porcupine.jsonl import read_operations
 from porcupine.model import Model
 from porcupine.models import MODELS, by_name
 from porcupine.models.keyed import Keyed, On
+from porcupine.names import imported
 from porcupine.parallel import Executor
 from porcupine.search import Budget, Verdict
 
@@ -98,8 +100,8 @@ def read(path: Path, format: str = "auto", model: str | None = None) -> Saved:
         raise SavedError(unknown("format", format, GIVEN))
     if model is not None and ":" in model:
         try:
-            find(model)
-        except UnknownCheck as error:
+            (by_name if _is_searched(model) else find)(model)
+        except ValueError as error:
             raise SavedError(str(error)) from error
     elif model is not None and model not in known_models():
         raise SavedError(unknown("model", model, known_models(), "gauntlet checks"))
@@ -116,6 +118,10 @@ def read(path: Path, format: str = "auto", model: str | None = None) -> Saved:
         raise SavedError(f"{path}: there is no operation in it ({FORMATS[saved.format]} was expected)")
     saved.seconds = time.monotonic() - begun
     return saved
+
+
+def _is_searched(model: str) -> bool:
+    return issubclass(imported("check or model", model, object), Model) if ":" in model else model in SEARCHED
 
 
 def _lines(path: Path, read: Callable[[Iterator[str]], T]) -> T:
@@ -153,8 +159,8 @@ def _directory(path: Path, model: str | None) -> Saved:
     if clients and not (path / "plan.json").exists():
         return _report(path, clients, model)
     directory = RunDirectory.open(path)
-    if model in SEARCHED:
-        raise _unfit(path, RUN_DIRECTORY, str(model))
+    if model is not None and _is_searched(model):
+        raise _unfit(path, RUN_DIRECTORY, model)
     if model is not None:
         return Saved(path, RUN_DIRECTORY, model, read_run(directory), (model,))
     plan, kinds = planned(directory, directory.read_plan())
@@ -180,7 +186,7 @@ def _report(path: Path, clients: Sequence[Path], model: str | None) -> Saved:
 
 
 def _file(path: Path, format: str, model: str) -> Saved:
-    if model in SEARCHED:
+    if _is_searched(model):
         return _for_search(path, format, model)
     if format == ROBUSTNESS and model == "watch":
         client = path.parent.name or path.stem

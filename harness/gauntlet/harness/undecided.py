@@ -32,6 +32,9 @@ def why_undecided(
     reason = unknown[first].summary
     if FAILED in unknown[first].details:
         return {"reason": f"{first}: {reason}", "advice": ["mend it; `gauntlet recheck DIR` judges again"]}
+    if first in searched and not unknown[first].exercised:
+        advice = ["a workload whose calls it judges", f"a longer run: --duration {_round(plan.duration * 2)}"]
+        return {"reason": f"{first}: {reason}", "advice": advice}
     if first in searched:
         advice = [f"a shorter run: --duration {_round(plan.duration / 2)}", "fewer clients on more keys"]
         return {"reason": f"{first}: {reason}", "advice": advice}

@@ -327,6 +327,10 @@ class Holders:
         elif self.certainly_there(first, second.start) and self.certainly_there(second, second.start):
             text = f"{both}, although the leases of both were alive and neither had let go."
             found = _finding("exclusion", "two holders at once", text, operations)
+            found.brief = (
+                f"client {second.operation.client} was granted {second.name.decode(errors='replace')!r} "
+                f"while client {first.operation.client} held it"
+            )
             found.due = "the second waits until the first lets go or its lease ends", "both were granted it"
             self.tally.fail(found)
         else:
