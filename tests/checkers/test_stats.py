@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.registry import by_name, judge
-from gauntlet.checkers.stats import Windows, quantiles
+from gauntlet.checkers.stats import LOAD, Load, Windows, quantiles
 from gauntlet.checkers.verdict import CheckResult, first_explanation, overall
 from history_lines import answer, call, kv, run_of, watcher
 from porcupine import Verdict
@@ -82,3 +82,15 @@ def test_there_is_no_outage_while_nobody_asks() -> None:
     for between, seconds in (([], 0), (refused, 3)):
         service = by_name("stats")(run_of(first, *between, last)).details["service"]
         assert int(service["outage_seconds"]) == seconds
+
+
+@pytest.mark.parametrize(("clients", "verdict"), [({1, 2}, Verdict.VALID), ({1}, Verdict.UNKNOWN)])
+def test_a_served_administrator_does_not_make_up_for_the_workload(
+    clients: set[int], verdict: Verdict
+) -> None:
+    puts = [
+        call("KV/Put", at, {"key": "a"}, answer(2) if at % 5 == 0 else None, client=1) for at in range(20)
+    ]
+    run = run_of(*puts, *(call("Maintenance/Status", at, {}, answer(2), client=2) for at in range(20)))
+    run.notes[LOAD] = Load("register", clients, answered=True)
+    assert by_name("stats")(run).verdict is verdict

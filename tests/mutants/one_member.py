@@ -16,6 +16,7 @@ from typing import Any
 from gauntlet.api import errors
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.reference.apply import Applied, StateMachine
+from gauntlet.reference.node import Node
 from gauntlet.reference.raft.raft import Raft
 from gauntlet.reference.server.main import main
 from gauntlet.reference.server.member import Member
@@ -180,16 +181,16 @@ def hangs_at_restart() -> None:
 
 
 @mutant
-def snapshots_ignored() -> None:
-    Raft._on_snapshot = lambda self, message: None
+def unread_after_a_snapshot() -> None:
+    """Reads wait for ever at a member that has installed a snapshot."""
+    at_call(1, Raft, "_restore", lambda _: setattr(Node, "read", lambda self, done: None))
 
 
 @mutant
-def only_one_election() -> None:
-    campaign = Raft._campaign
-    Raft._campaign = lambda self, *how, **more: (
-        None if self.log.last_term > 1 else campaign(self, *how, **more)
-    )
+def read_index_of_one_term() -> None:
+    """No leader but the first confirms reads."""
+    start = Raft._start_read
+    Raft._start_read = lambda self, message: start(self, message) if self.term <= 2 else None
 
 
 if __name__ == "__main__":

@@ -93,7 +93,9 @@ OF_MEMBERS = {
     "stats": ("unknown", dict.fromkeys(("too_busy", "times_out", "says_nothing"), "outside faults")),
     "faults": (
         "unknown",
-        dict.fromkeys(("hangs_at_restart", "snapshots_ignored", "only_one_election"), "does not serve"),
+        dict.fromkeys(
+            ("hangs_at_restart", "unread_after_a_snapshot", "read_index_of_one_term"), "does not serve"
+        ),
     ),
 }
 # What only a loss of power shows, which no real cluster has.

@@ -2,15 +2,16 @@
 
 A cluster that refuses everything never contradicts itself. So when fewer than half of the operations that ran
 clear of every fault succeeded, the run is unknown, whatever the other checks say. A write without an answer
-succeeded as well when those who watched the store saw what it did: it was judged like the others.
+succeeded as well when those who watched the store saw what it did: it was judged like the others. The same is
+asked of the workload's own calls, so that an administrator who is served cannot make up for them.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Hashable, Mapping, Sequence
 from itertools import pairwise
-from typing import Any
+from typing import Any, NamedTuple
 
 from gauntlet.checkers.etcd.calls import Other
 from gauntlet.checkers.history import Run
@@ -21,9 +22,18 @@ from porcupine.search import Verdict
 QUANTILES = (0.5, 0.9, 0.99, 0.999, 1.0)
 LEAST_SUCCESS = 0.5
 SEEN = "seen"  # in Run.notes: ids of the writes without an answer that the store shows
-IDLE = "idle"  # in Run.notes: the name of the workload, if all that succeeded was asked by somebody else
+LOAD = "load"  # in Run.notes: a Load, where the history has the calls of others as well
+ENOUGH = 20  # calls of the workload outside faults, to tell anything of their share
 OUTAGE_NS = 1_000_000_000  # no operation succeeded for so long: the cluster was out of service
 REST_NS = 250_000_000  # after a call, in which its client is about to ask again
+
+
+class Load(NamedTuple):
+    """The workload among all who asked."""
+
+    name: str
+    clients: Collection[Hashable]
+    answered: bool  # any of its calls or streams
 
 
 class Windows:
@@ -146,11 +156,22 @@ def check_stats(run: Run) -> CheckResult:
         "faults": len(run.faults),
         "errors": dict(sorted(errors.items(), key=lambda item: -item[1])[:20]),
     }
-    verdict, summary = _judge(clear, faulty, run.notes.get(IDLE))
+    verdict, summary = _judge(clear, faulty)
+    if verdict is Verdict.VALID and LOAD in run.notes and (why := _unserved(run.notes[LOAD], outside, seen)):
+        verdict, summary = Verdict.UNKNOWN, why
     return CheckResult("stats", verdict, summary, details)
 
 
-def _judge(outside: Mapping[str, Any], inside: Mapping[str, Any], idle: str | None) -> tuple[Verdict, str]:
+def _unserved(load: Load, outside: Sequence[Operation], seen: Collection[int]) -> str | None:
+    if not load.answered:
+        return f"no call of the workload {load.name} succeeded"
+    own = [_served(each) or each.id in seen for each in outside if each.client in load.clients]
+    if len(own) >= ENOUGH and sum(own) / len(own) < LEAST_SUCCESS:
+        return f"only {sum(own)} of {len(own)} calls of the workload {load.name} outside faults succeeded"
+    return None
+
+
+def _judge(outside: Mapping[str, Any], inside: Mapping[str, Any]) -> tuple[Verdict, str]:
     total, ok, seen = outside["operations"], outside["ok"], outside["seen"]
     if total + inside["operations"] == 0:
         return Verdict.UNKNOWN, "no operation was recorded"
@@ -158,8 +179,6 @@ def _judge(outside: Mapping[str, Any], inside: Mapping[str, Any], idle: str | No
         return Verdict.UNKNOWN, "no operation succeeded"
     if total and (ok + seen) / total < LEAST_SUCCESS:
         return Verdict.UNKNOWN, f"only {ok + seen} of {total} operations outside faults succeeded"
-    if idle is not None:
-        return Verdict.UNKNOWN, f"no call of the workload {idle} succeeded"
     during = (
         f"{inside['ok']} of {inside['operations']} during faults" if inside["operations"] else "no faults"
     )

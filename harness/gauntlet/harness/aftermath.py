@@ -72,30 +72,36 @@ async def compare_hashes(
     With `keys`, a range, members that know no HashKV are compared by what they answer for it.
 
     Members that were told to compact do so in their own time, and one that was down has entries to catch up
-    with, so a first disagreement says nothing.
+    with, so a first disagreement says nothing. Members that never reach the same revision are compared at
+    the last one that all have; that can show only that they differ.
     """
     loop = asyncio.get_running_loop()
     deadline = loop.time() + seconds
-    found = Hashes()
-    while True:
-        found.revision = max(found.revision, await _newest_revision(clients))
-        names = list(clients)
-        answers = await asyncio.gather(*(_hash(clients[name], found.revision, keys) for name in names))
-        found.members = dict(zip(names, answers, strict=True))
+
+    async def at(revision: int) -> Hashes:
+        answers = await asyncio.gather(*(_hash(client, revision, keys) for client in clients.values()))
+        found = Hashes(revision, dict(zip(clients, answers, strict=True)))
         found.judge()
+        return found
+
+    newest = 0
+    while True:
+        reached = await asyncio.gather(*map(_revision, clients.values()))
+        found = await at(newest := max(newest, *reached))
         if found.equal or loop.time() >= deadline:
-            return found
+            break
         await asyncio.sleep(_ASK_AGAIN)
+    common = min(filter(None, reached), default=newest)
+    if found.equal is None and common < newest and (earlier := await at(common)).equal is False:
+        return earlier
+    return found
 
 
-async def _newest_revision(clients: Mapping[str, EtcdClient]) -> int:
-    async def ask(client: EtcdClient) -> int:
-        try:
-            return int((await client.status(timeout=2.0)).header.revision)
-        except RpcError:
-            return 0
-
-    return max(await asyncio.gather(*map(ask, clients.values())))
+async def _revision(client: EtcdClient) -> int:
+    try:
+        return int((await client.status(timeout=2.0)).header.revision)
+    except RpcError:
+        return 0
 
 
 async def _hash(client: EtcdClient, revision: int, keys: tuple[bytes, bytes] | None) -> dict[str, Any]:

@@ -20,7 +20,7 @@ from typing import Any, TypeVar
 
 from gauntlet.checkers.history import Run, read
 from gauntlet.checkers.registry import judge as judge_history
-from gauntlet.checkers.stats import IDLE
+from gauntlet.checkers.stats import LOAD, Load
 from gauntlet.checkers.verdict import EXIT_CODES, CheckResult, first_explanation, overall
 from gauntlet.harness.known import known_to
 from gauntlet.harness.member_logs import check_logs
@@ -83,8 +83,8 @@ def judge(directory: RunDirectory, tell: Tell = quietly, strict: bool | None = N
     members = directory.read_members()
     with gc_paused():  # the history is millions of objects, and no garbage
         run = read_run(directory, strict)
-        if members.get("nothing_answered"):
-            run.notes[IDLE] = plan.workload
+        if load := members.get("workload"):
+            run.notes[LOAD] = Load(plan.workload, frozenset(load["clients"]), load["answered"])
         found = _check_history(run, directory, (*asked, *Maintenance.checks), tell)
     # Nobody administers somebody else's cluster.
     found = [each for each in found if each.exercised or each.name not in set(Maintenance.checks) - {*asked}]

@@ -22,13 +22,14 @@ NAME: Final = "logs"
 _HARNESS: Final = ("switchboard", "toxiproxy")  # whose logs lie among those of the members
 _BAD: Final = re.compile(
     r'"level":"(?:panic|fatal)"|^panic: |^fatal error: |^\[signal SIG|WARNING: DATA RACE'
-    r"|^Traceback \(most recent call last\)"
+    r'|(?:^|": ?")Traceback \(most recent call last\)'
 )
 _DISK_FAILED: Final = re.compile("no space left on device|input/output error", re.IGNORECASE)
 _LEADS: Final = re.compile(r"([0-9a-f]+) became leader at term (\d+)")
 _FRAME: Final = re.compile(
     r"^\s*(?:File \"[^\"]*/([^\"/]+\.py)\", line \d+, in (\S+)|([\w./\-]+\.\(?\*?[\w.()*]+)\()"
 )
+_TRACEBACK: Final = "Traceback (most recent call last)"
 _AFTER: Final = 60  # lines behind a bad one in which its stack stands
 _FRAMES: Final = 4
 _CATCHERS: Final = ("runtime.", "schedule.", "zap")  # frames of those who pass a panic on
@@ -70,19 +71,41 @@ def findings(member: str, lines: Iterable[str]) -> Iterator[Finding]:
     for line in reading:
         if not _BAD.search(line) or TURNED_AWAY in line:
             continue
-        said, frames = _said(line), _frames_of(line)
-        for _, follower in zip(range(_AFTER), reading, strict=False):
-            found = _FRAME.match(follower)
-            if found is not None:
-                frames.append(".".join(part for part in found.groups() if part).rpartition("/")[2])
-            elif follower.startswith("panic: ") or "Error" in follower[:60]:
-                said = follower.strip()
+        said, frames = _of_a_logged_traceback(line) or _of_a_crash(line, reading)
         if _DISK_FAILED.search(line) or _DISK_FAILED.search(said):
             continue
         frames = [each for each in frames if not each.startswith(_CATCHERS)][:_FRAMES]
         where = f" (in {' < '.join(frames)})" if frames else ""
         label = re.sub(r"0x[0-9a-f]+|\d+", "N", said)[:120]
         yield Finding("logs", label, f"{member} said: {said[:400]}{where}", part=member)
+
+
+def _of_a_crash(line: str, reading: Iterator[str]) -> tuple[str, list[str]]:
+    """What was said, and where; reads on."""
+    said, frames = _said(line), _frames_of(line)
+    for _, follower in zip(range(_AFTER), reading, strict=False):
+        if frame := _frame(follower):
+            frames.append(frame)
+        elif follower.startswith("panic: ") or "Error" in follower[:60]:
+            said = follower.strip()
+    return said, frames
+
+
+def _of_a_logged_traceback(line: str) -> tuple[str, list[str]] | None:
+    """The same of Python's, where all of it is a text in one line of the log."""
+    begin = line.find(f'"{_TRACEBACK}')
+    if begin < 0:
+        return None
+    try:
+        lines = json.JSONDecoder().raw_decode(line, begin)[0].splitlines()
+    except ValueError:
+        return None
+    return lines[-1], [frame for each in reversed(lines) if "File " in each and (frame := _frame(each))]
+
+
+def _frame(line: str) -> str | None:
+    found = _FRAME.match(line)
+    return found and ".".join(part for part in found.groups() if part).rpartition("/")[2]
 
 
 def _said(line: str) -> str:

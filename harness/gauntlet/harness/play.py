@@ -115,7 +115,10 @@ class Play:
             context = FaultContext(self.target, leader.current, clients.connect)
             try:
                 await self._load(workloads, context, watch)
-                self.members["nothing_answered"] = not any(client.answered for client in self._of_workload)
+                self.members["workload"] = {
+                    "clients": [client.number for client in self._of_workload],
+                    "answered": any(client.answered for client in self._of_workload),
+                }
                 await self._recover()
                 await self._let_leases_expire(workloads)
                 self._phase("reading every key on every member")

@@ -1,6 +1,8 @@
 from __future__ import annotations
 
 import json
+import subprocess
+import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -258,6 +260,24 @@ def test_a_crash_of_the_harness_is_not_blamed_on_the_cluster(tmp_path: Path) -> 
     found = check_logs(tmp_path)
     assert found.verdict is Verdict.UNKNOWN
     assert "the harness failed" in found.summary
+
+
+@pytest.mark.parametrize("form", ["json", "console"])
+def test_an_exception_that_our_node_survives_is_a_finding(form: str, tmp_path: Path) -> None:
+    """Written by the node's own log."""
+    script = (
+        "import logging, sys\nfrom gauntlet.reference.server.announce import prepare\n"
+        "from gauntlet.reference.server.flags import parse\n"
+        "prepare(parse(sys.argv[1:], {}), sys.argv[1:])\n"
+        "try: 1 / 0\nexcept Exception: logging.getLogger('asyncio').exception('a callback failed')"
+    )
+    with (tmp_path / "m1.log").open("w") as log:
+        subprocess.run(
+            [sys.executable, "-c", script, f"--log-format={form}"], stderr=log, check=True, cwd=tmp_path
+        )
+    found = check_logs(tmp_path)
+    assert found.verdict is Verdict.INVALID
+    assert "ZeroDivisionError: division by zero" in found.summary
 
 
 def test_who_joins_too_early_is_no_finding() -> None:

@@ -29,6 +29,7 @@ class Auth(Workload):
     leases and administer, with simple or signed tokens."""
 
     checks = ("auth", "etcd", "watch")
+    watched_since = 0  # a watch from there has events at once, so that a wrong one shows
     mixes = False  # on this cluster everybody has to log in
     makes_users = needs_auth = True
 
@@ -249,11 +250,13 @@ class Auth(Workload):
         if not etcd.user or self.one_in(4):
             name = self.pick(*(USERS if self.place.shared.get("ready") else ()))
             await etcd.login(name, name)
-        wanted = pb.WatchCreateRequest(**self.some_keys())
+        wanted = pb.WatchCreateRequest(**self.some_keys(), start_revision=self.pick(0, self.watched_since))
         if self.often("watch to the end"):
             wanted.range_end = client.ALL
         stream = await etcd.open("Watch/Watch", pb.WatchRequest(create_request=wanted))
         try:
+            if created := await stream.receive(1.0):
+                self.watched_since = created.header.revision
             for _ in range(20):
                 await stream.receive(1.0)
         finally:
