@@ -84,7 +84,7 @@ def _targets() -> list[str]:
     capabilities = {}
     for name, spec in TARGETS.items():
         toxiproxy = "IMAGE" if spec.startswith("docker:") else "embedded"  # so that none need be installed
-        options = TargetOptions(Path(), nodes=len(MEMBERS), toxiproxy=toxiproxy)
+        options = TargetOptions(Path(), nodes=len(MEMBERS), toxiproxy=toxiproxy, failpoints=True)
         capabilities[name] = create_target(spec, options).capabilities
     rows: dict[tuple[str, ...], list[str]] = defaultdict(list)
     for fault in known_faults().values():

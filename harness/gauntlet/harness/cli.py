@@ -167,6 +167,11 @@ def _defaults_of_the_project(context: click.Context, _param: click.Parameter, ig
 @cluster("--tls", is_flag=True, help="Members and clients show certificates to each other.")
 @cluster("--auth", is_flag=True, help="Authentication is on, and clients log in as root.")
 @cluster(
+    "--failpoints",
+    is_flag=True,
+    help="Members can end or wait at named places of their code. etcd:VERSION is built with gofail, once.",
+)
+@cluster(
     "--credentials",
     metavar="FILE",
     default=_DEFAULT.credentials,
@@ -340,6 +345,7 @@ def init(**values: Any) -> int:
 @cluster("--nodes", metavar="N", type=int, help="Members of the cluster.")
 @cluster("--flag", "flags", metavar="FLAG", multiple=True, help="One more flag for members. Repeatable.")
 @cluster("--env", metavar="NAME=VALUE", multiple=True, help="One more variable for members. Repeatable.")
+@cluster("--failpoints", is_flag=True, help="Members have failpoints, and every run arms some.")
 @load("-w", "--workload", metavar="NAME", help="What clients do.", **_offered(completion.workloads))
 @load("--duration", metavar="SECONDS", type=float, help="How long the load of a run lasts.")
 @load("--rate", metavar="N", type=float, help="Steps a second at the most.")
@@ -702,7 +708,8 @@ def tools() -> None:
 def install_tool(program: str) -> int:
     """Build a program into the cache, once.
 
-    PROGRAM is etcd@VERSION, toxiproxy, h2spec, benchmark, bbolt (which checks a database) or dumps (etcd's
+    PROGRAM is etcd@VERSION, etcd-failpoints@VERSION (for --failpoints), toxiproxy, h2spec, benchmark, bbolt
+    (which checks a database) or dumps (etcd's
     own programs that print a log and a database); all take @VERSION.
     """
     from gauntlet.harness.interrupt import answered_by, interrupted

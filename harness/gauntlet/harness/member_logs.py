@@ -1,7 +1,8 @@
 """What members' logs say about themselves: panics, fatal lines, data races and tracebacks are findings, and
 two leaders in one term.
 
-A member that somebody kills says nothing of the kind, and neither does one that is stopped. One that joins
+A member that somebody kills says nothing of the kind, and neither does one that is stopped. One that was
+told to end at a failpoint says that. One that joins
 may ask a member that is behind and knows nothing of it yet: then it ends, and is started again. One whose
 disk fails has to say so, and to end.
 """
@@ -17,6 +18,7 @@ from typing import Final
 from gauntlet.checkers.guarantees import Finding, Known, Tally
 from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.targets.base import TURNED_AWAY
+from gauntlet.harness.targets.failpoints import PANIC
 
 NAME: Final = "logs"
 _HARNESS: Final = ("switchboard", "toxiproxy")  # whose logs lie among those of the members
@@ -69,7 +71,7 @@ def findings(member: str, lines: Iterable[str]) -> Iterator[Finding]:
     """One for each bad line that begins a story of its own: a stack's other lines belong to it."""
     reading = iter(lines)
     for line in reading:
-        if not _BAD.search(line) or TURNED_AWAY in line:
+        if not _BAD.search(line) or TURNED_AWAY in line or PANIC in line:
             continue
         said, frames = _of_a_logged_traceback(line) or _of_a_crash(line, reading)
         if _DISK_FAILED.search(line) or _DISK_FAILED.search(said):

@@ -15,6 +15,7 @@ from gauntlet.harness.target_spec import without_proxy
 
 DEFAULT_FAULTS = "all"
 LEAST_DURATION = 0.5  # seconds
+_OF_PROCESSES = ("reference", "etcd:", "command:")  # targets whose members we start ourselves
 # The names in gauntlet.reference.mutants, which the harness does not import.
 MUTANTS = (
     *("stale-reads", "early-acknowledgement", "short-log-vote", "lost-apply", "reused-revisions"),
@@ -55,6 +56,7 @@ class Plan:
     env: tuple[str, ...] = ()  # environment of members: NAME=VALUE, or MEMBER:NAME=VALUE
     tls: bool = False  # members and clients show certificates to each other
     auth: bool = False  # authentication is on, and clients are root where the workload does not say
+    failpoints: bool = False  # members are built with them, so that faults can arm them
     credentials: str = ""  # a file that says who we are to somebody's cluster
     prefix: str = "/gauntlet"  # of every key
     checks: tuple[str, ...] = ()  # that judge the run beside those of its workload
@@ -87,6 +89,10 @@ class Plan:
             raise PlanError(f"--{'tls' if self.tls else 'auth'} is for members that Gauntlet starts")
         if self.tls and self.target == "simulated":
             raise PlanError("--tls is for members that are processes, not for --target simulated")
+        if self.failpoints and (self.mutant or not without_proxy(self.target).startswith(_OF_PROCESSES)):
+            raise PlanError(
+                "--failpoints is for --target reference, etcd:... and command:..., without a mutant"
+            )
         if self.mutant and self.mutant not in MUTANTS:
             raise PlanError(unknown("mutant", self.mutant, MUTANTS))
         if self.mutant and self.target not in ("reference", "simulated"):

@@ -181,9 +181,11 @@ def target_options(plan: Plan, members: Path, observer: Observer | None = None) 
     return TargetOptions(
         directory=members,
         seed=plan.seed,
-        short_log=bool(plan.phases) or SnapshotRecovery in parse_faults(plan.faults),
+        short_log=bool(plan.phases)
+        or any(issubclass(kind, SnapshotRecovery) for kind in parse_faults(plan.faults)),
         story=observer is not None and observer.story,
         mutant=plan.mutant,
+        failpoints=plan.failpoints,
         nodes=plan.nodes,
         spares=max(kind.spares for kind in kinds),
         toxiproxy=plan.toxiproxy,

@@ -48,7 +48,7 @@ T = TypeVar("T")
 
 DURATION = 10.0  # seconds of load where nothing else is said; tests should be short
 OF_THE_CLUSTER = frozenset(
-    ("target", "mutant", "nodes", "toxiproxy", "flags", "env", "tls", "auth", "credentials")
+    ("target", "mutant", "nodes", "toxiproxy", "flags", "env", "tls", "auth", "failpoints", "credentials")
 )
 
 

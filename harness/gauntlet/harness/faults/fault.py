@@ -26,7 +26,17 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
-from gauntlet.harness.targets.base import CLOCK, DISK, FILES, POWER, PROCESS, PROGRAMS, TRACED, Target
+from gauntlet.harness.targets.base import (
+    CLOCK,
+    DISK,
+    FAILPOINTS,
+    FILES,
+    POWER,
+    PROCESS,
+    PROGRAMS,
+    TRACED,
+    Target,
+)
 
 if TYPE_CHECKING:
     from gauntlet.workloads.client import Client
@@ -36,6 +46,7 @@ LEADER_SECONDS: Final = 3.0  # until somebody leads
 # What makes a fault possible, where members are ours.
 _MEANS: Final = {
     PROGRAMS: "programs to go on with: --target etcd:3.6.17,3.6.17,3.6.17,3.7.4",
+    FAILPOINTS: "--failpoints, on members that are processes",
     DISK: "strace, and the right to use it on processes of ours",
     CLOCK: "members that are processes on Linux, x86-64",
     FILES: "members that are processes and take etcd's flags",

@@ -74,8 +74,7 @@ class SnapshotRecovery(Fault):
         await self._compact(others[0])
         if self.params["others"] == "idle":
             self.context.load.clear()
-        await self._come_back()
-        await self._catch_up()
+        await self._return()
         self.proof.append(f"it missed {missed} entries and more, and the logs hold {held} at most")
 
     async def heal(self) -> None:
@@ -107,6 +106,10 @@ class SnapshotRecovery(Fault):
         else:
             around = [link for link in links.all(PEER) if member.name in (link.dialer, link.target)]
             await links.block(self.id, around)
+
+    async def _return(self) -> None:
+        await self._come_back()
+        await self._catch_up()
 
     async def _come_back(self) -> None:
         if not self._away:

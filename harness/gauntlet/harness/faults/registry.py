@@ -7,7 +7,7 @@ from functools import cache
 from importlib.metadata import entry_points
 
 from gauntlet.harness.errors import unknown
-from gauntlet.harness.faults import alarm, machine, network, process, recovery
+from gauntlet.harness.faults import alarm, failpoints, machine, network, process, recovery
 from gauntlet.harness.faults.fault import Fault
 from gauntlet.harness.tools.cache import ToolError
 
@@ -19,6 +19,7 @@ BUILT_IN: tuple[type[Fault], ...] = (
     *(network.ClientCut, network.ClientMute, network.ClientLatency, network.ClientBandwidth),
     *(network.ClientSlice, network.ClientReset, network.ClientFlap),
     *(process.Kill, process.Pause, process.Restart, process.Upgrade, process.Downgrade, alarm.NoSpace),
+    *(failpoints.CrashAt, failpoints.CrashInRecovery, failpoints.SleepAt),
     recovery.SnapshotRecovery,
     *(machine.Power, machine.FailingDisk, machine.SlowDisk, machine.BitFlip, machine.LostDisk),
     *(machine.Clock, machine.UnreadLog),

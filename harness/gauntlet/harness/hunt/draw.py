@@ -21,6 +21,7 @@ from gauntlet.harness.faults import known_faults
 from gauntlet.harness.faults.recovery import SnapshotRecovery
 from gauntlet.harness.plan import SIMULATED, Plan
 from gauntlet.harness.targets import TargetOptions, create_target
+from gauntlet.harness.targets.base import FAILPOINTS
 from gauntlet.harness.targets.programs import MODULE
 from gauntlet.harness.tools.find import find_etcd
 from gauntlet.workloads.registry import BUILT_IN
@@ -78,7 +79,7 @@ def drawn(seed: int, target: str, given: Mapping[str, Any], settings: Sequence[S
     nodes = given.get("nodes", random.choice((1, 3, 3)))
     # Whole requests out of the API's description reach most of it, so they get more than their share.
     workload = "api" if random.random() < 0.35 else random.choice([each.name() for each in BUILT_IN])
-    faults = _faults(random, target, nodes)
+    faults = _faults(random, target, nodes, given.get("failpoints", False))
     chosen: dict[str, Any] = {
         "workload": workload,
         "faults": faults,
@@ -95,9 +96,9 @@ def drawn(seed: int, target: str, given: Mapping[str, Any], settings: Sequence[S
     return Plan(target=target, seed=seed, **chosen)
 
 
-def _faults(random: Random, target: str, nodes: int) -> str:
+def _faults(random: Random, target: str, nodes: int, failpoints: bool) -> str:
     """None, or a few kinds of those that the target can do."""
-    there = create_target(target, TargetOptions(Path(), nodes=nodes))
+    there = create_target(target, TargetOptions(Path(), nodes=nodes, failpoints=failpoints))
     possible = [
         name
         for name, kind in known_faults().items()
@@ -106,6 +107,9 @@ def _faults(random: Random, target: str, nodes: int) -> str:
     chosen = random.sample(possible, min(random.choice((0, 0, 1, 2, 4)), len(possible)))
     if chosen and random.random() < 0.5:  # members that come back by a snapshot meet more bugs than others
         chosen = [*dict.fromkeys((*(name for name in possible if name == SnapshotRecovery.name()), *chosen))]
+    if failpoints:  # who asks for them wants them armed
+        armed = [name for name in possible if known_faults()[name].needs == FAILPOINTS]
+        chosen = [*dict.fromkeys((random.choice(armed), *chosen))]
     return ",".join(chosen) or "none"
 
 

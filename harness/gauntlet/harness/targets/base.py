@@ -14,6 +14,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Protocol, Self
 
 from gauntlet.harness.targets import http
+from gauntlet.harness.targets.failpoints import Failpoints
 from gauntlet.harness.targets.links import Links
 from gauntlet.harness.tls import Tls
 from gauntlet.harness.tools.cache import ToolError
@@ -33,6 +34,7 @@ DISK = "disk"  # writes and syncs can fail, or take long
 FILES = "files"  # what a member that is down has on its disk can be changed
 CLOCK = "clock"
 TRACED = "traced"  # somebody can hold what members do by themselves
+FAILPOINTS = "failpoints"  # members can end or wait at named places of their code
 
 TURNED_AWAY = "error validating peerURLs"  # how a newcomer ends whose list of members is not the cluster's
 
@@ -69,6 +71,7 @@ class TargetOptions:
     short_log: bool = False  # so that a member that was away for seconds needs a snapshot
     story: bool = False  # whether simulated members `say` every change of theirs
     mutant: str = ""  # a bug that our own node is given on purpose
+    failpoints: bool = False  # members are built with them, and offer them
     toxiproxy: str = "auto"
     proxied: bool = True  # False: local processes talk directly, and no link can be broken
     flags: tuple[str, ...] = ()
@@ -183,8 +186,22 @@ class Member:
         raise TargetError(f"{self.name} is not a process of ours")
 
     async def leave(self) -> None:
-        """SIGKILL for a spare, unless it has ended."""
+        """SIGKILL, unless it has ended."""
         raise TargetError(f"{self.name} is not a process of ours")
+
+    @property
+    def failpoints(self) -> Failpoints:
+        """Its failpoints, on a target that was started with them."""
+        raise TargetError(f"{self.name} was not started with failpoints")
+
+    async def crash_at(self, point: str, passes: int) -> None:
+        """It is to end at this failpoint, after it has passed so many times. Until its next start no end is a
+        death of its own. OSError when it does not answer."""
+        raise TargetError(f"{self.name} was not started with failpoints")
+
+    def crashed_at(self) -> str:
+        """The failpoint at which its last process ended; empty if there is none."""
+        return ""
 
     async def lose_power(self, syncs: int) -> str:
         """The machine goes off as the member syncs its files, after so many more times or soon if there are

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import shutil
 import signal
 from collections.abc import Mapping, Sequence
@@ -26,6 +27,7 @@ from typing import TYPE_CHECKING
 from gauntlet.harness.targets.base import (
     CLOCK,
     DISK,
+    FAILPOINTS,
     FILES,
     NETWORK,
     PEER_NETWORK,
@@ -44,6 +46,7 @@ from gauntlet.harness.targets.base import (
 from gauntlet.harness.targets.clock import Clock, can_set_clock
 from gauntlet.harness.targets.data import Flipped, data_of, flip_bit, remove_data, shorten_data
 from gauntlet.harness.targets.disk import Disk, can_trace
+from gauntlet.harness.targets.failpoints import PANIC, VARIABLE, Failpoints
 from gauntlet.harness.targets.links import CLIENT, PEER, Links
 from gauntlet.harness.targets.programs import (
     MemberPlan,
@@ -99,6 +102,7 @@ class LocalMember(Member):
         self._clock = Clock()
         self._random = Random(f"{cluster.options.seed}:{self.name}:disk")
         self._flipped: Flipped | None = None
+        self._failpoints = None if plan.failpoint_port is None else Failpoints(_HOST, plan.failpoint_port)
 
     @property
     def pid(self) -> int | None:
@@ -136,6 +140,8 @@ class LocalMember(Member):
         if options.short_log:
             settings, self.log_entries = short_log(options.seed, flags, self.runs.release)
             environment |= settings
+        if self.plan.failpoint_port is not None:
+            environment[VARIABLE] = f"{_HOST}:{self.plan.failpoint_port}"
         environment |= options.env_of(self.name)
         command = [*self.runs.command(self.plan), *flags]
         assert self.log is not None
@@ -193,6 +199,21 @@ class LocalMember(Member):
     async def leave(self) -> None:
         if self.pid is not None:
             await self.kill()
+
+    @property
+    def failpoints(self) -> Failpoints:
+        return self._failpoints or super().failpoints
+
+    async def crash_at(self, point: str, passes: int) -> None:
+        self._told_to_end = True
+        await self.failpoints.arm(point, f'{passes}*off->panic("{point}")')
+
+    def crashed_at(self) -> str:
+        assert self.log is not None
+        with self.log.open("rb") as log:
+            log.seek(self._log_start)
+            found = re.search(rf"{PANIC}(\w+)", log.read().decode(errors="replace"))
+        return found[1] if found else ""
 
     async def break_disk(self, error: int) -> None:
         self._excused = True
@@ -289,6 +310,7 @@ class LocalCluster(Target):
             POWER: traced,
             TRACED: traced,
             CLOCK: can_set_clock(),
+            FAILPOINTS: self.options.failpoints,
         }
         return frozenset(name for name, offered in there.items() if offered)
 
@@ -320,6 +342,8 @@ class LocalCluster(Target):
         """Finds the programs."""
         for program in self._programs.values():
             program.find(self.options.say)
+            if self.options.failpoints:
+                program.take_failpoints(self.options.say)
         check_together(self._given[: self.options.nodes])  # of a path the version is known only now
 
     def check(self) -> None:
@@ -382,6 +406,7 @@ class LocalCluster(Target):
                 initial_cluster=cluster,
                 token=token,
                 certificates=certificates,
+                failpoint_port=ports.take() if self.options.failpoints else None,
             )
             program = self._given[min(number, len(self._given) - 1)]
             log = self.options.directory / f"{name}.log"
@@ -435,6 +460,13 @@ class LocalCluster(Target):
         for name, member in self.members.items():
             member.version = await member.ask_version()
             self.versions[name] = member.version
+            if self.options.failpoints:
+                try:
+                    await member.failpoints.names()
+                except OSError as error:
+                    raise TargetError(
+                        f"{name} offers no failpoints at {VARIABLE}: was it built with gofail?"
+                    ) from error
 
     def _certificates(self) -> Certificates | None:
         if not self.options.tls:

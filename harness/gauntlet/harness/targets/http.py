@@ -1,4 +1,4 @@
-"""The little HTTP a harness needs: one GET on a fresh connection, with a deadline."""
+"""The little HTTP a harness needs: one request on a fresh connection, with a deadline."""
 
 from __future__ import annotations
 
@@ -28,7 +28,15 @@ def _context(tls: Tls) -> ssl.SSLContext:
 
 
 async def get(
-    host: str, port: int, path: str, timeout: float, close: bool = True, tls: Tls | None = None
+    host: str,
+    port: int,
+    path: str,
+    timeout: float,
+    close: bool = True,
+    tls: Tls | None = None,
+    *,
+    method: str = "GET",
+    body: bytes = b"",
 ) -> Answer:
     """OSError when nobody answers properly (ConnectionError and TimeoutError are among them); seconds.
 
@@ -39,7 +47,10 @@ async def get(
         reader, writer = await asyncio.open_connection(host, port, ssl=context)
         try:
             ending = "Connection: close\r\n\r\n" if close else "\r\n"
-            writer.write(f"GET {path} HTTP/1.1\r\nHost: {host}:{port}\r\n{ending}".encode("ascii"))
+            length = f"Content-Length: {len(body)}\r\n" if body else ""
+            writer.write(
+                f"{method} {path} HTTP/1.1\r\nHost: {host}:{port}\r\n{length}{ending}".encode() + body
+            )
             await writer.drain()
             return await _read(reader)
         except (asyncio.IncompleteReadError, asyncio.LimitOverrunError, ValueError) as error:

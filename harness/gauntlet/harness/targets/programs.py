@@ -22,8 +22,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from gauntlet.harness.targets.base import TargetError, TargetSpecError
-from gauntlet.harness.tools.build import check_version
-from gauntlet.harness.tools.cache import ToolError
+from gauntlet.harness.tools.build import WITH_FAILPOINTS, check_version, install_with_failpoints
+from gauntlet.harness.tools.cache import ToolError, cached
 from gauntlet.harness.tools.find import find_etcd
 
 if TYPE_CHECKING:
@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 REFERENCE = "reference"
 MODULE = "gauntlet.reference.server.main"
 _MUTANTS = "gauntlet.reference.mutants"
+_FAILPOINTS = "gauntlet.reference.failpoints"
 FOLLOWS = 3, 7  # the release of etcd that our node is
 
 
@@ -49,6 +50,7 @@ class MemberPlan:
     token: str
     state: str = "new"  # of the cluster, when the member comes to it
     certificates: Certificates | None = None
+    failpoint_port: int | None = None
 
     def etcd_flags(self) -> list[str]:
         """Flags that every etcd since 3.4 knows, and whatever claims to be one."""
@@ -79,6 +81,10 @@ class Program(ABC):
     @abstractmethod
     def find(self, say: Callable[[str], None]) -> None:
         """Makes sure that it is there; may take long, and says so. Runs in a thread."""
+
+    def take_failpoints(self, say: Callable[[str], None]) -> None:
+        """After `find`: from now on it is the build with failpoints, unless it is somebody's own."""
+        return
 
     @abstractmethod
     def command(self, plan: MemberPlan) -> Sequence[str]:
@@ -118,6 +124,9 @@ class Reference(Program):
         if spec is None:
             raise TargetError(f"the reference node is not installed: there is no module {MODULE}")
 
+    def take_failpoints(self, say: Callable[[str], None]) -> None:
+        self.executable = [sys.executable, "-m", _FAILPOINTS]
+
     def command(self, plan: MemberPlan) -> Sequence[str]:
         return [*self.executable, *plan.etcd_flags()]
 
@@ -134,6 +143,11 @@ class Etcd(Program):
         self.executable, self.version = [str(found.path)], found.version
         if (beside := found.path.with_name("etcdutl")).exists():
             self.etcdutl = [str(beside)]
+
+    def take_failpoints(self, say: Callable[[str], None]) -> None:
+        if "/" not in self.name:
+            built = cached(WITH_FAILPOINTS, self.name, "etcd") or install_with_failpoints(self.name, say)
+            self.executable = [str(built)]
 
     def command(self, plan: MemberPlan) -> Sequence[str]:
         return [*self.executable, *plan.etcd_flags()]

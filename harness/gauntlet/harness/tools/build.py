@@ -11,7 +11,8 @@ import re
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from gauntlet.harness.errors import unknown
@@ -19,12 +20,14 @@ from gauntlet.harness.tools.cache import ToolError, building, cached
 
 Say = Callable[[str], None]
 
-TOOLS = ("etcd", "toxiproxy", "h2spec", "benchmark", "bbolt", "dumps")
+WITH_FAILPOINTS = "etcd-failpoints"
+TOOLS = ("etcd", WITH_FAILPOINTS, "toxiproxy", "h2spec", "benchmark", "bbolt", "dumps")
 TOXIPROXY_VERSION = "2.12.0"
 H2SPEC_VERSION = "2.2.1"
 BENCHMARK_VERSION = "3.7.4"
 BBOLT_VERSION = "1.5.0"
 DUMPS_VERSION = "3.7.4"
+GOFAIL = "go.etcd.io/gofail@v0.2.0"
 
 _VERSION = re.compile(r"[0-9]+\.[0-9]+\.[0-9]+(-[0-9A-Za-z.]+)?")
 _ETCD_PARTS = {"etcd": "server", "etcdctl": "etcdctl", "etcdutl": "etcdutl"}
@@ -36,10 +39,10 @@ _NO_SUCH_VERSION = ("unknown revision", "no matching versions", "not available",
 def install(spec: str, say: Say) -> Path:
     """`etcd@VERSION`, or another of TOOLS with or without a version: its program's path."""
     tool, _, version = spec.partition("@")
-    if tool == "etcd":
+    if tool in ("etcd", WITH_FAILPOINTS):
         if not version:
-            raise ToolError("which etcd? Say etcd@VERSION, e.g. etcd@3.7.4")
-        return install_etcd(version, say)
+            raise ToolError(f"which etcd? Say {tool}@VERSION, e.g. {tool}@3.7.4")
+        return (install_etcd if tool == "etcd" else install_with_failpoints)(version, say)
     if tool == "toxiproxy":
         return install_toxiproxy(version or TOXIPROXY_VERSION, say)
     if tool == "h2spec":
@@ -68,6 +71,33 @@ def install_etcd(version: str, say: Say) -> Path:
     return _build_in_wrapper("etcd", version, queries, packages, say)
 
 
+def install_with_failpoints(version: str, say: Say) -> Path:
+    """etcd as its own tests build it: gofail turns comments in a copy of the server into code."""
+    version = check_version(version)
+    purpose = f"etcd {version} with failpoints"
+    if (found := cached(WITH_FAILPOINTS, version, "etcd")) is not None:
+        say(f"{purpose} is there already: {found}")
+        return found
+    go, server = find_go(purpose), "go.etcd.io/etcd/server/v3"
+    with (
+        building(WITH_FAILPOINTS, version) as folder,
+        _wrapper(go, [f"{server}@v{version}", GOFAIL], purpose, say) as module,
+    ):
+        copy = module / "server"
+        source = _run([go, "list", "-m", "-f", "{{.Dir}}", server], module, purpose).strip()
+        shutil.copytree(source, copy, copy_function=shutil.copyfile)
+        for each in (copy, *copy.rglob("*/")):
+            each.chmod(0o700)  # Go keeps its modules read-only
+        marked = [str(each) for each in copy.rglob("*.go") if b"// gofail: var " in each.read_bytes()]
+        if not marked:
+            raise ToolError(f"etcd {version} has no failpoints")
+        say(f"{purpose}: building")
+        _run([go, "run", GOFAIL, "enable", *marked], module, purpose)
+        _run([go, "mod", "edit", f"-replace={server}={copy}"], module, purpose)
+        _run([go, "build", "-trimpath", "-o", str(folder / "etcd"), server], module, purpose)
+    return _built(WITH_FAILPOINTS, version, "etcd", say)
+
+
 def install_benchmark(version: str, say: Say) -> Path:
     """etcd's own load generator, with the client of the release `version`."""
     return _install_tools("benchmark", version, ["benchmark"], "client", say)
@@ -93,21 +123,24 @@ def _install_tools(tool: str, version: str, programs: list[str], part: str, say:
 def _build_in_wrapper(
     tool: str, version: str, queries: list[str], packages: dict[str, str], say: Say
 ) -> Path:
-    """Builds programs (name -> package) of modules that `go install` refuses, in a module of our own.
-
-    `queries` are modules with their versions, as `go get` takes them.
-    """
+    """Builds programs (name -> package) of modules that `go install` refuses."""
     purpose = f"{tool} {version}"
     go = find_go(purpose)
-    with building(tool, version) as folder, tempfile.TemporaryDirectory(prefix="gauntlet-build-") as work:
-        module = Path(work)
-        say(f"{purpose}: fetching the modules")
-        _run([go, "mod", "init", "gauntlet.invalid/build"], module, purpose)
-        _run([go, "get", *queries], module, purpose)
+    with building(tool, version) as folder, _wrapper(go, queries, purpose, say) as module:
         for program, package in packages.items():
             say(f"{purpose}: building {program}")
             _run([go, "build", "-trimpath", "-o", str(folder / program), package], module, purpose)
     return _built(tool, version, next(iter(packages)), say)
+
+
+@contextmanager
+def _wrapper(go: str, queries: list[str], purpose: str, say: Say) -> Iterator[Path]:
+    """The folder of a module of our own that requires these, which are named as `go get` takes them."""
+    with tempfile.TemporaryDirectory(prefix="gauntlet-build-") as work:
+        say(f"{purpose}: fetching the modules")
+        _run([go, "mod", "init", "gauntlet.invalid/build"], Path(work), purpose)
+        _run([go, "get", *queries], Path(work), purpose)
+        yield Path(work)
 
 
 def install_toxiproxy(version: str, say: Say) -> Path:
@@ -170,7 +203,7 @@ def _built(tool: str, version: str, program: str, say: Say) -> Path:
     return found
 
 
-def _run(command: list[str], folder: Path, purpose: str, **more: str) -> None:
+def _run(command: list[str], folder: Path, purpose: str, **more: str) -> str:
     environment = {**os.environ, "CGO_ENABLED": "0", "GOFLAGS": "-mod=mod", **more}
     try:
         result = subprocess.run(
@@ -187,7 +220,7 @@ def _run(command: list[str], folder: Path, purpose: str, **more: str) -> None:
     except OSError as error:
         raise ToolError(f"cannot run {command[0]}: {error.strerror}") from error
     if result.returncode == 0:
-        return
+        return result.stdout
     text = result.stderr + result.stdout
     if any(words in text for words in _NO_SUCH_VERSION):
         raise ToolError(f"there is no {purpose}: the Go modules know no such version")

@@ -1,0 +1,203 @@
+"""Faults at failpoints: named places in a member's own code, at which it ends or waits.
+
+A kill comes at a moment that chance picks, and hardly ever between two writes that belong together. No fault
+here has a list of points: each asks the member which it has, and tells by their names what leads there.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from random import Random
+from typing import Any, Final
+
+from gauntlet.api.errors import RpcError
+from gauntlet.harness.errors import unknown
+from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused
+from gauntlet.harness.faults.process import Kill, until_it_serves
+from gauntlet.harness.faults.recovery import BACK_SECONDS, KEYS, SnapshotRecovery
+from gauntlet.harness.targets.base import FAILPOINTS, Member, TargetError
+
+ANY: Final = "any"  # for a point: the seed draws among those that the member has
+OF_SNAPSHOTS: Final = re.compile("Snap|^snap|WALRelease")  # passed by a member that receives one
+TRIES: Final = 4  # points, one more whenever those before it were not reached
+REACH_SECONDS: Final = 1.0  # for each of them
+SLEEPERS: Final = 3  # points at which a member waits at the same time
+WAKE_SECONDS: Final = 60.0  # for a member that another fault has stopped
+
+
+class CrashAt(Kill):
+    """A member ends at a failpoint, and is started again on its data.
+
+    It passes the point so many times first. If it does not come there within a second, another point is armed
+    as well; in the end it is killed, and the fault took no effect.
+    """
+
+    needs = FAILPOINTS
+    whom = "one"
+    first = True
+    _armed = False
+    _reached = ""
+
+    @classmethod
+    def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
+        return {**super().draw(random, members), "point": ANY, "passes": random.choice((0, 0, 1, 3))}
+
+    async def take_down(self, name: str) -> None:
+        member = self.target.members[name]
+        points = await _points(self, member, of_snapshots=False)
+        self._armed = True
+        for point in points[:TRIES]:
+            with suppress(OSError, TimeoutError):  # it has ended meanwhile, or goes on
+                await member.crash_at(point, int(self.params["passes"]))
+                async with asyncio.timeout(REACH_SECONDS):
+                    while member.pid is not None:
+                        await _lead_to(point, name, self.context)
+                        await asyncio.sleep(0.05)
+            if member.pid is None:
+                break
+        else:
+            await member.kill()
+        self._reached = member.crashed_at()
+        self.proof.append(f"it ended at {self._reached}" if self._reached else "it came to no armed point")
+
+    async def bring_back(self, name: str) -> None:
+        if self._armed:  # and still running, if this was cut short
+            await self.target.members[name].leave()
+            self._armed = False
+        await super().bring_back(name)
+
+    async def took_effect(self) -> bool:
+        return bool(self._reached)
+
+    def words(self) -> str:
+        return f"{self.who} crashed at {self._reached or 'a failpoint'}"
+
+
+class CrashInRecovery(SnapshotRecovery):
+    """A member that was cut off ends at a failpoint while it takes in a snapshot, and is started again."""
+
+    kind = "process"
+    needs = FAILPOINTS
+    _point = _reached = ""
+
+    @classmethod
+    def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
+        return {**super().draw(random, members), "by": "cut", "point": ANY}
+
+    async def _leave(self) -> None:
+        if self.params["by"] != "cut":
+            raise Refused("only a member that runs can be armed: it has to be away by a cut")
+        self._point = (await _points(self, self._member, of_snapshots=True))[0]
+        await super()._leave()
+
+    async def _return(self) -> None:
+        member = self._member
+        with suppress(OSError):
+            await member.crash_at(self._point, 0)
+        try:
+            await self._come_back()
+            await until_it_serves(member, BACK_SECONDS)
+        finally:
+            await member.leave()
+            self._reached = member.crashed_at()
+            self._away = True  # so that it is started again
+        await self._come_back()
+
+    async def took_effect(self) -> bool:
+        self.proof.append(f"it ended at {self._reached}" if self._reached else "it came to no armed point")
+        return bool(self._reached)
+
+    def words(self) -> str:
+        return f"{self.who} behind the others, crashed at {self._reached or 'a failpoint'}"
+
+
+class SleepAt(Fault):
+    """Members wait at some failpoints, so that what is a moment apart otherwise can overtake."""
+
+    kind = "process"
+    needs = FAILPOINTS
+    whom = "one all"
+    first = True
+
+    def __init__(self, id: str, params: Params, context: FaultContext) -> None:
+        super().__init__(id, params, context)
+        self._armed: list[tuple[Member, str]] = []
+
+    @classmethod
+    def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
+        waits = {"sleep_ms": random.choice((2, 20, 200)), "percent": random.choice((10, 50, 100))}
+        return {**super().draw(random, members), "point": ANY, **waits}
+
+    async def start(self) -> None:
+        await super().start()
+        terms = f"{float(self.params['percent']):.1f}%sleep({int(self.params['sleep_ms'])})"
+        members = [self.target.members[name] for name in self.members if name not in self.context.down]
+        if not members:
+            raise Refused(f"{self.who} is held by another fault")
+        drawn = [(member, await _points(self, member, of_snapshots=False)) for member in members]
+        for member, points in drawn:
+            for point in points[:SLEEPERS]:
+                self._armed.append((member, point))
+                with suppress(OSError, TimeoutError):
+                    await member.failpoints.arm(point, terms)
+                    async with asyncio.timeout(REACH_SECONDS):
+                        await _lead_to(point, member.name, self.context)
+
+    async def took_effect(self) -> bool:
+        for member, point in self._armed:
+            with suppress(OSError):
+                if member.running and (count := await member.failpoints.count(point)):
+                    self.proof.append(f"{member.name} waited {count} times at {point}")
+        return bool(self.proof)
+
+    async def heal(self) -> None:
+        deadline = asyncio.get_running_loop().time() + WAKE_SECONDS
+        while self._armed:
+            member, point = self._armed[-1]
+            try:
+                if member.pid is not None:  # a new process begins with none
+                    await member.failpoints.disarm(point)
+                self._armed.pop()
+            except OSError as error:
+                if asyncio.get_running_loop().time() > deadline:
+                    raise TargetError(f"{point} of {member.name} cannot be disarmed: {error}") from error
+                await asyncio.sleep(0.1)
+
+    def words(self) -> str:
+        points = ", ".join(dict.fromkeys(point for _, point in self._armed))
+        return f"{self.who} waiting at {points or 'failpoints'}"
+
+
+async def _points(fault: Fault, member: Member, of_snapshots: bool) -> list[str]:
+    """The one that was asked for; else those of that kind, in an order that the seed draws."""
+    try:
+        names = await member.failpoints.names()
+    except OSError as error:
+        raise Refused(f"{member.name} does not tell of failpoints") from error
+    asked = str(fault.params["point"])
+    if asked != ANY and asked not in names:
+        raise Refused(unknown("failpoint", asked, names))
+    points = (
+        [asked]
+        if asked != ANY
+        else [each for each in names if bool(OF_SNAPSHOTS.search(each)) == of_snapshots]
+    )
+    if not points:
+        raise Refused(f"{member.name} has no such failpoints")
+    Random(f"{fault.target.options.seed}:{fault.id}").shuffle(points)
+    return points
+
+
+async def _lead_to(point: str, member: str, context: FaultContext) -> None:
+    """Asks for what the load seldom does. To other points it leads by itself."""
+    from gauntlet.api.messages import etcdserverpb as pb  # lists of faults do without
+
+    with suppress(RpcError):
+        if point.startswith("compact"):
+            client = context.connect(member)
+            await client.compact((await client.put(f"{KEYS}/0", f"{point}.{client.number}")).header.revision)
+        elif point.startswith("defrag"):
+            await context.connect(member).call("Maintenance/Defragment", pb.DefragmentRequest())

@@ -1,0 +1,42 @@
+"""A member's failpoints, through the HTTP interface of gofail. Our node has the same."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from gauntlet.harness.targets import http
+
+VARIABLE: Final = "GOFAIL_HTTP"  # tells a member where to offer them
+PANIC: Final = "failpoint panic: "  # in the log of a member that has ended at one, before the point's name
+_SECONDS: Final = 3.0
+
+
+class Failpoints:
+    """Every method raises OSError when the member does not answer."""
+
+    def __init__(self, host: str, port: int) -> None:
+        self.host, self.port = host, port
+
+    async def names(self) -> list[str]:
+        listed = (await self._ask("GET", "")).body.decode(errors="replace")
+        return sorted(line.partition("=")[0] for line in listed.splitlines() if "=" in line)
+
+    async def arm(self, name: str, terms: str) -> None:
+        """terms: as `sleep(20)`, or `3*off->panic`."""
+        answer = await self._ask("PUT", name, terms)
+        if answer.status >= 300:
+            raise ConnectionError(
+                f"{name}={terms} was refused: {answer.body.decode(errors='replace').strip()}"
+            )
+
+    async def count(self, name: str) -> int:
+        """How often it has acted since it was armed; 0 if it is not."""
+        answer = await self._ask("GET", f"{name}/count")
+        return int(answer.body) if answer.status == 200 else 0
+
+    async def disarm(self, name: str) -> None:
+        """Also of one that is not armed."""
+        await self._ask("DELETE", name)
+
+    async def _ask(self, method: str, path: str, body: str = "") -> http.Answer:
+        return await http.get(self.host, self.port, f"/{path}", _SECONDS, method=method, body=body.encode())
