@@ -5,6 +5,7 @@ The signal comes from inside the process, when it reaches a certain point, so ea
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -13,6 +14,8 @@ import pytest
 from gauntlet.harness.rundir import COMPLETE, INTERRUPTED, RunDirectory
 
 CONFTEST = Path(__file__).with_name("conftest.py")
+# The fake members are grpcio's servers in the same process, and print this of a call that their end cuts off.
+OF_THE_FAKE = re.compile(r'Traceback .*\n  File ".*/aio/server\.pyx\.pxi".*\n(?: .*\n)*[\w.]*CancelledError\n')
 PREPARE = f"""
 import importlib.util, os, signal, sys
 
@@ -69,9 +72,10 @@ def interrupted(program: str, at: str, cwd: Path) -> str:
         timeout=120,
     )
     assert done.returncode == 3, done.stderr
-    assert done.stderr.startswith("gauntlet: interrupted")
-    assert done.stderr.count("\n") == 1
-    return done.stderr
+    said = OF_THE_FAKE.sub("", done.stderr)
+    assert said.startswith("gauntlet: interrupted"), said
+    assert said.count("\n") == 1, said
+    return said
 
 
 @pytest.mark.parametrize(

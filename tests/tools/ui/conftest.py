@@ -48,6 +48,20 @@ class Member:
                 success=[{"request_put": {"key": key, "value": key}} for key in keys[start : start + 128]],
             )
 
+    def delete(self, key: bytes, range_end: bytes) -> None:
+        """On a busy machine a great many keys take longer than the member lets a request wait."""
+
+        def answered() -> bool:
+            try:
+                self.call("KV/DeleteRange", key=key, range_end=range_end)
+            except grpc.RpcError as error:
+                if "request timed out" not in str(error):
+                    raise
+                return False
+            return True
+
+        support.wait_until(answered, "the delete")
+
     def get(self, key: bytes) -> Any:
         return next(iter(self.call("KV/Range", key=key).kvs), None)
 
@@ -71,7 +85,7 @@ def shared_member(program: list[str], tmp_path_factory: pytest.TempPathFactory) 
 @pytest.fixture
 def etcd(shared_member: Member) -> Member:
     """A member without keys."""
-    shared_member.call("KV/DeleteRange", key=b"\0", range_end=b"\0")
+    shared_member.delete(b"\0", b"\0")
     return shared_member
 
 

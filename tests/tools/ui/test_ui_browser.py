@@ -433,7 +433,7 @@ def test_many_keys_flat_and_nested(page, etcd, serve, count):
     has(page, "[aria-selected=true]", [f"{count - 1:06d}"])
     page.fill("#search", "flat/00077")
     has(page, "#key-count", ["10 keys"])
-    etcd.call("KV/DeleteRange", key=b"flat/", range_end=b"flat0")
+    etcd.delete(b"flat/", b"flat0")
     has(page, "#key-count", ["0 keys"])
     click(page, "Changes", "link")
     expect(page.locator("#feed a")).to_have_count(200)
