@@ -77,6 +77,7 @@ OF_THE_HOST = {
 }
 SERVER = "gauntlet.reference.server"
 BESIDE_THE_HOST: dict[str, set[str]] = {
+    "gauntlet.reference.failpoints": {"os", "random", "socket", "threading", "time"},  # never simulated
     # The host of a process.
     f"{SERVER}.system": {"fcntl", "os", "queue", "random", "socket", "threading", "time"},
     # Types of what is given, and dates out of seconds.

@@ -13,13 +13,12 @@ import pytest
 from gauntlet.harness.faults import Fault, FaultSpecError, known_faults, make_plan, parse_faults
 from gauntlet.harness.faults.fault import LEADER
 from gauntlet.harness.faults.registry import GROUPS
-from gauntlet.harness.targets import NETWORK, PEER_NETWORK, PROCESS, PROGRAMS
-from gauntlet.harness.targets.base import CLOCK, DISK, FILES, POWER, TRACED
+from gauntlet.harness.targets import NETWORK
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-ALL = [NETWORK, PEER_NETWORK, PROCESS, PROGRAMS, POWER, DISK, FILES, CLOCK, TRACED]
 FAULTS = known_faults()
+ALL = {fault.needs for fault in FAULTS.values()}
 
 
 class Nap(Fault):
@@ -137,7 +136,7 @@ def test_every_kind_comes_before_any_comes_twice() -> None:
 
 def test_recovery_by_snapshot_comes_in_every_plan() -> None:
     for seed in range(10):
-        plan = make_plan(parse_faults("all"), members(3), str(seed), 5.0, ALL)
+        plan = make_plan(parse_faults("all"), members(3), str(seed), 5.0, ALL - {"failpoints"})
         assert plan.faults[0].fault.name() == "snapshot-recovery"
 
 
@@ -181,7 +180,9 @@ def test_parameters_name_members_and_units(name: str, count: int) -> None:
             assert sorted(params["circle"]) == known
         for key, value in params.items():
             if type(value) in (int, float):
-                assert re.search(r"_(ms|seconds|bytes|entries|kb_s)$|^(percent|syncs|again|rate)$", key), key
+                assert re.search(
+                    r"_(ms|seconds|bytes|entries|kb_s)$|^(percent|syncs|passes|again|rate)$", key
+                ), key
 
 
 def test_the_page_is_current() -> None:

@@ -15,7 +15,9 @@ from gauntlet.harness.rundir import COMPLETE, INTERRUPTED, RunDirectory
 
 CONFTEST = Path(__file__).with_name("conftest.py")
 # The fake members are grpcio's servers in the same process, and print this of a call that their end cuts off.
-OF_THE_FAKE = re.compile(r'Traceback .*\n  File ".*/aio/server\.pyx\.pxi".*\n(?: .*\n)*[\w.]*CancelledError\n')
+OF_THE_FAKE = re.compile(
+    r'Traceback .*\n  File ".*/aio/server\.pyx\.pxi".*\n(?: .*\n)*[\w.]*CancelledError\n'
+)
 PREPARE = f"""
 import importlib.util, os, signal, sys
 

@@ -73,7 +73,7 @@ class CrashAt(Kill):
         return bool(self._reached)
 
     def words(self) -> str:
-        return f"{self.who} crashed at {self._reached or 'a failpoint'}"
+        return f"{self.who} {_how(self._reached)}"
 
 
 class CrashInRecovery(SnapshotRecovery):
@@ -111,7 +111,7 @@ class CrashInRecovery(SnapshotRecovery):
         return bool(self._reached)
 
     def words(self) -> str:
-        return f"{self.who} behind the others, crashed at {self._reached or 'a failpoint'}"
+        return f"{self.who} behind the others, {_how(self._reached)}"
 
 
 class SleepAt(Fault):
@@ -125,6 +125,7 @@ class SleepAt(Fault):
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
         super().__init__(id, params, context)
         self._armed: list[tuple[Member, str]] = []
+        self._felt: dict[str, None] = {}  # points, in order
 
     @classmethod
     def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
@@ -151,6 +152,7 @@ class SleepAt(Fault):
             with suppress(OSError):
                 if member.running and (count := await member.failpoints.count(point)):
                     self.proof.append(f"{member.name} waited {count} times at {point}")
+                    self._felt[point] = None
         return bool(self.proof)
 
     async def heal(self) -> None:
@@ -167,8 +169,11 @@ class SleepAt(Fault):
                 await asyncio.sleep(0.1)
 
     def words(self) -> str:
-        points = ", ".join(dict.fromkeys(point for _, point in self._armed))
-        return f"{self.who} waiting at {points or 'failpoints'}"
+        return f"{self.who} waiting at {', '.join(self._felt) or 'failpoints'}"
+
+
+def _how(reached: str) -> str:
+    return f"crashed at {reached}" if reached else "killed"
 
 
 async def _points(fault: Fault, member: Member, of_snapshots: bool) -> list[str]:
