@@ -238,6 +238,8 @@ def test_who_starts_anew_may_have_forgotten_the_last_revisions() -> None:
     for kind, verdict in (("network", Verdict.INVALID), ("process", Verdict.VALID)):
         run.faults = [{"kind": kind, "start_ns": 500_000_000, "end_ns": 600_000_000}]
         assert check_cluster(run).verdict is verdict
+    run.faults = [{**run.faults[0], "name": "pause"}]
+    assert check_cluster(run).verdict is Verdict.INVALID
 
 
 @pytest.mark.parametrize(("then", "verdict"), [(8, Verdict.VALID), (7, Verdict.INVALID)])

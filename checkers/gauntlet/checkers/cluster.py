@@ -60,6 +60,7 @@ GUARANTEES: Final = (
     *("snapshots", "service"),
 )
 OF_LINKS: Final = ("network", "client")  # faults that leave the members running
+HOLDING: Final = ("pause", "sleep-at")  # these too
 WAITING: Final = frozenset({"Lock/Lock", "Election/Campaign"})  # for others, as long as it takes
 GIVEN_UP: Final = frozenset({"DEADLINE_EXCEEDED", "UNAVAILABLE", "CANCELLED"})
 PATIENCE: Final = 1_000_000_000  # ns that a call must have had
@@ -151,7 +152,9 @@ class _Highest:
 
 
 def _never_back(run: Run, tally: Tally) -> None:
-    restarts = Windows([fault for fault in run.faults if fault.get("kind") not in OF_LINKS])
+    restarts = Windows(
+        [each for each in run.faults if each.get("kind") not in OF_LINKS and each.get("name") not in HOLDING]
+    )
     terms, revisions = _Highest(restarts), _Highest(restarts)
     statuses = {operation.id: status for operation, _, status in run.answered("Maintenance/Status")}
     for header in run.headers:

@@ -345,7 +345,7 @@ def init(**values: Any) -> int:
 @cluster("--nodes", metavar="N", type=int, help="Members of the cluster.")
 @cluster("--flag", "flags", metavar="FLAG", multiple=True, help="One more flag for members. Repeatable.")
 @cluster("--env", metavar="NAME=VALUE", multiple=True, help="One more variable for members. Repeatable.")
-@cluster("--failpoints", is_flag=True, help="Members have failpoints, and every run arms some.")
+@cluster("--failpoints", is_flag=True, help="Members have failpoints; faults that are drawn arm them.")
 @load("-w", "--workload", metavar="NAME", help="What clients do.", **_offered(completion.workloads))
 @load("--duration", metavar="SECONDS", type=float, help="How long the load of a run lasts.")
 @load("--rate", metavar="N", type=float, help="Steps a second at the most.")

@@ -33,6 +33,7 @@ from gauntlet.harness.recorder import Pace, Recorder, RunClock
 from gauntlet.harness.rundir import LineWriter, RunDirectory
 from gauntlet.harness.store_watch import StoreWatch
 from gauntlet.harness.targets import PROCESS, MemberDied, Target, TargetError
+from gauntlet.harness.targets.base import NotServing
 from gauntlet.harness.tasks import ended
 from gauntlet.workloads.client import ALL, Client
 from gauntlet.workloads.known_bugs import meets
@@ -80,6 +81,7 @@ class Play:
             "hashes": None,
         }
         self._loading = True
+        self._patience = HEALTHY_SECONDS  # at the end
         self._of_workload: list[Client] = []  # not the harness's own, nor the administrator's
 
     async def run(self) -> None:
@@ -233,6 +235,8 @@ class Play:
         except TargetError as error:
             if not self._note_deaths():
                 self.members["faults_broke_off"] = str(error)
+                if isinstance(error, NotServing):
+                    self._patience = SECOND_CHANCE
                 self.observer.say(f"the schedule of faults broke off: {error}")
         finally:
             writer.close()
@@ -263,9 +267,8 @@ class Play:
     async def _recover(self) -> None:
         self._phase("waiting until every member serves")
         begin = self.clock.seconds()
-        seconds = SECOND_CHANCE if self.members["faults_broke_off"] else HEALTHY_SECONDS
         try:
-            await self.stop.unless(self.target.wait_healthy(seconds))
+            await self.stop.unless(self.target.wait_healthy(self._patience))
         except TargetError as error:
             if not self._note_deaths():
                 unhealthy = {"error": str(error), "log": error.detail, "at_ns": self.clock.ns()}

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import signal
 from collections.abc import Callable, Coroutine
 from pathlib import Path
 from random import Random
@@ -10,10 +12,12 @@ from typing import Any
 
 import pytest
 from gauntlet.api.errors import RpcError
-from gauntlet.harness.faults import FaultPlan, Phase, PlannedFault, known_faults
+from gauntlet.harness.faults import FaultPlan, Phase, PlannedFault, known_faults, make_plan, parse_faults
+from gauntlet.harness.hunt.draw import drawn
 from gauntlet.harness.member_logs import check_logs
 from gauntlet.harness.plan import Plan, PlanError
 from gauntlet.harness.targets import TargetOptions, create_target, http
+from gauntlet.harness.targets.base import MemberDied
 from gauntlet.harness.tools import cache
 from gauntlet.harness.tools.build import WITH_FAILPOINTS
 from porcupine.search import Verdict
@@ -72,6 +76,31 @@ def test_the_interface_is_that_of_gofail(spec: str, run: Run, tmp_path: Path) ->
     assert check_logs(tmp_path).verdict is Verdict.VALID
 
 
+def test_an_armed_member_that_ends_elsewhere_has_died(run: Run, tmp_path: Path) -> None:
+    target = create_target("reference", TargetOptions(tmp_path, nodes=1, proxied=False, failpoints=True))
+
+    async def main() -> None:
+        async with target:
+            member = target.members["m1"]
+            with pytest.raises(ValueError, match="was refused"):
+                await member.crash_at(POINT, -1)
+            await member.crash_at("defragBeforeCopy", 0)
+            assert member.pid is not None
+            os.kill(member.pid, signal.SIGKILL)
+            with pytest.raises(MemberDied):  # noqa: PT012 - as soon as it is noticed
+                while True:
+                    target.check()
+                    await asyncio.sleep(0.01)
+
+    run(main())
+
+
+def test_every_plan_has_a_crash_at_a_failpoint() -> None:
+    for seed in range(50):
+        plan = make_plan(parse_faults("all"), ["m1", "m2", "m3"], str(seed), Plan().duration)
+        assert {"crash-at", "crash-in-recovery"} & {each.fault.name() for each in plan.faults}, seed
+
+
 @pytest.mark.chaos
 def test_each_fault_takes_effect_and_is_healed(
     spec: str, run: Run, lines: Any, carried_out: Any, tmp_path: Path
@@ -81,7 +110,11 @@ def test_each_fault_takes_effect_and_is_healed(
     )
     asked = (
         ("crash-at", "compactBeforeCommitScheduledCompact"),
-        ("crash-in-recovery", "applyBeforeOpenSnapshot"),
+        # etcd's lies in a handler of HTTP, where Go survives a panic.
+        (
+            "crash-in-recovery",
+            "applyBeforeOpenSnapshot" if spec == "reference" else "snapDBRenameBeforeDirSync",
+        ),
         ("crash-at", "raftBeforeSaev"),
         ("sleep-at", POINT),
     )
@@ -89,7 +122,9 @@ def test_each_fault_takes_effect_and_is_healed(
     for name, point in asked:
         fault = known_faults()[name]
         params = fault.draw(Random(1), ["m3"]) | {"point": point, "passes": 0, "percent": 100}
-        phases.append(Phase(0.0, (PlannedFault(f"f{len(phases)}", fault, 0.0, 1.0, params),)))
+        phases.append(
+            Phase(0.0, (PlannedFault(f"f{len(phases)}", fault, 0.0, 4.0 * (name == "sleep-at"), params),))
+        )
 
     async def main() -> None:
         async with target:
@@ -111,3 +146,5 @@ def test_each_fault_takes_effect_and_is_healed(
 def test_who_cannot_have_failpoints_is_told_so(changes: dict[str, str]) -> None:
     with pytest.raises(PlanError, match="--failpoints is for"):
         Plan(failpoints=True).changed(changes)
+    with pytest.raises(PlanError, match="--failpoints is for"):
+        drawn(1, "endpoints:127.0.0.1:1", {"failpoints": True}, [])

@@ -8,15 +8,15 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from random import Random
 from typing import Any, Final
 
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.errors import unknown
 from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused
-from gauntlet.harness.faults.process import Kill, until_it_serves
+from gauntlet.harness.faults.process import Kill
 from gauntlet.harness.faults.recovery import BACK_SECONDS, KEYS, SnapshotRecovery
 from gauntlet.harness.targets.base import FAILPOINTS, Member, TargetError
 
@@ -49,18 +49,19 @@ class CrashAt(Kill):
         member = self.target.members[name]
         points = await _points(self, member, of_snapshots=False)
         self._armed = True
+        passes = int(self.params["passes"])
         for point in points[:TRIES]:
-            with suppress(OSError, TimeoutError):  # it has ended meanwhile, or goes on
-                await member.crash_at(point, int(self.params["passes"]))
-                async with asyncio.timeout(REACH_SECONDS):
-                    while member.pid is not None:
+            with _arming():
+                await member.crash_at(point, passes)
+                async with asyncio.timeout(REACH_SECONDS if len(points) > 1 else BACK_SECONDS):
+                    while member.pid is not None and not self._reached:
                         await _lead_to(point, name, self.context)
                         await asyncio.sleep(0.05)
-            if member.pid is None:
+                        self._reached = await _survived(member, point, passes)
+            if member.pid is None or self._reached:
                 break
-        else:
-            await member.kill()
-        self._reached = member.crashed_at()
+        await member.leave()
+        self._reached = member.crashed_at() or self._reached
         self.proof.append(f"it ended at {self._reached}" if self._reached else "it came to no armed point")
 
     async def bring_back(self, name: str) -> None:
@@ -95,15 +96,20 @@ class CrashInRecovery(SnapshotRecovery):
 
     async def _return(self) -> None:
         member = self._member
-        with suppress(OSError):
-            await member.crash_at(self._point, 0)
         try:
-            await self._come_back()
-            await until_it_serves(member, BACK_SECONDS)
+            with _arming():
+                await member.crash_at(self._point, 0)
+                await self._come_back()
+                async with asyncio.timeout(BACK_SECONDS):
+                    serves = False
+                    while member.pid is not None and not (self._reached or serves):
+                        await asyncio.sleep(0.05)
+                        serves = await member.is_healthy(0.3)
+                        self._reached = await _survived(member, self._point, 0)
         finally:
-            await member.leave()
-            self._reached = member.crashed_at()
             self._away = True  # so that it is started again
+            await member.leave()
+            self._reached = member.crashed_at() or self._reached
         await self._come_back()
 
     async def took_effect(self) -> bool:
@@ -142,7 +148,7 @@ class SleepAt(Fault):
         for member, points in drawn:
             for point in points[:SLEEPERS]:
                 self._armed.append((member, point))
-                with suppress(OSError, TimeoutError):
+                with _arming():
                     await member.failpoints.arm(point, terms)
                     async with asyncio.timeout(REACH_SECONDS):
                         await _lead_to(point, member.name, self.context)
@@ -170,6 +176,24 @@ class SleepAt(Fault):
 
     def words(self) -> str:
         return f"{self.who} waiting at {', '.join(self._felt) or 'failpoints'}"
+
+
+@contextmanager
+def _arming() -> Iterator[None]:
+    """Ends quietly when the member has ended, does not answer or takes too long: the proof tells of that."""
+    try:
+        with suppress(OSError):
+            yield
+    except ValueError as error:
+        raise Refused(str(error)) from error
+
+
+async def _survived(member: Member, point: str, passes: int) -> str:
+    """The point, if the member has panicked there and runs on, as Go's HTTP servers do. It is killed then."""
+    with suppress(OSError):
+        if await member.failpoints.count(point) > passes:
+            return point
+    return ""
 
 
 def _how(reached: str) -> str:

@@ -113,6 +113,7 @@ class _Drawing:
         self._members = list(members)
         self._random = random
         self._deck: list[type[Fault]] = []
+        self._owed = {kind for kind in kinds if kind.first}  # until they have found a place
         self._count = 0
 
     def draw(self, duration: float) -> list[Phase]:
@@ -129,6 +130,7 @@ class _Drawing:
 
     def _burst(self, room: float) -> list[PlannedFault]:
         burst: list[PlannedFault] = []
+        self._deck.sort(key=lambda kind: kind in self._owed)
         for _ in range(self._random.choice(_BURSTS)):
             fault = self._fitting(burst, room)
             if fault is not None:
@@ -148,6 +150,7 @@ class _Drawing:
             candidate = PlannedFault(f"f{self._count + 1}", kind, start, end, params)
             if end <= room and self._fits(candidate, burst):
                 found = candidate
+                self._owed.discard(kind)
                 self._count += 1
                 break
             put_back.append(kind)

@@ -107,8 +107,7 @@ def _faults(random: Random, target: str, nodes: int, failpoints: bool) -> str:
     chosen = random.sample(possible, min(random.choice((0, 0, 1, 2, 4)), len(possible)))
     if chosen and random.random() < 0.5:  # members that come back by a snapshot meet more bugs than others
         chosen = [*dict.fromkeys((*(name for name in possible if name == SnapshotRecovery.name()), *chosen))]
-    if failpoints:  # who asks for them wants them armed
-        armed = [name for name in possible if known_faults()[name].needs == FAILPOINTS]
+    if armed := [name for name in possible if known_faults()[name].needs == FAILPOINTS]:
         chosen = [*dict.fromkeys((random.choice(armed), *chosen))]
     return ",".join(chosen) or "none"
 

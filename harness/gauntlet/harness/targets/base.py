@@ -52,6 +52,10 @@ class TargetSpecError(TargetError):
     """What was asked for with --target is not a target."""
 
 
+class NotServing(TargetError):
+    """A member does not serve, although it was waited for."""
+
+
 class MemberDied(TargetError):
     """A member ended although nobody asked it to."""
 
@@ -195,8 +199,8 @@ class Member:
         raise TargetError(f"{self.name} was not started with failpoints")
 
     async def crash_at(self, point: str, passes: int) -> None:
-        """It is to end at this failpoint, after it has passed so many times. Until its next start no end is a
-        death of its own. OSError when it does not answer."""
+        """It is to end at this failpoint, after it has passed so many times. That is then no death of its
+        own. Raises as `Failpoints.arm` does."""
         raise TargetError(f"{self.name} was not started with failpoints")
 
     def crashed_at(self) -> str:
@@ -420,7 +424,7 @@ class Target(ABC):
                     self.check()
                     if loop.time() > deadline:
                         where = " through its client link" if through_link else ""
-                        raise TargetError(
+                        raise NotServing(
                             f"{self.name}: {member.name} does not serve{where} after {timeout:.0f} s",
                             detail="\n".join(member.log_tail()),
                         )

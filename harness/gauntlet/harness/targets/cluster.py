@@ -19,6 +19,7 @@ import re
 import shutil
 import signal
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from random import Random
@@ -97,6 +98,7 @@ class LocalMember(Member):
         self._log_start = 0
         self._paused = False
         self._told_to_end = False
+        self._may_crash = False  # at a failpoint
         self._excused = False  # from ending by itself, since its disk failed
         self._disk = Disk(plan.data, log.with_suffix(".strace"))
         self._clock = Clock()
@@ -146,7 +148,7 @@ class LocalMember(Member):
         command = [*self.runs.command(self.plan), *flags]
         assert self.log is not None
         self._log_start = self.log.stat().st_size if self.log.exists() else 0
-        self._told_to_end = self._paused = False
+        self._told_to_end = self._may_crash = self._paused = False
         child = spawn(command, self.log, env=environment, cwd=self._cluster.options.directory)
         self._child = child
         child.ended.add_done_callback(lambda ended: self._has_ended(child, ended.result()))
@@ -205,7 +207,7 @@ class LocalMember(Member):
         return self._failpoints or super().failpoints
 
     async def crash_at(self, point: str, passes: int) -> None:
-        self._told_to_end = True
+        self._may_crash = True
         await self.failpoints.arm(point, f'{passes}*off->panic("{point}")')
 
     def crashed_at(self) -> str:
@@ -274,7 +276,9 @@ class LocalMember(Member):
         return self._child
 
     def _has_ended(self, child: Child, code: int) -> None:
-        if child is self._child and not (self._told_to_end or self._excused or self.turned_away):
+        if child is not self._child or self._told_to_end or self._excused:
+            return
+        if not (self.turned_away or (self._may_crash and self.crashed_at())):
             how = f"signal {-code}" if code < 0 else f"exit code {code}"
             self.died = f"{self.name} (pid {child.pid}) ended by itself with {how}"
 
@@ -454,19 +458,17 @@ class LocalCluster(Target):
         try:
             await self.wait_healthy(self.options.start_timeout)
         except MemberDied as error:
-            if _PORT_TAKEN in error.detail:
+            if _PORT_TAKEN in error.detail.lower():
                 raise _PortTaken(f"a port of {self.name} was taken", error.detail) from error
             raise MemberDied(f"{self.name} did not start: {error}", error.detail) from error
         for name, member in self.members.items():
             member.version = await member.ask_version()
             self.versions[name] = member.version
             if self.options.failpoints:
-                try:
-                    await member.failpoints.names()
-                except OSError as error:
-                    raise TargetError(
-                        f"{name} offers no failpoints at {VARIABLE}: was it built with gofail?"
-                    ) from error
+                with suppress(OSError):
+                    if await member.failpoints.names():
+                        continue
+                raise TargetError(f"{name} offers no failpoints at {VARIABLE}: was it built with gofail?")
 
     def _certificates(self) -> Certificates | None:
         if not self.options.tls:

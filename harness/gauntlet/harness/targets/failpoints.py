@@ -18,16 +18,15 @@ class Failpoints:
         self.host, self.port = host, port
 
     async def names(self) -> list[str]:
-        listed = (await self._ask("GET", "")).body.decode(errors="replace")
+        answer = await self._ask("GET", "")
+        listed = answer.body.decode(errors="replace") if answer.status == 200 else ""
         return sorted(line.partition("=")[0] for line in listed.splitlines() if "=" in line)
 
     async def arm(self, name: str, terms: str) -> None:
-        """terms: as `sleep(20)`, or `3*off->panic`."""
+        """terms: as `sleep(20)`, or `3*off->panic`. ValueError when the member refuses them."""
         answer = await self._ask("PUT", name, terms)
         if answer.status >= 300:
-            raise ConnectionError(
-                f"{name}={terms} was refused: {answer.body.decode(errors='replace').strip()}"
-            )
+            raise ValueError(f"{name}={terms} was refused: {answer.body.decode(errors='replace').strip()}")
 
     async def count(self, name: str) -> int:
         """How often it has acted since it was armed; 0 if it is not."""
