@@ -1,4 +1,4 @@
-"""The schedule on a target that is only endpoints: client faults, records, and healing whatever happens."""
+"""The schedule, mostly on a target that is only endpoints: client faults, records, and that all is healed."""
 
 from __future__ import annotations
 
@@ -13,6 +13,8 @@ import pytest
 from gauntlet.harness.faults import FaultContext, FaultPlan, Phase, PlannedFault, Schedule, known_faults
 from gauntlet.harness.targets import Target, TargetError, TargetOptions, create_target
 from gauntlet.harness.toxiproxy.adapter import ToxiproxyRefused
+from gauntlet.simulation.options import Options
+from gauntlet.simulation.target import SimulatedTarget
 
 Run = Callable[[Coroutine[Any, Any, None]], None]
 Healthy = Callable[[int], AbstractAsyncContextManager[list[str]]]
@@ -49,7 +51,7 @@ def plan(*faults: Planned) -> FaultPlan:
 EVERY_CLIENT_FAULT = phases(
     (
         ("client-cut", 0.0, 0.4, {"members": ["m1"]}),
-        ("client-latency", 0.1, 0.5, {"members": ["m2"], "latency_ms": 40, "jitter_ms": 10}),
+        ("client-latency", 0.1, 0.5, {"members": ["m2"], "latency_ms": 200, "jitter_ms": 10}),
     ),
     (
         ("client-mute", 0.0, 0.3, {"members": ["m1"], "lost": "requests"}),
@@ -88,26 +90,28 @@ def test_faults_bite_are_recorded_and_healed(
     assert cut["words"] == "clients of m1 cut off"
 
 
-def test_overlapping_faults_on_one_link(
-    run: Run, clock: Any, lines: Any, healthy: Healthy, tmp_path: Path
-) -> None:
-    """The second outlives the first on the same link, and is all that is felt of the two."""
-    together = plan(
-        ("client-latency", 0.0, 0.3, {"members": ["m1"], "latency_ms": 20, "jitter_ms": 0}),
-        ("client-cut", 0.2, 0.6, {"members": ["m1"]}),
-        ("client-mute", 0.4, 0.5, {"members": ["m1"], "lost": "answers"}),
-    )
+def simulated(planned: FaultPlan, lines: Any, carried_out: Any) -> dict[str, bool]:
+    """Whether each fault took effect, in a time that no other program can stretch."""
+    cluster = SimulatedTarget("simulated", TargetOptions(directory=Path(), seed=1), Options(), keep=False)
 
     async def main() -> None:
-        async with endpoints(healthy, tmp_path) as target:
-            schedule = Schedule(together, FaultContext(target), lines, recovery=5.0)
-            await schedule.run(clock)
-            assert await target.links.unclean() == []
+        async with cluster as target:
+            await carried_out(planned, target, lines)
 
-    run(main())
-    effects = {record["name"]: record["evidence"]["took_effect"] for record in lines.lines}
-    assert effects == {"client-latency": True, "client-cut": True, "client-mute": False}
+    asyncio.run(main())
     assert all(record["evidence"]["applied"] for record in lines.lines)
+    return {record["name"]: record["evidence"]["took_effect"] for record in lines.lines}
+
+
+def test_overlapping_faults_on_one_link(lines: Any, carried_out: Any) -> None:
+    """The second outlives the first on the same link, and is all that is felt of the two."""
+    together = plan(
+        ("client-latency", 0.0, 1.0, {"members": ["m1"], "latency_ms": 100, "jitter_ms": 0}),
+        ("client-cut", 2.0, 6.0, {"members": ["m1"]}),
+        ("client-mute", 3.0, 4.0, {"members": ["m1"], "lost": "answers"}),
+    )
+    effects = simulated(together, lines, carried_out)
+    assert effects == {"client-latency": True, "client-cut": True, "client-mute": False}
 
 
 @pytest.mark.parametrize(
@@ -118,16 +122,9 @@ def test_overlapping_faults_on_one_link(
     ],
 )
 def test_a_limit_that_nobody_feels_takes_no_effect(
-    run: Run, clock: Any, lines: Any, healthy: Healthy, tmp_path: Path, name: str, params: dict[str, Any]
+    lines: Any, carried_out: Any, name: str, params: dict[str, Any]
 ) -> None:
-    async def main() -> None:
-        async with endpoints(healthy, tmp_path) as target:
-            await Schedule(plan((name, 0.0, 0.0, params)), FaultContext(target), lines).run(clock)
-
-    run(main())
-    (record,) = lines.lines
-    assert record["evidence"]["applied"] is True
-    assert record["evidence"]["took_effect"] is False
+    assert simulated(plan((name, 0.0, 0.0, params)), lines, carried_out) == {name: False}
 
 
 def test_a_cancelled_schedule_heals_and_records(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -11,7 +12,7 @@ import pytest
 from gauntlet.harness.faults import FaultPlan, Phase, PlannedFault, known_faults
 from gauntlet.harness.targets import TargetOptions
 from gauntlet.simulation.options import Options
-from gauntlet.simulation.target import SimulatedTarget
+from gauntlet.simulation.target import SimulatedMember, SimulatedTarget
 
 MEMBERS = ["m1", "m2", "m3", "m4"]
 SHORT_LOG = Options(snapshot_count=10, catch_up_entries=5)
@@ -44,3 +45,31 @@ def test_every_fault_takes_effect_and_is_healed(kind: str, lines: Any, carried_o
         assert (record["name"], record["about"]) == (fault.name(), fault.about())
         assert "m" in record["words"]
         assert len(record["words"]) < 60
+
+
+def test_a_write_that_is_refused_as_the_disk_is_mended_is_no_death(
+    lines: Any, carried_out: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Whoever had a write refused is ended by the fault, and not a moment later by itself."""
+    mend, break_disk = SimulatedMember.mend_disk, SimulatedMember.break_disk
+
+    async def not_yet(member: SimulatedMember, error: int) -> None:
+        member.excused = True
+
+    async def at_last(member: SimulatedMember) -> bool:
+        await break_disk(member, errno.EIO)
+        member.process.files.refused += 1
+        return await mend(member)
+
+    monkeypatch.setattr(SimulatedMember, "break_disk", not_yet)
+    monkeypatch.setattr(SimulatedMember, "mend_disk", at_last)
+    cluster = SimulatedTarget("simulated", TargetOptions(directory=Path(), seed=1), Options(), keep=False)
+    fault = PlannedFault("f1", known_faults()["failing-disk"], 0.0, 1.0, {"members": ["m1"], "error": "EIO"})
+
+    async def main() -> None:
+        async with cluster as target:
+            before = target.members["m1"].pid
+            await carried_out(FaultPlan((Phase(0.5, (fault,)),)), target, lines)
+            assert target.members["m1"].pid != before
+
+    asyncio.run(main())

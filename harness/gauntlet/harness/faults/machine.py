@@ -74,11 +74,11 @@ class FailingDisk(ProcessFault):
 
     async def bring_back(self, name: str) -> None:
         member = self.target.members[name]
+        await member.mend_disk()  # only now is it known whether a write was refused
         if member.pid is None:
             self.proof.append(f"{name} ended")
         elif self._refused(name):
             await member.kill()  # it is on its way out, or should be
-        await member.mend_disk()
         if member.pid is None:
             await member.restart()
 
