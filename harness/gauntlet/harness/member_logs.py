@@ -17,7 +17,7 @@ from typing import Final
 
 from gauntlet.checkers.guarantees import Finding, Known, Tally
 from gauntlet.checkers.verdict import CheckResult
-from gauntlet.harness.targets.base import TURNED_AWAY
+from gauntlet.harness.targets.base import DAMAGED, MENDED, TURNED_AWAY
 from gauntlet.harness.targets.failpoints import PANIC
 
 NAME: Final = "logs"
@@ -69,7 +69,7 @@ def _elections(lines: Iterable[str], leaders: dict[str, str], tally: Tally) -> I
 
 def findings(member: str, lines: Iterable[str]) -> Iterator[Finding]:
     """One for each bad line that begins a story of its own: a stack's other lines belong to it."""
-    reading = iter(lines)
+    reading = _without_refusals(lines)
     for line in reading:
         if not _BAD.search(line) or TURNED_AWAY in line or PANIC in line:
             continue
@@ -80,6 +80,15 @@ def findings(member: str, lines: Iterable[str]) -> Iterator[Finding]:
         where = f" (in {' < '.join(frames)})" if frames else ""
         label = re.sub(r"0x[0-9a-f]+|\d+", "N", said)[:120]
         yield Finding("logs", label, f"{member} said: {said[:400]}{where}", part=member)
+
+
+def _without_refusals(lines: Iterable[str]) -> Iterator[str]:
+    """etcd refuses damaged files by a fatal line or a panic. A traceback is a defect even then."""
+    damaged = False
+    for line in lines:
+        damaged = DAMAGED in line or (damaged and MENDED not in line)
+        if not damaged or _TRACEBACK in line or not _BAD.search(line):
+            yield line
 
 
 def _of_a_crash(line: str, reading: Iterator[str]) -> tuple[str, list[str]]:

@@ -12,6 +12,7 @@ from gauntlet.harness.aftermath import Hashes
 from gauntlet.harness.judge import check_hashes, check_members, judge, summarize_faults
 from gauntlet.harness.member_logs import check_logs, findings
 from gauntlet.harness.rundir import RunDirectory, RunDirectoryError
+from gauntlet.harness.targets.base import DAMAGED, MENDED
 from porcupine.search import Verdict
 
 Operation = Callable[..., dict[str, Any]]
@@ -278,6 +279,13 @@ def test_an_exception_that_our_node_survives_is_a_finding(form: str, tmp_path: P
     found = check_logs(tmp_path)
     assert found.verdict is Verdict.INVALID
     assert "ZeroDivisionError: division by zero" in found.summary
+
+
+def test_a_member_may_refuse_damaged_files() -> None:
+    refusal = '{"level":"fatal","msg":"discovery failed","error":"walpb: crc mismatch"}\n'
+    assert not list(findings("m3", [DAMAGED, refusal, MENDED]))
+    assert list(findings("m3", [DAMAGED, MENDED, refusal]))
+    assert list(findings("m3", [DAMAGED, "Traceback (most recent call last):\n", MENDED]))
 
 
 def test_who_joins_too_early_is_no_finding() -> None:

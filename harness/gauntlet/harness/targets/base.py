@@ -36,6 +36,8 @@ CLOCK = "clock"
 TRACED = "traced"  # somebody can hold what members do by themselves
 FAILPOINTS = "failpoints"  # members can end or wait at named places of their code
 
+# Lines of ours in a member's log. Between them it may refuse its files as loudly as it likes.
+DAMAGED, MENDED = "gauntlet: a bit of this member's files is flipped", "gauntlet: that fault is over"
 TURNED_AWAY = "error validating peerURLs"  # how a newcomer ends whose list of members is not the cluster's
 
 

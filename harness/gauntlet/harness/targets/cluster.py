@@ -27,9 +27,11 @@ from typing import TYPE_CHECKING
 
 from gauntlet.harness.targets.base import (
     CLOCK,
+    DAMAGED,
     DISK,
     FAILPOINTS,
     FILES,
+    MENDED,
     NETWORK,
     PEER_NETWORK,
     POWER,
@@ -230,12 +232,21 @@ class LocalMember(Member):
     async def flip_bit(self) -> str:
         self._excused = True
         self._flipped = flip_bit(self.plan.data, self._random)
+        if self._flipped is not None:
+            self._note(DAMAGED)
         return str(self._flipped or "")
+
+    def _note(self, line: str) -> None:
+        assert self.log is not None
+        with self.log.open("a", encoding="utf-8") as log:
+            log.write(f"{line}\n")
 
     async def mend_disk(self) -> bool:
         await self._disk.undisturbed()
         self._excused = False
         flipped, self._flipped = self._flipped, None
+        if flipped is not None:
+            self._note(MENDED)
         return flipped is None or self.pid is not None or flipped.turn_back()
 
     async def slow_disk(self, ms: int) -> None:
