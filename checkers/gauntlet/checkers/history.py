@@ -332,7 +332,7 @@ def _txn_done(call: c.Txn, response: Fields) -> c.TxnAnswer:
     for request, each in zip(call.success if succeeded else call.failure, given, strict=False):
         name, decode = _ANSWERS[type(request)]
         if name not in each:
-            raise ValueError(f"a txn answers {next(iter(each), 'nothing')} where {name} is due")
+            return c.TxnAnswer(_revision(response), succeeded, None, (name, next(iter(each), "nothing")))
         answers.append(decode(request, each[name]))
     # One answer too many or too few is a finding, not a broken line.
     answers += [c.PutAnswer(None)] * (len(given) - len(answers))

@@ -55,6 +55,11 @@ CASES: dict[str, tuple[list[Any], str, list[int]]] = {
         "txn took the wrong branch",
         [3],
     ),
+    "the answer to another request": (
+        [ONE, swap(2, 7, answer(2, responses=[{"response_delete_range": {"deleted": 1}}]))],
+        "txn answered another kind of operation",
+        [2],
+    ),
     "another number of deleted keys": (
         [ONE, call("KV/DeleteRange", 2, {"key": "a", "range_end": "z"}, answer(3, deleted=2))],
         "delete counted wrong",

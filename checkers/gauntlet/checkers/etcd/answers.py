@@ -122,6 +122,8 @@ class Answers:
 
     def _not_there(self, operation: Operation, view: View, there: Sequence[Change]) -> None:
         due, got = changes_words(view.changes), changes_words(there)
+        if due == got:
+            due, got = changes_words(view.changes, numbers=True), changes_words(there, numbers=True)
         revision = getattr(operation.response, "revision", None)
         if revision in self.owners:
             self._own(operation, revision)
@@ -451,13 +453,14 @@ def same(one: Sequence[Change], other: Sequence[Change]) -> bool:
     )
 
 
-def changes_words(changes: Sequence[Change]) -> str:
-    shown = [
-        f"delete {text(change.key)}"
-        if change.kv is None
-        else f"put {text(change.key)} = {text(change.kv.value)!r}"
-        for change in changes[:3]
-    ]
+def changes_words(changes: Sequence[Change], numbers: bool = False) -> str:
+    def words(change: Change) -> str:
+        if (kv := change.kv) is None:
+            return f"delete {text(change.key)}"
+        more = f" (create_revision {kv.create_revision}, version {kv.version}, lease {kv.lease})"
+        return f"put {text(change.key)} = {text(kv.value)!r}{more if numbers else ''}"
+
+    shown = list(map(words, changes[:3]))
     more = f" and {len(changes) - 3} more" if len(changes) > 3 else ""
     return ", ".join(shown) + more if shown else "nothing"
 

@@ -186,6 +186,7 @@ class TxnAnswer(NamedTuple):
     revision: int | None
     succeeded: bool | None
     answers: tuple[Answer, ...] | None = None
+    misfit: tuple[str, str] | None = None  # the kind of answer that was due, and what stood in its place
 
 
 class GrantAnswer(NamedTuple):

@@ -98,6 +98,8 @@ def _txn(view: View, txn: c.Txn, answer: Any, path: _Path) -> Difference | None:
     requests = txn.success if path[0] else txn.failure
     if answer.succeeded is not None and answer.succeeded != path[0]:
         found = _differ("txn took the wrong branch", _way(path[0]), _way(answer.succeeded))
+    elif answer.misfit is not None:
+        found = _differ("txn answered another kind of operation", *answer.misfit)
     elif answer.answers is not None and len(answer.answers) != len(requests):
         found = _differ("txn answered another number of operations", len(requests), len(answer.answers))
     if found is not None or answer.answers is None:
