@@ -25,6 +25,7 @@ from typing import Any
 from gauntlet.harness.conformance import cases
 from gauntlet.harness.conformance.case import PROFILES, REGISTRY, Case
 from gauntlet.harness.conformance.runner import Result, Status, run_suite
+from gauntlet.harness.plan import NotPossible
 from gauntlet.harness.testing import Settings, SharedCluster
 from gauntlet.harness.tools.cache import building, cached
 from gauntlet.workloads.registry import BUILT_IN
@@ -137,21 +138,25 @@ def measure(store: Store, folder: Path) -> dict[str, Any]:
         keep("tries", tries := tries + 1)
     plan = {"target": target, "faults": "none", "rate": 150.0, "clients": 6, "timeout": 5.0, "seed": SEED}
     with SharedCluster(folder / "members") as shared:
-        for kind in BUILT_IN:
-            name = kind.name()
-            if name in found:
-                continue
-            for longer in range(1, TRIES + 2):
-                settings = Settings.of(
-                    {**plan, "toxiproxy": "embedded", "workload": name, "duration": longer * SECONDS}
-                )
-                result = shared.run(settings, folder / "runs")
-                if result.verdict is Verdict.VALID:
-                    break
-            said = "" if result.verdict is Verdict.VALID else result.describe().splitlines()[0]
-            print(f"{store.title}, {name}: {result.verdict.value} {said}", file=sys.stderr)
-            keep(name, [result.verdict.value, said])
+        for name in (kind.name() for kind in BUILT_IN if kind.name() not in found):
+            verdict, said = _serve(shared, {**plan, "workload": name}, folder / "runs")
+            print(f"{store.title}, {name}: {verdict.value} {said}", file=sys.stderr)
+            keep(name, [verdict.value, said])
     return found
+
+
+def _serve(shared: SharedCluster, plan: Mapping[str, Any], runs: Path) -> tuple[Verdict, str]:
+    """A run that proves nothing is tried for longer."""
+    for longer in range(1, TRIES + 2):
+        try:
+            result = shared.run(
+                Settings.of({**plan, "toxiproxy": "embedded", "duration": longer * SECONDS}), runs
+            )
+        except NotPossible as reason:
+            return Verdict.UNKNOWN, str(reason)
+        if result.verdict is not Verdict.UNKNOWN:
+            break
+    return result.verdict, "" if result.verdict is Verdict.VALID else result.describe().splitlines()[0]
 
 
 def _ask(target: str, cases: Sequence[Case]) -> Sequence[Result]:

@@ -20,7 +20,7 @@ from contextlib import AsyncExitStack
 from functools import partial
 from typing import Any
 
-from gauntlet.api.errors import RpcError
+from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.aftermath import HASH_SECONDS, READ_ATTEMPTS, compare_hashes, final_reads
 from gauntlet.harness.client import EtcdClient
@@ -28,7 +28,7 @@ from gauntlet.harness.faults import FaultContext, FaultPlan, LeaderObserver, Sch
 from gauntlet.harness.known import known_to
 from gauntlet.harness.machine import machine
 from gauntlet.harness.observer import LOAD, Observer, Stop, Stopped, View
-from gauntlet.harness.plan import SIMULATED, Plan
+from gauntlet.harness.plan import SIMULATED, NotPossible, Plan
 from gauntlet.harness.recorder import Pace, Recorder, RunClock
 from gauntlet.harness.rundir import LineWriter, RunDirectory
 from gauntlet.harness.store_watch import StoreWatch
@@ -376,10 +376,15 @@ class _Clients:
         if self._user is not None:  # it is on, and who we are is somebody else's business
             return
         first = self._open[0][0]
-        await first.call("Auth/UserAdd", pb.AuthUserAddRequest(name=ROOT, password=ROOT))
-        await first.call("Auth/RoleAdd", pb.AuthRoleAddRequest(name=ROOT))
-        await first.call("Auth/UserGrantRole", pb.AuthUserGrantRoleRequest(user=ROOT, role=ROOT))
-        await first.call("Auth/AuthEnable", pb.AuthEnableRequest())
+        try:
+            await first.call("Auth/UserAdd", pb.AuthUserAddRequest(name=ROOT, password=ROOT))
+            await first.call("Auth/RoleAdd", pb.AuthRoleAddRequest(name=ROOT))
+            await first.call("Auth/UserGrantRole", pb.AuthUserGrantRoleRequest(user=ROOT, role=ROOT))
+            await first.call("Auth/AuthEnable", pb.AuthEnableRequest())
+        except RpcError as error:
+            if error.code is Code.UNIMPLEMENTED:
+                raise NotPossible(f"this store does not offer authentication: {error.message}") from error
+            raise TargetError(f"authentication could not be turned on: {error}") from error
         self._user = ROOT, ROOT
         for client, _ in self._open:
             client.be(*self._user)

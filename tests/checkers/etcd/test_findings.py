@@ -9,7 +9,7 @@ import pytest
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.words import call_words
 from gauntlet.checkers.registry import judge_one
-from history_lines import Line, answer, call, kv, run_of
+from history_lines import Line, answer, call, kv, run_of, watcher
 from porcupine.search import Verdict
 
 
@@ -106,3 +106,17 @@ def test_nothing_answered_proves_nothing() -> None:
 def test_long_values_are_told_by_their_size() -> None:
     put = c.Put(b"a", b"v" * 5000)
     assert call_words(put) == f"put(a, '{'v' * 30}... (5000 bytes)')"
+
+
+def test_a_write_that_only_left_another_version_is_not_blamed_for_its_branch() -> None:
+    created = {
+        "compare": [{"key": "a", "target": "MOD"}],
+        "success": [{"request_put": {"key": "a", "value": "1"}}],
+    }
+    txn = call("KV/Txn", 1, created, answer(2, succeeded=True, responses=[{"response_put": {}}]))
+    told = (0.1, answer(1, created=True)), (2, answer(2, events=[{"kv": kv("a", "1", 2, 2, 0)}]))
+    whole = watcher({"key": "\0", "range_end": "\0", "start_revision": 2}, *told)
+    everything = call("KV/Range", 0, {"key": "\0", "range_end": "\0"}, answer(1), took=0.0)
+    assert judge_one("etcd", run_of(everything, whole, txn)).details["labels"] == {
+        "write left wrong numbers": 1
+    }

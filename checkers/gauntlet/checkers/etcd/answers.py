@@ -104,6 +104,12 @@ class Answers:
                     why = f"{_who(operation)} was accepted, although it changes a key more than once"
                     self._fail("writes", "txn changed a key twice", why, operation)
                 return True
+            if wrong is None and before.changes and _values(before.changes) == _values(there):
+                due, got = (changes_words(each, numbers=True) for each in (before.changes, there))
+                why = f"{_who(operation)} did this: {got}; it should have been {due}"
+                self._fail("writes", "write left wrong numbers", why, operation, due=(due, got))
+                self._own(operation, revision)
+                return True
             if not isinstance(call, c.Txn):
                 self._not_there(operation, before, there)
                 return True
@@ -122,8 +128,6 @@ class Answers:
 
     def _not_there(self, operation: Operation, view: View, there: Sequence[Change]) -> None:
         due, got = changes_words(view.changes), changes_words(there)
-        if due == got:
-            due, got = changes_words(view.changes, numbers=True), changes_words(there, numbers=True)
         revision = getattr(operation.response, "revision", None)
         if revision in self.owners:
             self._own(operation, revision)
@@ -451,6 +455,10 @@ def same(one: Sequence[Change], other: Sequence[Change]) -> bool:
         and (a.kv is b.kv is None or (a.kv is not None and b.kv is not None and agrees(a.kv, b.kv)))
         for a, b in zip(one, other, strict=True)
     )
+
+
+def _values(changes: Sequence[Change]) -> list[tuple[bytes, bytes | None]]:
+    return [(each.key, each.kv and each.kv.value) for each in changes]
 
 
 def changes_words(changes: Sequence[Change], numbers: bool = False) -> str:
