@@ -164,6 +164,10 @@ RIGHT = {
         call("KV/DeleteRange", 1, {"key": "a"}, answer(9, deleted=1)),
     ],
     "an alarm that a member raised": [alarm(0, "GET", RAISED)],
+    "a store that has no ids and no headers": [
+        members("MemberList", 0, {"name": "kine"}, linearizable=True),
+        call("Maintenance/HashKV", 1, {}, {"hash": 7}),
+    ],
     "a store without keys": emptied(7, 7),
     "a whole copy": copied((2, piece(b"ab")), (0, piece(b"cd")), (0, DIGEST)),
     "a leader is told before the term is": [

@@ -90,7 +90,11 @@ def check_cluster(run: Run) -> CheckResult:
 def _hashes(run: Run, tally: Tally) -> None:
     found: dict[tuple[int, int], tuple[int, Operation]] = {}
     for operation, request, response in run.answered("Maintenance/HashKV"):
-        revision = response.get("hash_revision") or request.get("revision") or response["header"]["revision"]
+        revision = (
+            response.get("hash_revision")
+            or request.get("revision")
+            or response.get("header", {}).get("revision", 0)
+        )
         place = revision, response.get("compact_revision", 0)
         tally.saw("hashes")
         hashed, by = found.setdefault(place, (response.get("hash", 0), operation))
@@ -226,13 +230,13 @@ def _learners(history: Iterable[Operation], tally: Tally) -> None:
     for operation, _ in answered:
         response: Any = operation.response
         for member in response.get("members", ()):
-            listed[member["ID"]] = max(listed.get(member["ID"], 0), operation.call_time_ns)
+            listed[member.get("ID", 0)] = max(listed.get(member.get("ID", 0), 0), operation.call_time_ns)
             if member.get("clientURLs"):
-                started.add(member["ID"])
+                started.add(member.get("ID", 0))
     for operation, call in sorted(answered, key=lambda pair: _returned(pair[0])):
         response = operation.response
         for member in response.get("members", ()):
-            number = member["ID"]
+            number = member.get("ID", 0)
             if member.get("isLearner"):
                 shown.setdefault(number, operation)
                 continue
@@ -279,7 +283,7 @@ def _members(history: Iterable[Operation], ours: bool, tally: Tally) -> None:
         elif call.rpc == "Cluster/MemberAdd" and operation.is_unknown:
             lost = min(lost, operation.call_time_ns)
         if operation.is_ok and (call.rpc != "Cluster/MemberList" or call.request.get("linearizable")):
-            lists.append((operation, {member["ID"] for member in response.get("members", ())}))
+            lists.append((operation, {member.get("ID", 0) for member in response.get("members", ())}))
             _has_its_change(operation, call, response, tally)
     first = set().union(*(listed for operation, listed in lists if _returned(operation) < lost))
     for number in [each for each in there.keys() | first if not there[each].given]:
@@ -303,7 +307,7 @@ def _has_its_change(operation: Operation, call: Other, response: Any, tally: Tal
     """Members are listed as they were right after the change that the answer is for."""
     change = call.rpc.removeprefix("Cluster/Member")
     number = response.get("member", call.request).get("ID", 0)
-    member = next((each for each in response.get("members", ()) if each["ID"] == number), None)
+    member = next((each for each in response.get("members", ()) if each.get("ID", 0) == number), None)
     if change == "Remove":
         done = member is None
     elif change == "Update":
