@@ -119,7 +119,7 @@ class Api(Workload):
         if not self.world.members:
             answer = await self.etcd.call("Cluster/MemberList", pb.MemberListRequest())
             self.world.members = [member.ID for member in answer.members]
-            self.world.addresses = {member.ID: member.peerURLs[0] for member in answer.members}
+            self.world.addresses = {each.ID: url for each in answer.members for url in each.peerURLs[:1]}
 
     @step(1)
     async def ask(self) -> None:

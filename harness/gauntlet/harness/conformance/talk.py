@@ -413,9 +413,11 @@ class Watcher:
                     answer = await self._next(0.3)
                     if answer.watch_id == -1 and not answer.events:
                         return answer
-            except Mismatch:
+            except Mismatch as last:
                 if loop.time() > deadline:
-                    raise
+                    raise Mismatch(
+                        "progress of the stream", "an answer", f"none within {_WAIT:g} s"
+                    ) from last
 
     async def quiet(self) -> None:
         """No event has come or is on its way."""
