@@ -101,6 +101,7 @@ nav:
       - Transaction checks: transactions.md
       - API coverage: coverage.md
       - Conformance: conformance.md
+      - Stores compared: matrix.md
       - Python API:
           - reference/python/testing.md
           - reference/python/simulation.md

@@ -12,13 +12,13 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import re
 import subprocess
 import sys
 import tempfile
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from fnmatch import fnmatch
 from pathlib import Path
 from typing import Any
 
@@ -77,26 +77,137 @@ STORES = (
     ),
 )
 
-# store, cases or workloads, why they fail. The first that fits counts.
-ANTI = "antietcd *"
-REASONS: tuple[tuple[str, str, str], ...] = (
-    (ANTI, "kubernetes.create_and_get", "answers have no create revisions, versions and counts"),
-    (ANTI, "kubernetes.update_by_revision", "answers have no create revisions, versions and counts"),
-    (ANTI, "kubernetes.objects_are_counted", "answers have no create revisions, versions and counts"),
-    (ANTI, "kubernetes.events_tell_the_revisions*", "answers have no create revisions, versions and counts"),
-    (
-        ANTI,
-        "kubernetes.a_deleted_object_can_be*",
-        "a deleted key keeps its revision, and is no new one for a txn",
-    ),
-    (ANTI, "kubernetes.large_objects*", "values are taken for UTF-8, and other bytes come back changed"),
-    (ANTI, "kubernetes.a_list_*", "lists have no order, no pages and no past"),
-    (ANTI, "kubernetes.a_watch_goes_on*", "events have no previous values"),
-    (ANTI, "kubernetes.a_watch_has_every_write*", "a watch from the past tells the last state of each key"),
-    (ANTI, "kubernetes.progress_is_told*", "the answer names a watch, where etcd's names none (-1)"),
-    (ANTI, "kubernetes.events_go_with_their_lease", "ids of leases are no numbers"),
-    (ANTI, "kubernetes", "leases take revisions too, and a put that changes nothing takes none"),
+# For each store: a pattern that is searched in "CASE OR WORKLOAD: what was said", and why that fails. The
+# first that fits counts.
+IDS = (
+    r"^watch\.(creation_is|ids_are|an?_(chosen_)?id_|counted_ids|two_watchers"
+    r"|many_watchers|no_events_after|a_watcher_that_a)|^watch.*watch_id"
 )
+IDS_REASON = "the ids of watches do not count from 0 on each stream, and a client cannot choose one"
+NO_PROGRESS = r"progress of the stream|none within 0\.3 s"
+UNCHECKED = r"expected the error [A-Z_]+ '[^']*', got \w+Response|expected an error, got"
+OTHER_ERROR = r"expected the error .*, got the error|message: expected|cancel_reason: expected"
+REASONS: Mapping[str, Sequence[tuple[str, str]]] = {
+    "kine": (
+        (
+            r"^(kv|watch|kubernetes)\.\w*compact(?!_a_fresh)(?!ion: version)",
+            "Compact does nothing while kine compacts by itself, as it does by default",
+        ),
+        (r"version( of b)?: expected|wrong numbers|wrong create flag", "keys have no versions"),
+        (
+            r"^lease|^lock:|^election:|^api:|lease not found|too large lease",
+            "a lease is only its TTL, which is also its id; each key runs out by itself",
+        ),
+        (r"^txn:", "a txn that looks like one of an API server's is taken for it, and answered as that"),
+        (r"fresh_store|range_of_everything", "a new store holds keys of kine's own"),
+        (
+            r"from_(a_)?key|empty_key_is|tiny_limit",
+            "a range cannot run from a key to the end, and the empty key is not the zero byte",
+        ),
+        (r"^watch\.starting_in_the_future", "a watch from a future revision is refused"),
+        (IDS, IDS_REASON),
+        (
+            NO_PROGRESS,
+            "progress is told only once every watch of the stream has been told the newest revision",
+        ),
+        (r"^watch\.prev_kv", "events always have their previous values"),
+        (r"^watch\.fragments", "answers are never cut into fragments"),
+        (r"half_closes", "a watch ends when its client has finished sending"),
+        (
+            r"^maintenance\.|^cluster\.|put_header",
+            "headers, status and members leave out ids and counts, and there are no snapshots",
+        ),
+        (rf"{UNCHECKED}|empty_range_is_refused", "requests that etcd refuses are carried out"),
+        (OTHER_ERROR, "errors have other codes or words"),
+    ),
+    "t4": (
+        (
+            r"limit_larger_than",
+            "a very large limit ends the process: see [the findings](findings.md#in-other-stores)",
+        ),
+        (
+            r"ignor(e|ing)_(value|lease|both|the)|^(kv|txn|lease):",
+            "`ignore_value` and `ignore_lease` are ignored",
+        ),
+        (
+            r"^txn\.compare",
+            "values are compared only for equality, an absent one counts as empty, and a range as its"
+            " first key",
+        ),
+        (
+            r"prev_kv_inside|headers_inside",
+            "inside a txn there are no previous values, and headers are whole",
+        ),
+        (r"deleted_twice", "a txn may not delete a key twice"),
+        (r"later_read_is_refused", "a txn that is refused for a read has written all the same"),
+        (r"makes_no_revision|^api:", "leases take revisions of their own, without events"),
+        (IDS, IDS_REASON),
+        (NO_PROGRESS, "progress is told for each watch, and not for the stream"),
+        (r"^watch\.(noput|nodelete|filters)", "filters of watches are ignored"),
+        (r"^watch:", "a watch from the past has headers of the past"),
+        (
+            r"watch\w*_from_(a_compacted|before_a_compaction)",
+            "a watch from a compacted revision does not get the notice that etcd sends",
+        ),
+        (r"half_closes", "a watch ends when its client has finished sending"),
+        (r"^watch\.an_empty_key", "the empty key is not the zero byte"),
+        (
+            r"^lease\.",
+            "an unknown lease is an error where etcd answers, errors have other words, and ids must be"
+            " positive",
+        ),
+        (r"^maintenance\.|^cluster\.", "there are no alarms and no snapshots, and members have no peer URLs"),
+        (
+            rf"{UNCHECKED}|empty_range_is_refused|unknown_(order|sort)",
+            "requests that etcd refuses are carried out",
+        ),
+        (OTHER_ERROR, "errors have other codes or words"),
+    ),
+    "antietcd": (
+        (
+            r"LeaseGrantResponse|events_go_with_their_lease",
+            "ids of leases are no numbers, so no case that needs a lease gets far",
+        ),
+        (
+            r"^(gateway|http|health)\.",
+            "every HTTP request must be a POST that says it is JSON; there are no pages of health,"
+            " version or metrics",
+        ),
+        (
+            r"Expected SETTINGS|Code\.UNAVAILABLE|Stream:|KeepAlive: expected one|Snapshot: expected one",
+            "it has no gRPC, and no streams but that of watches",
+        ),
+        (r"ended by itself|end of the stream", "a watch of a range that is no directory ends the process"),
+        (r"^set:|put_of_an_empty_value", "a put of an empty value stores nothing"),
+        (r"^watch: told after", "a watch that was cancelled is told more"),
+        (r"^(lock|election):", "of three members, one answers from an older revision than another has shown"),
+        (r"^\w+:", "answers have no create revisions, versions and counts, and leases take revisions too"),
+        (
+            r"put_then_get|any_bytes|large_objects|compared_unsigned",
+            "keys and values are taken for UTF-8, and other bytes come back changed",
+        ),
+        (
+            r"(create_revision|version|count|create revisions|value and revisions|cluster_id)[^:]*:"
+            r" expected|^maintenance\.",
+            "answers have no create revisions, versions, counts or ids",
+        ),
+        (r"prev_kv|a_watch_goes_on", "there are no previous values"),
+        (rf"{UNCHECKED}|negative_start", "requests that etcd refuses are carried out"),
+        (OTHER_ERROR, "errors have other codes or words"),
+        (NO_PROGRESS, "the answer to a progress request names a watch, where etcd's names none (-1)"),
+        (r"a_deleted_object_can_be", "a deleted key keeps its revision, and is no new one for a txn"),
+        (
+            r"^watch\.|a_watch_has_every_write",
+            "watches have no filters or chosen ids, miss empty values, and of the past tell the last state",
+        ),
+        (r"^txn\.", "txns do not nest, do not compare ranges or leases, and tell other revisions"),
+        (
+            r"^kv\.|^limits\.|^kubernetes\.a_list",
+            "ranges have no order, no filters and no past, and keys with empty values are missing",
+        ),
+    ),
+}
+NAMED = 3  # cases for each reason
 
 
 def program(store: Store) -> Path:
@@ -190,7 +301,11 @@ def explained(store: Store, row: Mapping[str, Any]) -> tuple[dict[str, list[str]
     known: dict[str, list[str]] = {}
     unknown: dict[str, str] = {}
     for name, said in failures(row).items():
-        why = (why for whose, what, why in REASONS if fnmatch(store.title, whose) and fnmatch(name, what))
+        why = (why for pattern, why in REASONS.get(store.name, ()) if re.search(pattern, f"{name}: {said}"))
+        if store.name == "etcd" and row["cases"].get(name, ("", ""))[1] == Status.KNOWN.value:
+            link, _, title = said.partition(": ")
+            known.setdefault(f"[{title}]({link})", []).append(name)
+            continue
         if (reason := next(why, None)) is None:
             unknown[name] = said
         else:
@@ -205,6 +320,11 @@ def page(rows: Mapping[Store, dict[str, Any]]) -> str:
         "Made by `python scripts/matrix.py`. Every store ran as Gauntlet starts it"
         " ([targets.md](targets.md)), unchanged and with nothing in between, and was asked by the same cases"
         " ([conformance.md](conformance.md)) and workloads.",
+        "",
+        "kine, T4 and antietcd do not claim all of etcd's API. A failure says that a client would notice the"
+        " difference, not that the store has a bug. Each reason was read from the first thing that"
+        " went wrong in"
+        " a case, so it may hide others.",
         "",
         "## Conformance",
         "",
@@ -222,7 +342,9 @@ def page(rows: Mapping[Store, dict[str, Any]]) -> str:
         "## Workloads",
         "",
         f"{SECONDS:g} seconds of each, without faults. **yes**: served, and every answer can be explained;"
-        " **no**: an answer contradicts what etcd promises; **-**: most of its calls are refused.",
+        " **no**: an answer contradicts what etcd promises; **-**: most of its calls are refused."
+        " A store may serve only a part: `lock` also locks by txns, and `membership` changes no members of a"
+        " store that is alone. Known bugs of an etcd release are excused here.",
         "",
         "| workload | " + " | ".join(store.title for store in rows) + " |",
         "|---" * (len(rows) + 1) + "|",
@@ -235,7 +357,8 @@ def page(rows: Mapping[Store, dict[str, Any]]) -> str:
         known, unknown = explained(store, row)
         lines += ["", f"### {store.title}", ""]
         for reason, names in known.items():
-            lines.append(f"- {reason} ({', '.join(f'`{name}`' for name in names)})")
+            more = f" and {len(names) - NAMED} more" if len(names) > NAMED else ""
+            lines.append(f"- {reason} ({', '.join(f'`{name}`' for name in names[:NAMED])}{more})")
         lines += [f"- not explained: `{name}`: {said}" for name, said in unknown.items()]
         if not known and not unknown:
             lines.append("Nothing.")

@@ -130,6 +130,15 @@ WRONG = {
         members("MemberList", 2, ONE, VOTER),
     ],
     "hash of an older compaction": [COMPACTED, hashed(1, 7, 3)],
+    "hash of the compaction at 0": [
+        call("KV/Compact", 0, {}, answer(1)),
+        call("KV/Compact", 1, {"revision": 5}, answer(9)),
+        call("Maintenance/HashKV", 2, {}, answer(9, hash=7, compact_revision=-1)),
+    ],
+    "member calls a store that was compacted at 0 corrupt": [
+        call("KV/Compact", 0, {}, answer(1)),
+        alarm(1, "GET", {"memberID": 1, "alarm": "CORRUPT"}),
+    ],
     "never answered": [ignored(0), ignored(2), ignored(4), *puts(0, 2, 4)],
     "told of a removed member": [
         members("MemberRemove", 0, ONE, ID=2),

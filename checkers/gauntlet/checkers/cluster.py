@@ -113,13 +113,18 @@ def _without_keys(run: Run, revision: int) -> bool:
     return known.tells(revision) and not known.store.range(*EVERYTHING, revision)
 
 
-def _compacted_without_keys(run: Run, before: Operation) -> bool:
-    return any(
-        isinstance(each.call, Compact)
-        and each.call_time_ns < _returned(before)
-        and _without_keys(run, each.call.revision)
+def _called_corrupt(run: Run, told: Operation) -> str:
+    """What kind of store, by the compactions that it has had."""
+    compacted = [
+        each.call.revision
         for each in run.history
-    )
+        if isinstance(each.call, Compact)
+        and each.call_time_ns < _returned(told)
+        and not isinstance(each.response, Refused)
+    ]
+    if 0 in compacted:
+        return "a store that was compacted at 0"
+    return "a store without keys" if any(_without_keys(run, each) for each in compacted) else "its store"
 
 
 # ---- headers ----
@@ -345,7 +350,8 @@ def _compaction(history: Iterable[Operation], tally: Tally) -> None:
         elif isinstance(call, Other) and call.rpc == "Maintenance/HashKV" and member in compacted:
             revision, by = compacted[member]
             response: Any = operation.response
-            if _returned(by) >= operation.call_time_ns or call.request.get("revision", 0) in remembered:
+            asked = call.request.get("revision", 0)
+            if _returned(by) >= operation.call_time_ns or (asked and asked in remembered):
                 continue
             tally.saw("compaction")
             told = response.get("compact_revision", 0)
@@ -354,7 +360,8 @@ def _compaction(history: Iterable[Operation], tally: Tally) -> None:
                     f"{_who(by)} compacted up to revision {revision}; {_who(operation)} had a hash that was "
                     f"compacted up to {told}"
                 )
-                _fail(tally, "compaction", "hash of an older compaction", text, by, operation)
+                which = "the compaction at 0" if not asked and 0 in remembered else "an older compaction"
+                _fail(tally, "compaction", f"hash of {which}", text, by, operation)
 
 
 def _alarms(run: Run, tally: Tally) -> None:
@@ -380,8 +387,13 @@ def _alarms(run: Run, tally: Tally) -> None:
         for member, kind in sorted(alarms - asked_for):
             if kind == "CORRUPT" and not broken:
                 text = f"{_who(operation)} was told that {member:x} calls its store corrupt"
-                which = "a store without keys" if _compacted_without_keys(run, operation) else "its store"
-                _fail(tally, "hashes", f"member calls {which} corrupt", text, operation)
+                _fail(
+                    tally,
+                    "hashes",
+                    f"member calls {_called_corrupt(run, operation)} corrupt",
+                    text,
+                    operation,
+                )
         begun, back = operation.call_time_ns, _returned(operation)
         wanted = _alarm(request)
         for alarm, presence in raised.items():

@@ -445,6 +445,13 @@ KNOWN_BUGS: Final = (
         NEWEST,
         _label("hash of a store without keys changed", "member calls a store without keys corrupt"),
     ),
+    KnownBug(
+        "compaction at 0",
+        "a compaction at revision 0 freezes the hash of the present: members call each other corrupt",
+        NEWEST,
+        _label("hash of the compaction at 0", "member calls a store that was compacted at 0 corrupt"),
+        lambda rpc, request: rpc == "KV/Compact" and not request.revision,
+    ),
 )
 
 
