@@ -25,7 +25,7 @@ from gauntlet.reference.services.maintenance import MaintenanceService
 
 NAMES: dict[str, Callable[[], None]] = {}
 ODD_ONE = "--name=m2" in sys.argv
-OF_CLIENTS = b"/gauntlet/"  # the harness asks for other keys, to see who serves
+OF_CLIENTS = b"/gauntlet/register/"  # faults and the harness use other keys
 
 
 def mutant(patch: Callable[[], None]) -> Callable[[], None]:

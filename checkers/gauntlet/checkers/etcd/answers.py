@@ -21,11 +21,12 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Container, Iterable, Mapping, Sequence
+from functools import cached_property
 from typing import Any, Final
 
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.expected import Difference, agrees, carry_out, check
-from gauntlet.checkers.etcd.observations import puts
+from gauntlet.checkers.etcd.observations import deletes, puts
 from gauntlet.checkers.etcd.shown import Shown
 from gauntlet.checkers.etcd.versions import Change, Store, View, within
 from gauntlet.checkers.etcd.words import STALE_ANSWER, TAKEN_TWICE, TWO_WRITES, gap, operation_words, text
@@ -336,11 +337,7 @@ class Owners:
         changes = self.store.changes[revision]
         did = f"revision {revision} did this: {changes_words(changes)}"
         twice = candidates or [
-            each
-            for each in self.answers.operations
-            if isinstance(each.call, (c.Put, c.Delete, c.Txn))
-            and any(within(change.key, *span) for change in changes for span in _spans(each.call))
-            and self._did(each, revision, changes)
+            each for each in self._askers(changes[0]) if self._did(each, revision, changes)
         ]
         refused = [
             each
@@ -361,6 +358,30 @@ class Owners:
         at_ns = max([shown, *(each.return_time_ns or each.call_time_ns for each in operations)])
         ids = [each.id for each in operations]
         self.tally.fail(Finding("once", label, f"{why}.", (), ids, at_ns, None, revision), *operations)
+
+    def _askers(self, change: Change) -> list[Operation]:
+        """All that may have asked for it, whatever they were answered."""
+        puts_of, deleting = self._asked
+        if change.kv is None:
+            return [each for each, span in deleting if within(change.key, *span)]
+        values = puts_of.get(change.key, {})
+        if change.kv.value is None:
+            return [each for some in values.values() for each in some]
+        return [*values.get(change.kv.value, ()), *values.get(None, ())]
+
+    @cached_property
+    def _asked(
+        self,
+    ) -> tuple[dict[bytes, dict[bytes | None, list[Operation]]], list[tuple[Operation, tuple[bytes, bytes]]]]:
+        """Puts by key and value (None: it stays), and deletes: a broken store has much to look up."""
+        puts_of: dict[bytes, dict[bytes | None, list[Operation]]] = defaultdict(lambda: defaultdict(list))
+        deleting = []
+        for each in self.answers.operations:
+            if isinstance(each.call, (c.Put, c.Delete, c.Txn)):
+                for put in puts(each.call):
+                    puts_of[put.key][None if put.ignore_value else put.value].append(each)
+                deleting += [(each, span) for span in deletes(each.call)]
+        return puts_of, deleting
 
     def _written_before(self, revision: int, changes: Sequence[Change]) -> list[Operation]:
         """Who is known to have written these keys last before that revision."""
