@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from copy import deepcopy
 from dataclasses import replace
 from functools import cache
 from importlib.util import module_from_spec, spec_from_file_location
@@ -41,25 +40,29 @@ def history(workload: str, seed: int) -> list[dict[str, Any]]:
         return [json.loads(line) for line in (outcome.directory / "history.jsonl").read_text().splitlines()]
 
 
-def alter(message: Any, path: list[str]) -> bool:
-    """Another value in place; False where there is none."""
+def others(message: Any, path: list[str]) -> Iterator[Any]:
+    """The same with another value at the end of the path; of a list, in each of its items in turn."""
+    if isinstance(message, list):
+        for place, item in enumerate(message):
+            yield from ([*message[:place], other, *message[place + 1 :]] for other in others(item, path))
+        return
     name, *rest = path
-    for one in message if isinstance(message, list) else [message]:
-        old = one.get(name)
-        if not old or (rest and not alter(old, rest)):
-            continue
-        if not rest:
-            one[name] = old[1:] if isinstance(old, list) else f"{old}x" if isinstance(old, str) else old + 1
-        return True
-    return False
+    if not (old := message.get(name)):
+        return
+    if rest:
+        yield from ({**message, name: other} for other in others(old, rest))
+    else:
+        yield {
+            **message,
+            name: old[1:] if isinstance(old, list) else f"{old}x" if isinstance(old, str) else old + 1,
+        }
 
 
 def altered(lines: list[dict[str, Any]], rpc: str, field: str) -> Iterator[list[dict[str, Any]]]:
     for place, line in enumerate(lines):
         if line.get("rpc") == rpc and "response" in line:
-            changed = deepcopy(line)
-            if alter(changed["response"], field.split(".")):
-                yield [*lines[:place], changed, *lines[place + 1 :]]
+            for response in others(line["response"], field.split(".")):
+                yield [*lines[:place], {**line, "response": response}, *lines[place + 1 :]]
 
 
 @pytest.mark.campaign
@@ -68,6 +71,7 @@ def test_an_altered_answer_is_noticed(rpc: str) -> None:
     check, workload, field = COVERAGE.JUDGED[rpc]
     for seed in SEEDS:
         for _, lines in zip(range(MOST), altered(history(workload, seed), rpc, field), strict=False):
-            if judge_one(check, read(map(json.dumps, lines))).verdict is Verdict.INVALID:
+            run = replace(read(map(json.dumps, lines)), direct=True)  # the cluster is ours
+            if judge_one(check, run).verdict is Verdict.INVALID:
                 return
     pytest.fail(f"{check} took every answer of {rpc} whose {field} was another one")

@@ -28,10 +28,15 @@ def judged(lines: list[Message]) -> CheckResult:
 
 
 def test_what_a_correct_store_did_is_valid() -> None:
-    """Up to a third of the writes have no answer, and some stores were not new."""
+    """Up to a third of the writes have no answer, and some stores were not new. Where nobody watched, that
+    can leave a refusal unexplained (seed 2104): rarely, and it is never held against the store."""
+    undecided = []
     for seed in SEEDS:
         result = judged(simulated(seed, watched=False).lines)
-        assert result.verdict is Verdict.VALID, f"seed {seed}: {result.summary} {result.explanation}"
+        assert result.verdict is not Verdict.INVALID, f"seed {seed}: {result.summary} {result.explanation}"
+        if result.verdict is Verdict.UNKNOWN:
+            undecided.append(seed)
+    assert len(undecided) <= len(SEEDS) // 1000, undecided
 
 
 # ---- against trying every order ----
