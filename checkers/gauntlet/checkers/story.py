@@ -123,9 +123,8 @@ def in_words(explanation: Mapping[str, Any]) -> list[str]:
     headline = explanation.get("headline") or explanation.get("text", "")
     plain = headline.startswith(f"{label}:")
     lines = [headline if plain else f"{label}: {headline}"]
-    if (not told or (plain and len(told) == 1)) and explanation.get("text", "").rstrip(
-        "."
-    ) != headline.rstrip("."):
+    unexplained = not told or (plain and len(told) == 1)
+    if unexplained and explanation.get("text", "").rstrip(".") != headline.rstrip("."):
         lines += ["", explanation["text"]]
     if told:
         lines += ["", "the operations:"]

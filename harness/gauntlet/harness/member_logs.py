@@ -2,9 +2,8 @@
 two leaders in one term.
 
 A member that somebody kills says nothing of the kind, and neither does one that is stopped. One that was
-told to end at a failpoint says that. One that joins
-may ask a member that is behind and knows nothing of it yet: then it ends, and is started again. One whose
-disk fails has to say so, and to end.
+told to end at a failpoint says that. One that joins may ask a member that is behind and knows nothing of it
+yet: then it ends, and is started again. One whose disk fails has to say so, and to end.
 """
 
 from __future__ import annotations
@@ -22,16 +21,16 @@ from gauntlet.harness.targets.failpoints import PANIC
 
 NAME: Final = "logs"
 _HARNESS: Final = ("switchboard", "toxiproxy")  # whose logs lie among those of the members
+_TRACEBACK: Final = "Traceback (most recent call last)"
 _BAD: Final = re.compile(
     r'"level":"(?:panic|fatal)"|^panic: |^fatal error: |^\[signal SIG|WARNING: DATA RACE'
-    r'|(?:^|": ?")Traceback \(most recent call last\)'
+    rf'|(?:^|": ?"){re.escape(_TRACEBACK)}'
 )
 _DISK_FAILED: Final = re.compile("no space left on device|input/output error", re.IGNORECASE)
 _LEADS: Final = re.compile(r"([0-9a-f]+) became leader at term (\d+)")
 _FRAME: Final = re.compile(
     r"^\s*(?:File \"[^\"]*/([^\"/]+\.py)\", line \d+, in (\S+)|([\w./\-]+\.\(?\*?[\w.()*]+)\()"
 )
-_TRACEBACK: Final = "Traceback (most recent call last)"
 _AFTER: Final = 60  # lines behind a bad one in which its stack stands
 _FRAMES: Final = 4
 _CATCHERS: Final = ("runtime.", "schedule.", "zap")  # frames of those who pass a panic on

@@ -159,7 +159,7 @@ class Failpoints:
                 os._exit(EXIT_PANIC)
         if term.action == "print":
             print(f"failpoint print: {name}", flush=True)
-        time.sleep(term.seconds)
+        time.sleep(term.seconds)  # the point of `sleep`: whoever passes here is held up
 
     def answer(self, method: str, name: str, body: str) -> tuple[HTTPStatus, str]:
         """To a request for `/name`."""
@@ -180,9 +180,8 @@ class Failpoints:
         if method == "DELETE":
             del self.armed[point]
             return HTTPStatus.NO_CONTENT, ""
-        return HTTPStatus.OK, f"{self.armed[point].written}\n" if point == name else str(
-            self.armed[point].count
-        )
+        armed = self.armed[point]
+        return HTTPStatus.OK, f"{armed.written}\n" if point == name else str(armed.count)
 
 
 def several(written: str) -> dict[str, str]:

@@ -60,9 +60,8 @@ class CrashAt(Kill):
                         self._reached = await _survived(member, point, passes)
             if member.pid is None or self._reached:
                 break
-        await member.leave()
-        self._reached = member.crashed_at() or self._reached
-        self.proof.append(f"it ended at {self._reached}" if self._reached else "it came to no armed point")
+        self._reached = await _ended(member, self._reached)
+        self.proof.append(_where(self._reached))
 
     async def bring_back(self, name: str) -> None:
         if self._armed:  # and still running, if this was cut short
@@ -108,12 +107,11 @@ class CrashInRecovery(SnapshotRecovery):
                         self._reached = await _survived(member, self._point, 0)
         finally:
             self._away = True  # so that it is started again
-            await member.leave()
-            self._reached = member.crashed_at() or self._reached
+            self._reached = await _ended(member, self._reached)
         await self._come_back()
 
     async def took_effect(self) -> bool:
-        self.proof.append(f"it ended at {self._reached}" if self._reached else "it came to no armed point")
+        self.proof.append(_where(self._reached))
         return bool(self._reached)
 
     def words(self) -> str:
@@ -194,6 +192,16 @@ async def _survived(member: Member, point: str, passes: int) -> str:
         if await member.failpoints.count(point) > passes:
             return point
     return ""
+
+
+async def _ended(member: Member, survived: str) -> str:
+    """Kills it unless it has ended; gives the point that it came to, if any."""
+    await member.leave()
+    return member.crashed_at() or survived
+
+
+def _where(reached: str) -> str:
+    return f"it ended at {reached}" if reached else "it came to no armed point"
 
 
 def _how(reached: str) -> str:
