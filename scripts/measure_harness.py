@@ -1,5 +1,5 @@
 """Prints what the harness itself costs, for docs/performance.md: recording a call, the rate of a `mixed` run,
-and judging 100,000 of its operations without the native kernel. It takes a minute or two."""
+and judging 100,000 of its operations without the native kernel. It takes three minutes."""
 
 from __future__ import annotations
 
@@ -18,10 +18,12 @@ from gauntlet.harness.judge import judge, read_run
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.recorder import Recorder, RunClock
 from gauntlet.harness.run import record
-from gauntlet.harness.rundir import LineWriter
+from gauntlet.harness.rundir import LineWriter, RunDirectory
 from gauntlet.workloads.client import Client, compare, get, put
 
 CALLS = 60_000
+OPERATIONS = 100_000
+TRIAL = 20.0  # seconds
 KEY = b"/gauntlet/register/3"
 HEADER = pb.ResponseHeader(cluster_id=2**63 + 5, member_id=2**62 + 7, revision=12345, raft_term=3)
 PAIR = mvccpb.KeyValue(key=KEY, value=b"12.345", create_revision=17, mod_revision=12345, version=99)
@@ -53,20 +55,31 @@ async def recording(folder: Path) -> float:
     return (time.process_time() - began) / CALLS
 
 
+def mixed(folder: Path, **plan: Any) -> tuple[RunDirectory, int]:
+    """A run of `mixed` at the rate that the cluster bears, and the number of its calls."""
+    directory = asyncio.run(record(Plan(faults="none", rate=100_000.0, clients=60, **plan), folder))
+    return directory, len(read_run(directory).history)
+
+
 def main() -> None:
     os.environ["PORCUPINE_KERNEL"] = "python"
     with TemporaryDirectory() as folder:
         print(f"recording: {1e6 * asyncio.run(recording(Path(folder))):.0f} us of CPU a call")
-        plan = Plan(faults="none", duration=45.0, rate=100_000.0, clients=60)
-        directory = asyncio.run(record(plan, Path(folder, "run")))
+        _, calls = mixed(Path(folder, "rate"), duration=TRIAL)
+        print(f"mixed: {calls / TRIAL:,.0f} calls a second")
+
+        # One member of etcd leaves the cores to the clients. Runs slow down as their sets grow.
+        duration, calls = TRIAL, 0
+        while calls < OPERATIONS:
+            duration *= 1.1 * OPERATIONS / calls if calls else 1
+            where = Path(folder, f"{duration:.0f}s")
+            directory, calls = mixed(where, target="etcd:3.7.4", nodes=1, duration=duration)
         began = time.process_time()
         results = judge(directory)
         took = time.process_time() - began
         assert results["verdict"] == "valid", results["explanation"] or results["undecided"]
-        operations = results["stats"]["operations"]
         events = sum(len(told.events) for each in read_run(directory).watches for told in each.deliveries)
-    print(f"mixed: {operations / plan.duration:,.0f} calls a second")
-    print(f"judging: {took:.1f} s of CPU for {operations:,} operations and {events:,} events")
+    print(f"judging: {took:.1f} s of CPU for {calls:,} operations and {events:,} events")
 
 
 if __name__ == "__main__":

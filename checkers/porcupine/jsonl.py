@@ -35,7 +35,7 @@ def frozen(value: object) -> Hashable:
     if value is None or type(value) in _FROZEN:
         return value
     if isinstance(value, list):
-        return tuple(frozen(item) for item in value)
+        return tuple(value) if _FROZEN.issuperset(map(type, value)) else tuple(map(frozen, value))
     if isinstance(value, dict):
         return tuple(sorted((str(key), frozen(item)) for key, item in value.items()))
     return value if isinstance(value, Hashable) else repr(value)
@@ -46,13 +46,15 @@ def plain_call(record: Record) -> tuple[Hashable, Hashable]:
     return frozen(record["call"]), frozen(record.get("response"))
 
 
-def read_records(lines: Iterable[str]) -> Iterator[tuple[int, Record]]:
+def read_records(
+    lines: Iterable[str], loads: Callable[[str], object] = json.loads
+) -> Iterator[tuple[int, Record]]:
     """(line number, object) for every line that is not empty. Raises HistoryError with the line's number."""
     for number, line in enumerate(lines, start=1):
-        if not line.strip():
+        if not line or line.isspace():
             continue
         try:
-            record = json.loads(line)
+            record = loads(line)
         except json.JSONDecodeError as error:
             raise HistoryError(f"not JSON: {error.msg} at column {error.colno}", number) from error
         if not isinstance(record, dict):

@@ -31,13 +31,16 @@ keep-alive and range streams as calls of their own, watches as `watch.records`, 
 
 from __future__ import annotations
 
+import json
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import lru_cache
 from operator import attrgetter
 from sys import intern
 from typing import Any, Final, NamedTuple
 
+import msgspec
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.watch.records import Delivery, Event, KeyValue, Request, Watcher, text_of
 from porcupine.gc_paused import gc_paused
@@ -92,20 +95,30 @@ class Run:
         """(operation, call, answer) of each call of a kind that was answered and not refused. what: a class
         of `etcd.calls`; or the name of an RPC that has none there, as "Cluster/MemberList": its call and its
         answer are then as they stand in the history."""
+        kind = what if isinstance(what, type) else c.Other
         for operation in self.history:
-            call: Any = operation.call
-            if not operation.is_ok or isinstance(operation.response, c.Refused):
+            if not (isinstance(operation.call, kind) and operation.is_ok):
                 continue
-            if isinstance(what, type):
-                if isinstance(call, what):
-                    yield operation, call, operation.response
-            elif isinstance(call, c.Other) and call.rpc == what:
+            call: Any = operation.call
+            if isinstance(operation.response, c.Refused):
+                continue
+            if kind is what:
+                yield operation, call, operation.response
+            elif call.rpc == what:
                 yield operation, call.request, operation.response
 
 
 def read(lines: Iterable[str]) -> Run:
     """The run of a history. HistoryError names a broken line by its number."""
-    return decoded(read_records(lines))
+    return decoded(read_records(lines, _loads))
+
+
+def _loads(line: str) -> object:
+    """msgspec is the faster. Python's own also takes half of a surrogate pair and NaN, which it writes."""
+    try:
+        return msgspec.json.decode(line)
+    except msgspec.DecodeError:
+        return json.loads(line)
 
 
 def decoded(records: Iterable[tuple[int, Fields]]) -> Run:
@@ -141,6 +154,7 @@ def decoded(records: Iterable[tuple[int, Fields]]) -> Run:
             stream.end()
         found.operations.sort(key=_called)
         found.objects.sort(key=_called)
+    _shared_kv.cache_clear()
     return Run(found.operations, found.watchers, found.objects, headers)
 
 
@@ -298,10 +312,14 @@ def _revision(response: Fields) -> int | None:
     return None if header is None else header.get("revision", 0)
 
 
+# Wide ranges tell the same pairs again and again: they are held once.
+_shared_kv = lru_cache(maxsize=1 << 14)(c.KV)
+
+
 def kv_of(value: Fields) -> c.KV:
     get = value.get
-    return c.KV(
-        c.data(value.get("key", "")),
+    return _shared_kv(
+        c.data(get("key", "")),
         c.data(get("value", "")),
         get("create_revision", 0),
         get("mod_revision", 0),

@@ -157,7 +157,7 @@ def _missed(history: _History, report: Report) -> None:
     known: set[Hashable] = set()
     witness: dict[Hashable, _Read] = {}
     position = 0
-    last_seen = _last_seen(history)
+    last_seen: dict[Hashable, _Read] = {}
     for read in history.reads:
         while position < len(events) and events[position][0] < read.op.call:
             _, element, other = events[position]
@@ -170,6 +170,7 @@ def _missed(history: _History, report: Report) -> None:
             position += 1
         if not known <= read.elements:
             element = min(known - read.elements, key=repr)
+            last_seen = last_seen or _last_seen(history)
             _stale_or_lost(history, report, read, element, witness.get(element), last_seen.get(element))
 
 

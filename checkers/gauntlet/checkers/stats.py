@@ -9,6 +9,7 @@ asked of the workload's own calls, so that an administrator who is served cannot
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
+from collections import defaultdict
 from collections.abc import Collection, Hashable, Mapping, Sequence
 from itertools import pairwise
 from typing import Any, NamedTuple
@@ -81,13 +82,14 @@ def _service(operations: Sequence[Operation]) -> dict[str, float]:
     if not ends:
         return {}
     latencies = [(each.return_time_ns or each.call_time_ns) - each.call_time_ns for each in succeeded]
+    silences = [gap for gap in pairwise([0, *ends]) if gap[1] - gap[0] >= OUTAGE_NS]
     asked = Windows(
         [
             {"start_ns": each.call_time_ns, "end_ns": (each.return_time_ns or each.call_time_ns) + REST_NS}
-            for each in operations
+            for each in (operations if silences else ())
         ]
     )
-    gaps = [asked.within(*gap) for gap in pairwise([0, *ends]) if gap[1] - gap[0] >= OUTAGE_NS]
+    gaps = [asked.within(*gap) for gap in silences]
     return {
         "ok_per_second": round(len(ends) / max(ends[-1] / 1e9, 1e-9), 1),
         "p99_ms": round(quantiles(latencies)["p99"], 3),
@@ -125,18 +127,18 @@ def check_stats(run: Run) -> CheckResult:
     windows = Windows(run.faults)
     inside: list[Operation] = []
     outside: list[Operation] = []
-    counts: dict[str, dict[Outcome, int]] = {}
-    latencies: dict[str, list[int]] = {}
+    counts: dict[str, dict[Outcome, int]] = defaultdict(lambda: dict.fromkeys(Outcome, 0))
+    latencies: dict[str, list[int]] = defaultdict(list)
     errors: dict[str, int] = {}
     for operation in run.history:
         end = operation.return_time_ns if operation.return_time_ns is not None else operation.call_time_ns
         (inside if windows.touches(operation.call_time_ns, end) else outside).append(operation)
-        by_outcome = counts.setdefault(_name(operation), dict.fromkeys(Outcome, 0))
-        by_outcome[operation.outcome] += 1
+        name = _name(operation)
+        counts[name][operation.outcome] += 1
         if operation.is_ok:
-            latencies.setdefault(_name(operation), []).append(end - operation.call_time_ns)
+            latencies[name].append(end - operation.call_time_ns)
         error = operation.tags.get("error")
-        if isinstance(error, Mapping):
+        if error is not None and isinstance(error, Mapping):
             text = f"{error.get('code')}: {error.get('message')}"
             errors[text] = errors.get(text, 0) + 1
     clear, faulty = _availability(outside), _availability(inside)

@@ -86,12 +86,14 @@ def judge(directory: RunDirectory, tell: Tell = quietly, strict: bool | None = N
         if load := members.get("workload"):
             run.notes[LOAD] = Load(plan.workload, frozenset(load["clients"]), load["answered"])
         found = _check_history(run, directory, (*asked, *Maintenance.checks), tell)
+        known = run.known
+        del run  # or the collector's first act is to walk all of it
     # Nobody administers somebody else's cluster.
     found = [each for each in found if each.exercised or each.name not in set(Maintenance.checks) - {*asked}]
     interrupted = stored.get("state") == INTERRUPTED
     left_out = (stored.get("schedule") or {}).get("refused") or {}
     faults = {**summarize_faults(directory.faults()), "left_out": left_out}
-    logs = check_logs(directory.members, run.known)
+    logs = check_logs(directory.members, known)
     if not without_proxy(plan.target).startswith("endpoints:"):  # whose logs nobody shows us
         found.append(logs)
     found += [

@@ -103,3 +103,12 @@ def test_a_broken_line_is_named(change: dict[str, Any], reason: str) -> None:
         read([json.dumps(good), json.dumps({**good, **change})])
     assert caught.value.line == 2
     assert reason in str(caught.value)
+
+
+def test_a_line_loses_nothing_that_python_can_write() -> None:
+    told = [2**70 + 1, "half of a pair: \udc80", float("inf")]
+    lines = [
+        {"client": 1, "object": "set", "call": ["add", each], "call_ns": 1, "return_ns": 2, "outcome": "ok"}
+        for each in told
+    ]
+    assert [each.call for each in read(map(json.dumps, lines)).objects] == [("add", each) for each in told]

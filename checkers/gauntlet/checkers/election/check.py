@@ -22,12 +22,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from gauntlet.checkers.etcd.check import watched_store
 from gauntlet.checkers.etcd.expected import agrees
 from gauntlet.checkers.etcd.known import Known
 from gauntlet.checkers.guarantees import Tally
 from gauntlet.checkers.history import Run
-from gauntlet.checkers.lock.holds import Context, Holders, fail, holder_at
+from gauntlet.checkers.lock.holds import Context, Holders, fail, holder_at, recipes_in_context
 from gauntlet.checkers.lock.records import (
     Campaign,
     Done,
@@ -37,7 +36,6 @@ from gauntlet.checkers.lock.records import (
     Resign,
     Seen,
     name_of,
-    recipes,
     words,
 )
 from gauntlet.checkers.verdict import CheckResult
@@ -272,8 +270,4 @@ def _revision(operation: Operation) -> int:
 
 def check_elections(run: Run) -> CheckResult:
     """The run's elections."""
-    known = watched_store(run)
-    found = recipes(run, None if known is None else known.store)
-    return judge_elections(
-        found, Context(run.history if found else (), known, run.faults, run.leader_changes)
-    )
+    return judge_elections(*recipes_in_context(run))

@@ -51,6 +51,16 @@ class Range(NamedTuple):
     max_create_revision: int = 0
     serializable: bool = False
 
+    @property
+    def filters(self) -> bool:
+        """Does it leave keys out by their revisions?"""
+        return bool(
+            self.min_mod_revision
+            or self.max_mod_revision
+            or self.min_create_revision
+            or self.max_create_revision
+        )
+
 
 class Put(NamedTuple):
     """A write of one key. Lease 0 means no lease."""

@@ -182,7 +182,7 @@ def _range(view: View, call: c.Range, answer: c.RangeAnswer) -> Difference | Non
         if answer.kvs:
             return _differ("range gave keys where a count was asked for", "no keys", answer.kvs)
         return None
-    passing = [kv for kv in there if _passes(call, kv)]
+    passing = [kv for kv in there if _passes(call, kv)] if call.filters else there
     target = call.sort_target
     due = passing
     if target != "key" or call.sort_order == "descend":

@@ -126,7 +126,7 @@ def _ranged(call: c.Range, answer: c.RangeAnswer, at: int, names: Sequence[bytes
     kvs = answer.kvs or ()
     for kv in kvs:
         yield at, kv.key, kv._replace(value=None, lease=None) if call.keys_only else kv
-    part = call[8:12] != (0, 0, 0, 0) or call.count_only or 0 < call.limit <= len(kvs)
+    part = call.filters or call.count_only or 0 < call.limit <= len(kvs)
     if answer.kvs is not None and (answer.count == 0 or not part):
         there = {kv.key for kv in kvs}
         for key in inside(names, call.key, call.end):

@@ -12,12 +12,15 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterable, Sequence
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 from gauntlet.checkers.etcd.calls import FROM_KEY, KV
 
 WIDE: Final = 32  # keys that a range ever had
 REMEMBERED: Final = 256  # wide ranges
+
+_key = attrgetter("key")
 
 
 class Change(NamedTuple):
@@ -43,7 +46,7 @@ class Store:
         self.changes: dict[int, Sequence[Change]] = {}
         self._versions: dict[bytes, tuple[list[int], list[KV | None]]] = {}
         self._keys: list[bytes] = []
-        self._read: dict[tuple[bytes, bytes], tuple[int, dict[bytes, KV]]] = {}  # wide ranges, as last read
+        self._read: dict[tuple[bytes, bytes], tuple[int, list[KV]]] = {}  # wide ranges, as last read
         for kv in kvs:
             self._add(kv.key, first, kv)
 
@@ -96,23 +99,29 @@ class Store:
     def range(self, key: bytes, end: bytes, revision: int) -> list[KV]:
         """Queues and locks leave thousands of deleted keys behind. So a wide range begins with what it held
         when it was last read, and looks only at the keys that changed between."""
+        if not end:
+            return self._held((key,), revision)
         keys = self.keys(key, end)
         if len(keys) < WIDE or not self.first <= revision <= self.last:
-            return [kv for each in keys if (kv := self.get(each, revision)) is not None]
-        then, held = self._read.pop((key, end), (None, {}))
-        if then is not None and abs(revision - then) < len(keys):
+            return self._held(keys, revision)
+        then, held = self._read.pop((key, end), (None, []))
+        if then is None or abs(revision - then) >= len(keys):
+            held = self._held(keys, revision)
+        else:
             between = range(min(then, revision) + 1, max(then, revision) + 1)
-            changes = (change for each in between for change in self.changes.get(each, ()))
-            keys = [change.key for change in changes if within(change.key, key, end)]
-        for each in keys:
-            if (kv := self.get(each, revision)) is None:
-                held.pop(each, None)
-            else:
-                held[each] = kv
+            changed = {change.key for each in between for change in self.changes.get(each, ())}
+            for each in changed:
+                if within(each, key, end):
+                    place = bisect_left(held, each, key=_key)
+                    was_there = place < len(held) and held[place].key == each
+                    held[place : place + was_there] = self._held((each,), revision)
         self._read[key, end] = revision, held
         if len(self._read) > REMEMBERED:
             del self._read[next(iter(self._read))]
-        return [held[each] for each in sorted(held)]
+        return held.copy()
+
+    def _held(self, keys: Iterable[bytes], revision: int) -> list[KV]:
+        return [kv for each in keys if (kv := self.get(each, revision)) is not None]
 
     def covers(self, key: bytes, end: bytes) -> bool:
         """Does all of the range lie in what it knows?"""

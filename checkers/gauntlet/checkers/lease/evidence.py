@@ -100,23 +100,16 @@ class Touch:
 
 
 @dataclass(slots=True)
-class KeyRead:
-    """A linearizable read of one key."""
-
-    operation: Operation
-    key: bytes
-    kv: c.KV | None  # None: the key was absent
-
-
-@dataclass(slots=True)
 class Evidence:
     leases: dict[int, Lease] = field(default_factory=dict)
     touches: dict[bytes, list[Touch]] = field(default_factory=dict)
     wide: list[tuple[c.Delete, Touch]] = field(default_factory=list)  # deletes of ranges
-    reads: list[KeyRead] = field(default_factory=list)
+    reads: list[Operation] = field(default_factory=list)  # linearizable, and of all that was there
 
     def of(self, number: int) -> Lease:
-        return self.leases.setdefault(number, Lease(number))
+        if number not in self.leases:
+            self.leases[number] = Lease(number)
+        return self.leases[number]
 
 
 def back_of(operation: Operation, bounds: Bounds) -> int:
@@ -134,8 +127,10 @@ def gather(operations: Sequence[Operation], windows: Windows, bounds: Bounds) ->
         if isinstance(operation.call, c.Other):
             _session(operation, evidence, bounds)
         elif operation.is_ok or operation.is_unknown:
-            _lease_call(operation, evidence, windows, bounds)
-            _key_calls(operation, evidence, bounds)
+            if isinstance(operation.call, (c.Range, c.Put, c.Delete, c.Txn)):
+                _key_calls(operation, evidence, bounds)
+            else:
+                _lease_call(operation, evidence, windows, bounds)
     return evidence
 
 
@@ -213,8 +208,8 @@ def _key_calls(operation: Operation, evidence: Evidence, bounds: Bounds) -> None
             evidence.of(call.lease).gone.append(Observation(operation, begin, back, True, call.key))
         return
     if isinstance(call, c.Range):
-        if isinstance(answer, c.RangeAnswer) and not c.is_serializable(call):
-            _read(operation, call, answer, evidence)
+        if isinstance(answer, c.RangeAnswer) and answer.kvs is not None and _leaves_nothing_out(call):
+            evidence.reads.append(operation)
         return
     for write, taken in _writes(call, answer):
         revision = None if answer is None or not taken else answer.revision
@@ -235,14 +230,8 @@ def _key_calls(operation: Operation, evidence: Evidence, bounds: Bounds) -> None
                 evidence.of(lease).alive.append(Observation(operation, begin, back, True, write.key))
 
 
-def _read(operation: Operation, call: c.Range, answer: c.RangeAnswer, evidence: Evidence) -> None:
-    plain = not (call.revision or call.count_only or call.limit) and call[8:12] == (0, 0, 0, 0)
-    if not plain or answer.kvs is None:
-        return
-    for kv in answer.kvs:
-        evidence.reads.append(KeyRead(operation, kv.key, kv))
-    if not call.end and not answer.kvs:
-        evidence.reads.append(KeyRead(operation, call.key, None))
+def _leaves_nothing_out(call: c.Range) -> bool:
+    return not (c.is_serializable(call) or call.revision or call.count_only or call.limit or call.filters)
 
 
 def _writes(call: Any, answer: Any) -> Iterator[tuple[c.Put | c.Delete, bool]]:

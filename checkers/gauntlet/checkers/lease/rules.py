@@ -23,7 +23,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from itertools import accumulate, pairwise
-from typing import TypeVar
+from typing import TypeVar, cast
 
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.versions import within
@@ -32,7 +32,6 @@ from gauntlet.checkers.lease.evidence import (
     NEVER,
     Bounds,
     Evidence,
-    KeyRead,
     Lease,
     Observation,
     Renewal,
@@ -354,34 +353,34 @@ class Keys:
 
     def judge(self) -> None:
         for read in self.evidence.reads:
-            if read.key not in self._touched:
-                continue
-            if read.kv is None:
-                self._absent(read)
-            else:
-                self._present(read, read.kv)
+            call, kvs = cast(c.Range, read.call), cast(c.RangeAnswer, read.response).kvs
+            if not kvs and not call.end and call.key in self._touched:
+                self._absent(read, call.key)
+            for kv in kvs or ():
+                if kv.key in self._touched:
+                    self._present(read, kv)
 
-    def _present(self, read: KeyRead, kv: c.KV) -> None:
+    def _present(self, read: Operation, kv: c.KV) -> None:
         number = kv.lease
         if number is None:
-            put = self._touched[read.key].by_revision.get(kv.mod_revision or 0)
+            put = self._touched[kv.key].by_revision.get(kv.mod_revision or 0)
             number = put.lease if put is not None else 0
         line = self.lines.get(number)
         if not number or line is None:
             return
-        back = read.operation.return_time_ns or read.operation.call_time_ns
-        gone = self._gone_before(line.lease, read.operation.call_time_ns)
+        back = read.return_time_ns or read.call_time_ns
+        gone = self._gone_before(line.lease, read.call_time_ns)
         self.tally.saw("keys_go")
         if gone is not None and not line.may_be_granted(gone.call, back):
             text = (
-                f"Lease {number:x} was gone by {words(gone.operation)}, but its key {read.key!r} was still "
-                f"there for {words(read.operation)}."
+                f"Lease {number:x} was gone by {words(gone.operation)}, but its key {kv.key!r} was still "
+                f"there for {words(read)}."
             )
-            self.tally.accuse("keys_go", "key outlived its lease", text, gone.operation, read.operation)
+            self.tally.accuse("keys_go", "key outlived its lease", text, gone.operation, read)
         else:
             _ends(
                 line,
-                Observation(read.operation, read.operation.call_time_ns, back, True, read.key),
+                Observation(read, read.call_time_ns, back, True, kv.key),
                 self.tally,
             )
 
@@ -394,14 +393,13 @@ class Keys:
         place = bisect_left(backs, call)
         return latest[place - 1] if place else None
 
-    def _absent(self, read: KeyRead) -> None:
-        operation = read.operation
+    def _absent(self, operation: Operation, key: bytes) -> None:
         call, back = operation.call_time_ns, operation.return_time_ns or operation.call_time_ns
-        put = self._touched[read.key].last_before(call)
+        put = self._touched[key].last_before(call)
         if put is None or not put.lease or not put.operation.is_ok:
             return
         line = self.lines[put.lease]
-        if self._touched[read.key].others(put, back) or line.may_be_revoked(put.call, back):
+        if self._touched[key].others(put, back) or line.may_be_revoked(put.call, back):
             return
         self.tally.saw("keys_stay")
         kept = line.certainly_alive(call, back)
@@ -410,7 +408,7 @@ class Keys:
             return
         proof = kept.operation if kept is not None else later.operation if later is not None else operation
         text = (
-            f"The key {read.key!r} was gone for {words(operation)}, although nobody had deleted or "
+            f"The key {key!r} was gone for {words(operation)}, although nobody had deleted or "
             f"overwritten it since {words(put.operation)} and lease {put.lease:x} lived, by {words(proof)}."
         )
         self.tally.accuse("keys_stay", "key gone before its lease", text, put.operation, operation, proof)

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from gauntlet.checkers.etcd.check import watched_store
 from gauntlet.checkers.guarantees import Tally
 from gauntlet.checkers.history import Run
-from gauntlet.checkers.lock.holds import Context, Holders
-from gauntlet.checkers.lock.records import Lock, Unlock, recipes
+from gauntlet.checkers.lock.holds import Context, Holders, recipes_in_context
+from gauntlet.checkers.lock.records import Lock, Unlock
 from gauntlet.checkers.verdict import CheckResult
 from porcupine.history import Operation
 
@@ -38,6 +37,4 @@ def judge_locks(calls: Sequence[Operation], context: Context) -> CheckResult:
 
 def check_locks(run: Run) -> CheckResult:
     """The run's locks."""
-    known = watched_store(run)
-    found = recipes(run, None if known is None else known.store)
-    return judge_locks(found, Context(run.history if found else (), known, run.faults, run.leader_changes))
+    return judge_locks(*recipes_in_context(run))

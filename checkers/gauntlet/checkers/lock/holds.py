@@ -24,17 +24,20 @@ import heapq
 from bisect import bisect_left
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Any
 
 from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.etcd.check import watched_store
 from gauntlet.checkers.etcd.known import Known
 from gauntlet.checkers.etcd.versions import Store
 from gauntlet.checkers.etcd.words import operation_words
 from gauntlet.checkers.guarantees import Finding, Tally
+from gauntlet.checkers.history import Run
 from gauntlet.checkers.lease.check import timelines
 from gauntlet.checkers.lease.evidence import Bounds
 from gauntlet.checkers.lease.rules import Timeline
-from gauntlet.checkers.lock.records import Campaign, Held, Lock, Proclaim, Resign, Unlock, words
+from gauntlet.checkers.lock.records import Campaign, Held, Lock, Proclaim, Resign, Unlock, recipes, words
 from gauntlet.checkers.watch.records import text_of
 from porcupine.history import Operation
 
@@ -168,7 +171,7 @@ def guarded_writes(operations: Iterable[Operation], held: Sequence[Hold]) -> lis
     return found
 
 
-@dataclass(slots=True)
+@dataclass
 class Context:
     """What holders are judged by. operations: the run's history, which tells of leases and guarded writes.
     known: what the store held, where somebody watched it. leader_changes: of etcd's own leader."""
@@ -178,6 +181,24 @@ class Context:
     faults: Sequence[Mapping[str, Any]] = ()
     leader_changes: Sequence[int] | None = None
     bounds: Bounds = field(default_factory=Bounds)
+
+    @cached_property
+    def lines(self) -> Mapping[int, Timeline]:
+        """What is known of each lease, by id."""
+        return timelines(self.operations, self.faults, self.leader_changes, self.bounds)[1]
+
+
+def recipes_in_context(run: Run) -> tuple[list[Operation], Context]:
+    """The run's calls on locks and elections, and what they are judged by. Made once, for both checks."""
+    if "recipes" not in run.notes:
+        known = watched_store(run)
+        found = recipes(run, None if known is None else known.store)
+        run.notes["recipes"] = (
+            found,
+            Context(run.history if found else (), known, run.faults, run.leader_changes),
+        )
+    both: tuple[list[Operation], Context] = run.notes["recipes"]
+    return both
 
 
 class Holders:
@@ -204,9 +225,8 @@ class Holders:
         """What locks and elections have in common: grants, exclusion, fencing, and keys that are kept.
         `ours`: the calls of their own."""
         held = holds(ours, context.operations)
-        _, lines = timelines(context.operations, context.faults, context.leader_changes, context.bounds)
         writes = guarded_writes(context.operations, held)
-        holders = cls(held, lines, tally, context.known)
+        holders = cls(held, context.lines, tally, context.known)
         holders.shown(writes)
         holders.granted()
         holders.exclusion()
