@@ -45,7 +45,9 @@ def test_the_interface_is_that_of_gofail(spec: str, run: Run, tmp_path: Path) ->
             points = member.failpoints
 
             async def ask(method: str, path: str, body: str = "") -> tuple[int, bytes]:
-                said = await http.get(points.host, points.port, path, 30.0, method=method, body=body.encode())
+                said = await http.request(
+                    points.host, points.port, path, 30.0, method=method, body=body.encode()
+                )
                 return said.status, said.body if said.status == 200 else b""
 
             assert b'\nbeforeCommit=sleep("1ms")\n' in (await ask("GET", "/"))[1]

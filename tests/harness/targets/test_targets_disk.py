@@ -27,6 +27,7 @@ while True:
     for file in files:
         try:
             os.write(file, b"x")
+            os.fdatasync(file)
             said.append("ok")
         except OSError as error:
             said.append(str(error.errno))
@@ -87,16 +88,17 @@ def test_of_two_faults_that_come_at_once_the_later_holds(tmp_path: Path) -> None
     asyncio.run(main())
 
 
-def test_a_process_waits_until_somebody_reads_what_it_prints(tmp_path: Path) -> None:
+@pytest.mark.parametrize("held", ["its output", "its syncs"])
+def test_a_process_waits_while_something_is_held(held: str, tmp_path: Path) -> None:
     async def main() -> None:
         async with writing(tmp_path) as (disk, child, log):
             await says(log, "ok")
-            await disk.hold_log(child.pid, log)
-            await support.until(lambda: disk.counts().held, "a line that waits")
+            await (disk.hold_log(child.pid, log) if held == "its output" else disk.stall(child.pid))
+            await support.until(lambda: disk.counts().held, "a call that waits")
             lines = said(log)
             await asyncio.sleep(0.2)  # ten lines, else
             assert said(log) == lines
-            await disk.not_slow()
+            await (disk.not_slow() if held == "its output" else disk.undisturbed())
             await says(log, "ok")
 
     asyncio.run(main())

@@ -87,7 +87,7 @@ async def _metrics(member: Member) -> dict[bytes, float]:
     """Sums of the families that have several lines."""
     host, _, port = member.direct.rpartition(":")
     try:
-        answer = await http.get(host.strip("[]"), int(port), "/metrics", _METRICS_SECONDS, tls=member.tls)
+        answer = await http.request(host.strip("[]"), int(port), "/metrics", _METRICS_SECONDS, tls=member.tls)
     except OSError:
         return {}
     found: dict[bytes, float] = {}

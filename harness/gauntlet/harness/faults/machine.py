@@ -16,6 +16,7 @@ from gauntlet.harness.faults.replace import Replacement
 from gauntlet.harness.targets.base import CLOCK, DISK, FILES, POWER, TRACED, DiskCounts, Member, TargetError
 
 DECIDED_SECONDS: Final = 60.0  # until a member with damaged files serves or has ended
+STALLED_KEY: Final = "/gauntlet/stalled"
 
 
 class Power(Kill):
@@ -205,6 +206,42 @@ class SlowDisk(Fault):
 
     def words(self) -> str:
         return f"disk of {self.who} up to {self.params['most_ms']} ms slower"
+
+
+class StalledDisk(ProcessFault):
+    """One member's disk finishes no sync, for longer than an election and a short lease last.
+
+    Unlike a member that is paused, it goes on with all that needs no disk: its timers run, and it answers
+    from memory.
+    """
+
+    kind = "machine"
+    needs = TRACED
+    whom = "one"
+    seconds = (3.0, 8.0)
+    least_members = 3
+
+    def __init__(self, id: str, params: Params, context: FaultContext) -> None:
+        super().__init__(id, params, context)
+        self._before = 0
+
+    async def take_down(self, name: str) -> None:
+        member = self.target.members[name]
+        self._before = member.disk_counts().held
+        await member.stall_disk()
+        with suppress(RpcError):  # gives it something to sync, whatever the clients do
+            await self.context.connect(name).put(STALLED_KEY, self.id)
+
+    async def bring_back(self, name: str) -> None:
+        await self.target.members[name].mend_disk()
+
+    async def took_effect(self) -> bool:
+        held = self.target.members[self.members[0]].disk_counts().held - self._before
+        self.proof.append(f"syncs that waited: {held}")
+        return held > 0
+
+    def words(self) -> str:
+        return f"disk of {self.who} stalled"
 
 
 class UnreadLog(Fault):

@@ -21,8 +21,8 @@ BUILT_IN: tuple[type[Fault], ...] = (
     *(process.Kill, process.Pause, process.Restart, process.Upgrade, process.Downgrade, alarm.NoSpace),
     *(failpoints.CrashAt, failpoints.CrashInRecovery, failpoints.SleepAt),
     recovery.SnapshotRecovery,
-    *(machine.Power, machine.FailingDisk, machine.SlowDisk, machine.BitFlip, machine.LostDisk),
-    *(machine.Clock, machine.UnreadLog),
+    *(machine.Power, machine.FailingDisk, machine.SlowDisk, machine.StalledDisk),
+    *(machine.BitFlip, machine.LostDisk, machine.Clock, machine.UnreadLog),
 )
 
 # What --faults takes beside names, and the kinds of faults in it.

@@ -102,7 +102,7 @@ class DiskCounts:
 
     refused: int = 0
     slowed: int = 0
-    held: int = 0  # of what it prints
+    held: int = 0  # until the fault ends: syncs, or lines that it prints
 
 
 class Member:
@@ -225,12 +225,17 @@ class Member:
         raise self._no_machine()
 
     async def mend_disk(self) -> bool:
-        """Ends what `break_disk` did; turns a flipped bit back, unless the member runs with it. False for one
-        that has gone on with it and ended then: nobody can say what it promised, so it has to be replaced."""
+        """Ends what `break_disk` and `stall_disk` did; turns a flipped bit back, unless the member runs with
+        it. False for one that has gone on with it and ended then: nobody can say what it promised, so it has
+        to be replaced."""
         raise self._no_machine()
 
     async def slow_disk(self, ms: int) -> None:
         """Every write takes up to so much longer; 0 ends it."""
+        raise self._no_machine()
+
+    async def stall_disk(self) -> None:
+        """No sync returns until `mend_disk`."""
         raise self._no_machine()
 
     async def hold_log(self, held: bool) -> None:
@@ -249,7 +254,9 @@ class Member:
         """Seconds since 1970, as the member reads them: by its answers, to the second. OSError when it does
         not say."""
         host, _, port = self.direct.rpartition(":")
-        date = parsedate_tz((await http.get(host.strip("[]"), int(port), "/version", 3.0, tls=self.tls)).date)
+        date = parsedate_tz(
+            (await http.request(host.strip("[]"), int(port), "/version", 3.0, tls=self.tls)).date
+        )
         if date is None:
             raise ConnectionError(f"{self.name} does not say what time it is")
         return float(mktime_tz(date))
@@ -267,7 +274,7 @@ class Member:
         host, _, port = (self.endpoint if through_link else self.direct).rpartition(":")
         try:
             for path in ("/health", "/health?exclude=NOSPACE"):
-                answer = await http.get(host.strip("[]"), int(port), path, timeout, tls=self.tls)
+                answer = await http.request(host.strip("[]"), int(port), path, timeout, tls=self.tls)
                 if b"NOSPACE" not in answer.body:
                     break
             body = json.loads(answer.body)
@@ -281,7 +288,7 @@ class Member:
         """How many snapshots this process has had from other members; 0 when it does not say."""
         host, _, port = self.direct.rpartition(":")
         try:
-            page = (await http.get(host.strip("[]"), int(port), "/metrics", 3.0, tls=self.tls)).body
+            page = (await http.request(host.strip("[]"), int(port), "/metrics", 3.0, tls=self.tls)).body
         except OSError:
             return 0
         counts = re.findall(rb"^etcd_network_snapshot_receive_success\S* (\S+)$", page, re.MULTILINE)
@@ -291,7 +298,7 @@ class Member:
         """Empty when it does not say."""
         host, _, port = self.direct.rpartition(":")
         try:
-            answer = await http.get(host.strip("[]"), int(port), "/version", 3.0, tls=self.tls)
+            answer = await http.request(host.strip("[]"), int(port), "/version", 3.0, tls=self.tls)
             return str(json.loads(answer.body).get("etcdserver", ""))
         except (OSError, ValueError, AttributeError):
             return ""

@@ -252,6 +252,9 @@ class LocalMember(Member):
     async def slow_disk(self, ms: int) -> None:
         await (self._disk.slow(self._living().pid, ms) if ms else self._disk.not_slow())
 
+    async def stall_disk(self) -> None:
+        await self._disk.stall(self._living().pid)
+
     async def hold_log(self, held: bool) -> None:
         assert self.log is not None
         await (self._disk.hold_log(self._living().pid, self.log) if held else self._disk.not_slow())

@@ -25,7 +25,7 @@ from gauntlet.harness.targets.unsynced import in_words
 from gauntlet.harness.tools.spawn import Child, spawn
 
 _CALLS = "write,pwrite64,writev,pwritev,fsync,fdatasync,fallocate,ftruncate"
-_BEGUN = re.compile(r"^\d+ +writev?\(", re.MULTILINE)
+_BEGUN = re.compile(r"^\d+ +\w+\(", re.MULTILINE)
 _HELD = 1_000_000_000  # us: longer than any fault lasts
 _SECONDS = 20.0  # for anything
 _SOON = 2.0  # until a process without syncs loses its power
@@ -59,11 +59,18 @@ class Disk:
         await self._inject(pid, f"delay_enter={ms * 1000}:when=1+2")
         self._slow = True
 
+    async def stall(self, pid: int) -> None:
+        """No sync returns until `undisturbed` is called."""
+        await self._hold(pid, self._files(), "fsync,fdatasync")
+
     async def hold_log(self, pid: int, log: Path) -> None:
         """What the process prints into this file is taken when `not_slow` is called: until then it waits."""
-        options = "-f", "-qq", "-A", "-o", str(self._held), "-e", "trace=write,writev"
-        await self._attach(pid, [log], *options, "-e", f"inject=write,writev:delay_enter={_HELD}")
+        await self._hold(pid, [log], "write,writev")
         self._slow = True
+
+    async def _hold(self, pid: int, files: Sequence[Path], calls: str) -> None:
+        options = "-f", "-qq", "-A", "-o", str(self._held), "-e", f"trace={calls}"
+        await self._attach(pid, files, *options, "-e", f"inject={calls}:delay_enter={_HELD}")
 
     async def not_slow(self) -> None:
         """Whatever else is wrong with it stays."""

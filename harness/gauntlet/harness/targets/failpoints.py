@@ -38,4 +38,6 @@ class Failpoints:
         await self._ask("DELETE", name)
 
     async def _ask(self, method: str, path: str, body: str = "") -> http.Answer:
-        return await http.get(self.host, self.port, f"/{path}", _SECONDS, method=method, body=body.encode())
+        return await http.request(
+            self.host, self.port, f"/{path}", _SECONDS, method=method, body=body.encode()
+        )

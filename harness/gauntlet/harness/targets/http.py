@@ -27,7 +27,7 @@ def _context(tls: Tls) -> ssl.SSLContext:
     return context
 
 
-async def get(
+async def request(
     host: str,
     port: int,
     path: str,

@@ -265,7 +265,7 @@ class Links:
         now = asyncio.get_running_loop().time
         begin = now()
         try:
-            answer = await http.get(
+            answer = await http.request(
                 *link.listen, "/version", timeout, close=False, tls=self._redirected.get(link.name, self._tls)
             )
             result: dict[str, Any] = {"result": "answered", "bytes": len(answer.body)}
