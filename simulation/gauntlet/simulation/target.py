@@ -66,6 +66,7 @@ class SimulatedMember(Member):
         self.excused = False  # from ending by itself, while its disk is broken
         self._random = process.world.random(f"{process.name} power")
         self._ended_before: str | None = None
+        self._refused_before = 0  # writes, in its earlier lives
 
     @property
     def ended(self) -> str | None:
@@ -103,10 +104,11 @@ class SimulatedMember(Member):
         return pb.StatusResponse(header=header, leader=node.leader, raftTerm=node.term)
 
     async def kill(self) -> None:
-        """Where the seed decides about the machines, every other time between two sends."""
+        """Where the seed decides about the machines, every other time between two sends. One whose disk has
+        failed is not waited for: it would end by itself meanwhile."""
         process = self._living()
         try:
-            if self._aims and self._random.random() < 0.5:
+            if self._aims and self._random.random() < 0.5 and process.files.refused == self._refused_before:
                 process.kill_after(self._random.randrange(4))
                 await asyncio.sleep(AIM_SECONDS)
         finally:
@@ -116,7 +118,7 @@ class SimulatedMember(Member):
     async def restart(self) -> None:
         if self.process.running:
             raise TargetError(f"{self.name} is running")
-        self._ended_before = self.ended
+        self._ended_before, self._refused_before = self.ended, self.process.files.refused
         self.process.start()
 
     async def pause(self) -> None:
