@@ -47,6 +47,8 @@ WATCH = [
     )
 ]
 KEYS = of_ann(call("Lease/LeaseTimeToLive", 2, {"ID": 7, "keys": True}, answer(2, ID=7, TTL=5, keys=["a"])))
+OFF_AND_ON = [auth("AuthDisable", 0.4), auth("AuthEnable", 0.7)]
+STALE_READ = of_ann(call("KV/Range", 2, {"key": "a", "serializable": True}, answer(1)))
 
 WRONG = {
     "watched without the right": [READER, WATCH],
@@ -70,6 +72,7 @@ RIGHT = {
         auth("Authenticate", 2, name="ann", password="any"),
     ],
     "authentication was switched off": [READER, auth("AuthDisable", 1), READ, auth("AuthStatus", 3)],
+    "a member is behind, and it is on again": [READER, *OFF_AND_ON, STALE_READ, WATCH, REFUSED],
     "watched with the right": [READER, allow(0.5), WATCH],
     "told the keys of a lease with the right": [READER, allow(0.5), KEYS],
     "answered with the right": [READER, allow(0.5), READ],
@@ -110,6 +113,10 @@ def test_contradictions_are_found(label: str) -> None:
 def test_what_can_be_explained_is_valid(label: str) -> None:
     found = check_auth(run_of(*RIGHT[label]))
     assert found.verdict is Verdict.VALID, found.summary
+
+
+def test_rights_count_again_when_authentication_is_on_again() -> None:
+    assert check_auth(run_of(READER, *OFF_AND_ON, READ)).verdict is Verdict.INVALID
 
 
 def test_a_user_who_is_gone_is_not_listed() -> None:

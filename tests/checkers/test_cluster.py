@@ -276,3 +276,17 @@ def test_a_slow_member_is_accused_when_it_answers_others_all_the_same() -> None:
         run = run_of(*calls, *answered)
         run.direct, run.leader_changes = True, [SECOND // 2]
         assert check_cluster(run).verdict is verdict
+
+
+@pytest.mark.parametrize(("at", "verdict"), [(0.5, Verdict.VALID), (1.5, Verdict.INVALID)])
+def test_a_learner_is_promoted_after_its_start_whatever_it_tells(at: float, verdict: Verdict) -> None:
+    voter, times = (
+        {**VOTER, "peerURLs": ["http://2"]},
+        dict.fromkeys(("call_ns", "return_ns"), int(at * SECOND)),
+    )
+    start = {"client": 1, "object": "process", "key": "http://2", "call": ["start"], "outcome": "ok", **times}
+    told = voter if verdict is Verdict.VALID else {**voter, "clientURLs": ["http://2"]}
+    promoted = members("MemberPromote", 1, ONE, voter, ID=2)
+    assert (
+        check_cluster(run_of(ADDED, start, promoted, members("MemberList", 2, ONE, told))).verdict is verdict
+    )

@@ -6,8 +6,12 @@ import json
 from dataclasses import replace
 from pathlib import Path
 
+import pytest
 from gauntlet.harness.hunt.attempt import attempt
 from gauntlet.harness.plan import SIMULATED
+from gauntlet.harness.rundir import read_lines
+from gauntlet.workloads.auth import USERS
+from porcupine.search import Verdict
 
 
 def test_members_that_began_again_are_compared(tmp_path: Path) -> None:
@@ -17,3 +21,18 @@ def test_members_that_began_again_are_compared(tmp_path: Path) -> None:
     checks = json.loads((tmp_path / "run" / "results.json").read_text())["checks"]
     (hashes,) = (each["summary"] for each in checks if each["name"] == "hashes")
     assert hashes.startswith("all members are equal")
+
+
+def test_clients_go_on_while_authentication_is_switched_off_and_on(tmp_path: Path) -> None:
+    """Until a run has switched: a seed decides that."""
+    for seed in range(1, 30):
+        plan = replace(SIMULATED, workload="auth", faults="none", duration=20.0, seed=seed)
+        assert attempt(plan, tmp_path / str(seed)).verdict is Verdict.VALID
+        lines = [each for each in read_lines(tmp_path / str(seed) / "history.jsonl") if "outcome" in each]
+        on = [
+            each["return_ns"] for each in lines if (each["rpc"], each["outcome"]) == ("Auth/AuthEnable", "ok")
+        ]
+        later = [each for each in lines if len(on) > 1 and each["call_ns"] > on[1]]
+        if any(each["outcome"] == "ok" and each.get("user") in USERS for each in later):
+            return
+    pytest.fail("no user was answered after authentication had been off")

@@ -125,3 +125,9 @@ def test_a_leader_that_is_behind_excuses_only_its_own_answers_and_not_for_long()
     back = Finding("final", "lease came back", "")
     assert new(back, [revoked, renewed]) == "etcd#14758"
     assert new(back, [revoked, much_later]) is old(early, [granted, much_later]) is None
+
+
+def test_a_bug_that_needs_a_fault_excuses_no_run_without_it() -> None:
+    early, bugs = Finding("lives", "lease ended early", ""), affecting(["3.5.0"])
+    assert recognise(bugs, ["kill", "stalled-disk"])(early, []) == "etcd#15247"
+    assert recognise(bugs, ["kill"])(early, []) is None

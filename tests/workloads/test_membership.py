@@ -50,3 +50,24 @@ def test_processes_join_a_cluster(tmp_path: Path) -> None:
         if answered(result.directory.path)["newcomer"]:
             return
     pytest.fail("no member that was added answered")
+
+
+def test_one_member_grows_to_five_and_back(tmp_path: Path) -> None:
+    for seed in range(1, 20):
+        plan = replace(
+            SIMULATED,
+            workload="membership",
+            faults="none",
+            nodes=1,
+            seed=seed,
+            duration=60.0,
+            rate=20.0,
+            clients=1,
+        )
+        assert attempt(plan, tmp_path / str(seed)).verdict is Verdict.VALID
+        lines = map(json.loads, (tmp_path / str(seed) / "history.jsonl").read_text().splitlines())
+        told = (line["response"]["members"] for line in lines if "members" in line.get("response", {}))
+        voters = [sum(not each.get("isLearner") for each in members) for members in told]
+        if 5 in voters and min(voters[voters.index(5) :]) == 1:
+            return
+    pytest.fail("no cluster went from one member to five and back")

@@ -171,9 +171,11 @@ class Rights:
             ),
         )
 
-    def enforced(self, call: int, back: int) -> bool:
-        """Was authentication on all the time? A client that has a user has seen it on."""
-        return all(at.call > back for at in self.enabled.taken) or self.enabled.certain(call, back)
+    def enforced(self, call: int, back: int, lagging: bool = False) -> bool:
+        """Was authentication on all the time? A client that has a user has seen it on. A member that is
+        behind may not know that it is on again."""
+        never_off = all(at.call > back for at in self.enabled.taken)
+        return never_off or (not lagging and self.enabled.certain(call, back))
 
     def certain(self, user: str, needed: Needed | None, call: int, back: int) -> bool:
         roles = {role for (who, role), item in self.roles.items() if who == user and item.certain(call, back)}
@@ -196,12 +198,13 @@ def check_auth(run: Run) -> CheckResult:
     judged = [each for each in run.history if each.tags.get("user") not in (None, ROOT)]
     leases = _Leases(run)
     for operation in judged:
-        if rights.enforced(operation.call_time_ns, operation.return_time_ns or NEVER):
+        alone = _by_one_member(operation.call) or isinstance(operation.call, c.Other)
+        if rights.enforced(operation.call_time_ns, operation.return_time_ns or NEVER, alone):
             _judge(operation, leases, rights, tally)
     for watcher in run.watches:
-        if watcher.user not in (None, ROOT) and rights.enforced(watcher.call_ns, NEVER):
+        if watcher.user not in (None, ROOT):
             _judge_watch(watcher, rights, tally)
-    _tokens(run, tally)
+    _tokens(run, rights, tally)
     for operation in run.history:
         call = operation.call
         if isinstance(call, c.Other) and call.rpc == "Auth/Authenticate":
@@ -252,7 +255,7 @@ def _judge(operation: Operation, leases: _Leases, rights: Rights, tally: Tally) 
 def _judge_watch(watcher: Watcher, rights: Rights, tally: Tally) -> None:
     """One that was told events was allowed."""
     told = next((each for each in watcher.deliveries if each.events), None)
-    if told is None:
+    if told is None or not rights.enforced(watcher.call_ns, told.at_ns, lagging=True):
         return
     tally.saw("denied")
     needed = Needed(READ, _plain(order(watcher.request.key), order(watcher.request.range_end)))
@@ -262,13 +265,14 @@ def _judge_watch(watcher: Watcher, rights: Rights, tally: Tally) -> None:
         tally.fail(Finding("denied", label, text, at_ns=told.at_ns))
 
 
-def _tokens(run: Run, tally: Tally) -> None:
+def _tokens(run: Run, rights: Rights, tally: Tally) -> None:
     """Rule 6. Under faults a member may give up waiting for the entry that made the token."""
     faults = Windows(run.faults)
     refused: dict[tuple[Any, Any], Operation] = {}
     for operation in run.history:
         shown = operation.tags.get("member"), operation.tags.get("token")
-        if not shown[1] or not run.direct:
+        back = operation.return_time_ns or NEVER
+        if not (shown[1] and run.direct and rights.enforced(operation.call_time_ns, back, lagging=True)):
             continue
         if _was_refused(operation, INVALID_TOKEN):
             if not faults.touches(operation.call_time_ns, operation.return_time_ns or 0):

@@ -48,7 +48,7 @@ from gauntlet.checkers.etcd.check import known_store
 from gauntlet.checkers.etcd.known import EVERYTHING
 from gauntlet.checkers.etcd.words import operation_words
 from gauntlet.checkers.guarantees import Finding, Tally, seconds
-from gauntlet.checkers.history import Header, Run
+from gauntlet.checkers.history import Fields, Header, Run
 from gauntlet.checkers.presence import BEGINNING, NEVER, Moment, Presence, moment
 from gauntlet.checkers.stats import Windows
 from gauntlet.checkers.verdict import CheckResult
@@ -59,6 +59,7 @@ GUARANTEES: Final = (
     *("hashes", "terms", "revisions", "identity", "learners", "compaction", "members", "alarms"),
     *("snapshots", "service"),
 )
+PROCESS: Final = "process"  # the object of an operation that starts a member; its key is the peer URL
 OF_LINKS: Final = ("network", "client")  # faults that leave the members running
 HOLDING: Final = ("pause", "sleep-at")  # these too
 WAITING: Final = frozenset({"Lock/Lock", "Election/Campaign"})  # for others, as long as it takes
@@ -75,7 +76,7 @@ def check_cluster(run: Run) -> CheckResult:
     _hashes(run, tally)
     _never_back(run, tally)
     _identity(run.headers, run.direct, tally)
-    _learners(run.history, tally)
+    _learners(run, tally)
     _compaction(run.history, tally)
     _members(run.history, run.direct, tally)
     _alarms(run, tally)
@@ -222,10 +223,10 @@ def _identity(headers: Iterable[Header], direct: bool, tally: Tally) -> None:
 # ---- members ----
 
 
-def _learners(history: Iterable[Operation], tally: Tally) -> None:
+def _learners(run: Run, tally: Tally) -> None:
     shown: dict[int, Operation] = {}  # learner -> who was told of it first
     promoted: dict[int, int] = {}  # member -> when its promotion was first asked for
-    asked = _of_cluster(history)
+    asked = _of_cluster(run.history)
     for operation, call in asked:
         if call.rpc == "Cluster/MemberPromote" and (operation.is_ok or operation.is_unknown):
             promoted.setdefault(call.request.get("ID", 0), operation.call_time_ns)
@@ -255,14 +256,23 @@ def _learners(history: Iterable[Operation], tally: Tally) -> None:
                     "voter; nobody had promoted it"
                 )
                 _fail(tally, "learners", "learner became a voter by itself", text, before, operation)
-            elif (
-                call.rpc == "Cluster/MemberPromote"
-                and number not in started
-                and listed[number] > _returned(operation)
-            ):
-                text = f"{_who(operation)} promoted {number:x}, which never started"
-                _fail(tally, "learners", "promoted a learner that never started", text, operation)
+            elif call.rpc == "Cluster/MemberPromote":
+                start = _first_start(run, member, before)
+                silent = number not in started and listed[number] > _returned(operation)
+                if silent if start is None else start > _returned(operation):
+                    text = f"{_who(operation)} promoted {number:x}, which had never started"
+                    _fail(tally, "learners", "promoted a learner that never started", text, operation)
             del shown[number]
+
+
+def _first_start(run: Run, member: Fields, known: Operation) -> int | None:
+    """When it was started, if somebody wrote that down. known: who was first told of the member."""
+    starts = (
+        each.call_time_ns
+        for each in run.objects
+        if each.tags.get("object") == PROCESS and each.tags.get("key") in member.get("peerURLs", ())
+    )
+    return next((at for at in starts if at > known.call_time_ns), None)
 
 
 def _of_cluster(history: Iterable[Operation]) -> list[tuple[Operation, Other]]:

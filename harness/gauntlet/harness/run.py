@@ -43,6 +43,7 @@ from gauntlet.workloads.workload import Swarm
 from porcupine.search import Verdict
 
 LAST_WORDS = 5  # lines of the log of a member that ended by itself
+GROWN = 5  # members, where a workload adds some
 START_SECONDS = 30.0  # until every member serves
 
 
@@ -187,7 +188,7 @@ def target_options(plan: Plan, members: Path, observer: Observer | None = None) 
         mutant=plan.mutant,
         failpoints=plan.failpoints,
         nodes=plan.nodes,
-        spares=max(kind.spares for kind in kinds),
+        spares=max(kind.spares and max(kind.spares, GROWN - plan.nodes) for kind in kinds),
         toxiproxy=plan.toxiproxy,
         flags=tuple(flags),
         member_flags=member_flags,

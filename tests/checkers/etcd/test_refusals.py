@@ -55,3 +55,24 @@ def test_an_answer_from_the_past_is_no_evidence_against_a_refusal() -> None:
         call("KV/Txn", 0.8, {}, answer(2, succeeded=True)),
     )
     assert by_name("etcd")(run).details["labels"] == {"stale answer": 1}
+
+
+@pytest.mark.parametrize(
+    ("at", "asked", "verdict"),
+    [
+        (0.8, {"revision": 2}, Verdict.INVALID),
+        (0.8, {"revision": 3}, Verdict.VALID),
+        (0.8, {"revision": 2, "serializable": True}, Verdict.VALID),  # its member may be behind
+        (0.5, {"revision": 2}, Verdict.VALID),  # at the same time
+    ],
+)
+def test_a_compacted_revision_is_refused_even_where_all_of_it_is_left(
+    at: float, asked: dict[str, int], verdict: Verdict
+) -> None:
+    run = run_of(
+        call("KV/Put", 0.1, {"key": "a", "value": "1"}, answer(2)),
+        call("KV/Put", 0.3, {"key": "b", "value": "1"}, answer(3)),
+        call("KV/Compact", 0.5, {"revision": 3}, answer(3)),
+        call("KV/Range", at, {"key": "a", **asked}, answer(3, kvs=[kv("a", "1", 2, 2, 1)], count=1)),
+    )
+    assert by_name("etcd")(run).verdict is verdict

@@ -75,6 +75,9 @@ REFUSALS: Final = frozenset(
 )
 """By which a member that serves says no."""
 
+HURRIED: Final = (0.00005, 0.0002, 0.001, 0.005)
+"""Deadlines in seconds: about as long as the steps of a call take."""
+
 AREAS: Final = ("KV/Compact", "Lease/", "Auth/", "Cluster/", "Maintenance/", "Lock/", "Election/")
 """Each comes often in some runs, and very often in a few; keys are always written and read."""
 
@@ -153,16 +156,22 @@ class Api(Workload):
         topics = self.draws.topics
         return self.pick(*topics) if topics and self.often("go on with it") else None
 
+    def a_deadline(self) -> float | None:
+        """In some runs some calls are given up while the member works on them. None: the usual one."""
+        hurried = self.random.random() < self.swarm.share("give up early", (0.0, 0.0, 0.03, 0.2))
+        return self.pick(*HURRIED) if hurried else None
+
     async def send(self, etcd: Client, rpc: str, request: Any) -> None:
         if rpc == "Lease/LeaseKeepAlive":
             await etcd.renew(request.ID)
             return
         if rpc in ("KV/RangeStream", "Maintenance/Snapshot", "Election/Observe"):
             # Not through the gateway. An observer is told until its time is over.
-            await (self.etcd if etcd.by_gateway else etcd).collect(rpc, request)
+            await (self.etcd if etcd.by_gateway else etcd).collect(rpc, request, timeout=self.a_deadline())
             return
+        deadline = self.a_deadline()
         try:
-            answer = await etcd.call(rpc, request)
+            answer = await etcd.call(rpc, request, timeout=deadline)
         except RpcError as error:
             if error == NO_SPACE and self.one_in(10):
                 await self.make_room(etcd)
@@ -170,7 +179,8 @@ class Api(Workload):
                 self.world.leases.remove(lease)
             if error.code not in REFUSALS:
                 await self.lower(etcd, rpc, request)
-                raise
+                if deadline is None:
+                    raise
             return  # the member serves: no need to rest
         self.learn(rpc, request, answer)
         await self.lower(etcd, rpc, request)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any, Final
 
 from gauntlet.api.errors import INVALID_AUTH_TOKEN, RpcError
@@ -11,7 +12,7 @@ from gauntlet.api.messages import authpb
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.workloads import client
 from gauntlet.workloads.client import Client
-from gauntlet.workloads.workload import Swarm, Workload, beside, step
+from gauntlet.workloads.workload import REST, Swarm, Workload, beside, step
 
 USERS: Final = ("ann", "ben", "cleo")
 FORGETFUL: Final = "dora"  # does nothing but get new passwords
@@ -149,6 +150,21 @@ class Auth(Workload):
                 ("UserGrantRole", pb.AuthUserGrantRoleRequest(user=name, role=name)),
             )
         )
+
+    @step(0.1)
+    async def switch_off_and_on(self) -> None:
+        """Meanwhile everybody may do everything. Afterwards no token of before counts, and all rights do."""
+        self.only(root=True)
+        if not self.swarm.share("switch authentication", (0.0, 0.0, 1.0)):
+            self.pick()
+        with suppress(RpcError):  # it may be off even so
+            await self.administer("AuthDisable", pb.AuthDisableRequest())
+        await asyncio.sleep(self.pick(0.0, 0.05, 0.5))
+        while True:
+            with suppress(RpcError):
+                await self.administer("AuthEnable", pb.AuthEnableRequest())
+                return
+            await asyncio.sleep(REST)
 
     @step(1)
     async def ask(self) -> None:

@@ -25,7 +25,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
-from gauntlet.api.errors import RpcError
+from gauntlet.api.errors import AUTH_NOT_ENABLED, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
 from gauntlet.api.messages.plain import plain
@@ -358,9 +358,14 @@ class Client:
             name, password = self.user, self._password
             try:
                 await self.login(name, password)
-            except (RpcError, asyncio.CancelledError):
+            except (RpcError, asyncio.CancelledError) as error:
                 self.be(name, password)
-                raise
+                if error != AUTH_NOT_ENABLED:
+                    raise
+                self._token_refused, self._token_id = (
+                    False,
+                    0,
+                )  # it goes on without, until it is asked for one
 
     async def log_in_again(self) -> None:
         """For a new token, where it is anybody."""
@@ -373,8 +378,11 @@ class Client:
         self.user, self._connection.token, self._token_refused = "", None, False
 
 
-OLD_TOKEN: Final = frozenset({"etcdserver: invalid auth token", "etcdserver: revision of auth store is old"})
-"""What a member says of a token that it does not take any more."""
+OLD_TOKEN: Final = frozenset(
+    f"etcdserver: {why}"
+    for why in ("invalid auth token", "revision of auth store is old", "user name is empty")
+)
+"""What a member says of a token that it does not take any more, or of none."""
 AGAIN: Final = 0.05  # seconds until a broken watch is taken up again
 
 

@@ -34,6 +34,8 @@ class KnownBug:
     asks: Asks | None = None
     of_users: bool = False
     """Do only those meet it who may not do everything?"""
+    faults: tuple[str, ...] = ()
+    """Where it needs one of these: a run without them has met another bug."""
 
     def affects(self, version: str) -> bool:
         found = re.match(r"(\d+\.\d+)\.(\d+)", version)
@@ -310,6 +312,13 @@ KNOWN_BUGS: Final = (
         _before_the_leader_knew,
     ),
     KnownBug(
+        "etcd#15247",
+        "a leader that stood still revokes leases that its successor has renewed",
+        {"3.4": (0, 30), "3.5": (0, 12)},
+        _label("lease ended early", "key gone before its lease"),
+        faults=("stalled-disk", "pause"),
+    ),
+    KnownBug(
         "etcd#22140",
         "inner txns put keys although the store is out of space",
         {"3.4": (0, None), "3.5": (0, 32), "3.6": (0, 13), "3.7": (0, 0)},
@@ -394,6 +403,12 @@ KNOWN_BUGS: Final = (
         _log(r"IsLocalMemberLearner"),
     ),
     KnownBug(
+        "update of a removed member",
+        "a member panics at its start, over the update of a member that was removed since",
+        {"3.6": (0, 0)},
+        _log(r"UpdateRaftAttributes"),
+    ),
+    KnownBug(
         "etcd#9173",
         "a member whose peer URLs are taken away or made wrong ends all members",
         NEWEST,
@@ -472,9 +487,12 @@ def meets(bugs: Iterable[KnownBug]) -> Callable[[str, Message, str], bool]:
     return meets_one
 
 
-def recognise(bugs: Iterable[KnownBug]) -> Callable[[Finding, Sequence[Operation]], str | None]:
-    """Gives the reference of the bug that a finding shows, for `Run.known`."""
-    there = list(bugs)
+def recognise(
+    bugs: Iterable[KnownBug], faults: Iterable[str] = ()
+) -> Callable[[Finding, Sequence[Operation]], str | None]:
+    """Gives the reference of the bug that a finding shows, for `Run.known`. faults: those of the run."""
+    had = set(faults)
+    there = [bug for bug in bugs if not bug.faults or had.intersection(bug.faults)]
 
     def name(finding: Finding, operations: Sequence[Operation]) -> str | None:
         return next((bug.reference for bug in there if bug.shows(finding, operations)), None)

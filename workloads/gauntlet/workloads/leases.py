@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.workloads.workload import Workload, step, together
 
 
@@ -41,6 +42,20 @@ class Lease(Workload):
     @step(4)
     async def renew(self) -> None:
         await self.etcd.renew(self.pick(*self.held))
+
+    @step(0.5)
+    async def renew_many(self) -> None:
+        """A program with many sessions sends all their keep-alives on one stream, and then reads."""
+        count = int(self.swarm.share("sessions", (0, 0, 10, 150)))
+        if not count:
+            self.pick()
+        requests = [pb.LeaseKeepAliveRequest(ID=self.pick(*self.held)) for _ in range(count)]
+        stream = await self.etcd.open("Lease/LeaseKeepAlive", *requests)
+        try:
+            for _ in requests:
+                await stream.receive(self.etcd.timeout)
+        finally:
+            await stream.close()
 
     @step(1)
     async def revoke(self) -> None:

@@ -4,12 +4,19 @@ from __future__ import annotations
 
 import asyncio
 
+from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.workloads.client import Client
-from gauntlet.workloads.workload import Workload, step
+from gauntlet.workloads.workload import REST, Workload, step
 
 ROUND = 50  # revisions; members are asked for their hash at one that is a multiple
 HELD_SECONDS = 1.0
+PRESSED_SECONDS = 8.0
+PRESSING = (  # what works on the database as a whole
+    ("Maintenance/Defragment", pb.DefragmentRequest()),
+    ("Maintenance/Hash", pb.HashRequest()),
+    ("Maintenance/HashKV", pb.HashKVRequest()),
+)
 
 
 class Maintenance(Workload):
@@ -62,6 +69,23 @@ class Maintenance(Workload):
             before = self.revision
             await etcd.call("Maintenance/Defragment", pb.DefragmentRequest())
             await self.asked(etcd)
+
+    @step(3)
+    async def press(self) -> None:
+        """A member that is away or behind is asked one thing again and again, until it has caught up. So the
+        call meets its start, the replay of its log, or the installation of a snapshot."""
+        if not self.swarm.share("press who is behind", (0.0, 1.0, 1.0)):
+            self.pick()
+        etcd, (rpc, request) = await self.a_member(), self.pick(*PRESSING)
+        now = asyncio.get_running_loop().time
+        until, wanted = now() + PRESSED_SECONDS, self.revision
+        while now() < until:
+            try:
+                if (await self.asked(etcd)).header.revision >= wanted:
+                    return
+                await etcd.call(rpc, request)
+            except RpcError:
+                await asyncio.sleep(REST)
 
     async def the_leader(self) -> Client:
         """Or any member, when none says that it leads."""

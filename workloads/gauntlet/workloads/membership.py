@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.checkers.cluster import PROCESS
 from gauntlet.workloads.client import Client
 from gauntlet.workloads.workload import Spare, Swarm, Workload, step
 
@@ -44,6 +45,7 @@ class Membership(Workload):
         first = self.place.shared.setdefault("administrator", self.place.number)
         self.mine = self.place.spares if first == self.place.number else ()
         self.through: dict[str, Client] = {}
+        self.growing = True
 
     @step(5)
     async def change(self) -> None:
@@ -54,21 +56,32 @@ class Membership(Workload):
         there = {url: member for member in members for url in member.peerURLs}
         # Those that have not served yet have no name, and come first.
         joining = [each for each in self.mine if each.peer_url in there and not there[each.peer_url].name]
-        spare = self.pick(*(joining or [spare]))
+        spare = self.pick(*(joining or self.next_in_a_wave(there) or [spare]))
         member = there.get(spare.peer_url)
         if member is None:
             await self.add(spare)
         elif member.isLearner and (self.one_in(2) if spare.running else self.often("promote too early")):
             await self.etcd.call("Cluster/MemberPromote", pb.MemberPromoteRequest(ID=member.ID))
         elif joining and not spare.running:
-            await spare.join(cluster(members, spare))
+            await self.start(spare, members)
         elif self.one_in(3):
             update = pb.MemberUpdateRequest(ID=member.ID, peerURLs=member.peerURLs)
             await self.etcd.call("Cluster/MemberUpdate", update)
-        elif not joining and self.one_in(3):
+        elif not joining and (not self.growing or self.one_in(3)):
             await self.remove(spare, member.ID)
         else:
             self.pick()
+
+    def next_in_a_wave(self, there: Mapping[str, Any]) -> list[Spare]:
+        """In half of the runs the cluster grows until all that stand by vote, and then shrinks again.
+        In the others it is left to chance, which keeps it between. there: the members, by their URLs."""
+        if not self.swarm.share("grow and shrink in waves", (0.0, 1.0)):
+            return []
+        inside = [each for each in self.mine if each.peer_url in there]
+        learning = [each for each in inside if there[each.peer_url].isLearner]
+        outside = [each for each in self.mine if each not in inside]
+        self.growing = bool(learning or outside) if self.growing else not inside
+        return (learning or outside) if self.growing else inside
 
     async def add(self, spare: Spare) -> None:
         """A voter takes a small cluster its quorum until it has started."""
@@ -80,6 +93,11 @@ class Membership(Workload):
             early = pb.MemberPromoteRequest(ID=added.member.ID)
             await self.pick(self.etcd, self.elsewhere).call("Cluster/MemberPromote", early)
         if not self.often("start it later"):
+            await self.start(spare, members)
+
+    async def start(self, spare: Spare, members: Iterable[Any]) -> None:
+        """It is written down: before that, the member cannot have caught up."""
+        async with self.etcd.operation(PROCESS, spare.peer_url, "start"):
             await spare.join(cluster(members, spare))
 
     async def remove(self, spare: Spare, number: int) -> None:

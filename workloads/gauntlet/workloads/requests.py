@@ -25,7 +25,8 @@ from google.protobuf.message import Message
 
 LARGEST: Final = 2**63 - 1
 INTEGERS: Final = (0, 1, -1, 2, 3, 127, 2**31 - 1, 2**31, 2**53, 2**62, LARGEST, -(2**63))
-DEEPEST: Final = 3  # txns within txns
+DEEPEST: Final = 3  # txns within txns, that have something to do
+ENCODABLE: Final = 50  # txns within txns: protobuf's libraries take 100 levels of messages
 
 
 @dataclass(slots=True)
@@ -72,7 +73,21 @@ class Requests:
         to be about as well."""
         self._near, self._topic, self._put = None, topic, set()
         self._fill(message, 0)
+        if message.DESCRIPTOR.name == "TxnRequest" and self.random.random() < self.swarm.share(
+            "deep txns", (0.0, 0.0, 0.05)
+        ):
+            self._deepen(message)
         return message
+
+    def _deepen(self, txn: Any) -> None:
+        """Adds empty txns within each other. The deepest lie on the way that is not taken: nobody could
+        decode their answer."""
+        depth = self.random.choice((10, 30, ENCODABLE - 1, ENCODABLE))
+        txn.ClearField("compare")
+        way = "success" if depth < ENCODABLE - 1 else "failure"
+        for _ in range(depth):
+            txn = getattr(txn, way).add().request_txn
+            txn.SetInParent()
 
     def note(self, request: Message) -> None:
         """The request is sent: it is what the next one can be about."""
@@ -303,11 +318,15 @@ KINDS: Final[dict[str, tuple[Class, ...]]] = {
     "release": (
         Class("a release", 4, lambda draws: draws.random.choice(("3.5.0", "3.6.0", "3.7.0", "3.8.0"))),
         Class("nonsense", 1, lambda draws: draws.random.choice(("", "3", "x.y.z"))),
+        Class("long", 1, lambda draws: f"3.{'9' * draws.length()}.0"),
     ),
     "name": (
         Class("one of a few", 90, lambda draws: f"n{draws.random.randrange(5)}"),
         Class("long", 5, lambda draws: "n" * draws.length()),
         Class("none", 2, lambda _draws: ""),
+        Class(
+            "not ASCII, or with signs", 5, lambda draws: draws.random.choice(("é", "名", "n/1", "n=", " "))
+        ),
     ),
     "url": (
         Class("a URL", 4, lambda draws: f"http://127.0.0.1:{draws.random.randrange(1, 9)}"),

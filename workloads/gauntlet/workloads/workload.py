@@ -133,7 +133,7 @@ class Workload:
     """Can it run beside others on one store? Not when it touches keys that are not its own, or all users."""
 
     spares: ClassVar[int] = 0
-    """Members to stand by. There are none where the cluster is somebody else's."""
+    """Members to stand by: so many, or enough for a cluster of five. None where it is somebody else's."""
 
     makes_users: ClassVar[bool] = False
     needs_auth = False

@@ -119,12 +119,19 @@ def request_fields(origin: Origin, path: str) -> list[Field]:
     ]
 
 
+def _timeout_text(seconds: float) -> bytes:
+    """In eight digits at most."""
+    if seconds < 0.001:
+        return b"%du" % max(1, math.ceil(seconds * 1e6))
+    ms = math.ceil(seconds * 1000)
+    return b"%dm" % ms if ms < 10**8 else b"%dS" % (ms // 1000)
+
+
 def request_head(origin: Origin, path: str, timeout: float | None, metadata: Metadata) -> bytes:
     """The header block that begins a call; `timeout` in seconds."""
     fields = request_fields(origin, path)
     if timeout is not None:
-        ms = max(1, math.ceil(timeout * 1000))
-        fields.append((b"grpc-timeout", b"%dm" % ms if ms < 10**8 else b"%dS" % (ms // 1000)))
+        fields.append((b"grpc-timeout", _timeout_text(timeout)))
     fields += [(name.lower().encode(), value.encode(errors="surrogateescape")) for name, value in metadata]
     return encode_headers(fields)
 

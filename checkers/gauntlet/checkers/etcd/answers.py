@@ -9,7 +9,8 @@ promises when
    reads that asked for no more (serializable), and a write takes a revision that nobody had been shown yet;
 4. once: each change was asked for by a client, and carried out once, or is the end of a lease; what was
    refused for certain did not happen;
-5. refusals: an error about the store's content was true at some moment of the call.
+5. refusals: an error about the store's content was true at some moment of the call, and a read of a
+   revision that had been compacted is refused.
 
 The order of all writes is then that of their revisions, and every read has its place in it: together 1 to 3
 are linearizability of the whole store, found without a search.
@@ -19,10 +20,11 @@ Reads and refusals that the history knows too little of are counted, and not jud
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Container, Iterable, Mapping, Sequence
 from functools import cached_property
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.expected import Difference, agrees, carry_out, check
@@ -34,6 +36,17 @@ from gauntlet.checkers.guarantees import Finding, Tally, seconds
 from porcupine.history import Operation
 
 GUARANTEES: Final = ("reads", "writes", "real_time", "once", "refusals")
+
+
+def _ever_further(operations: Sequence[Operation]) -> list[tuple[int, int, Operation]]:
+    """(time of the answer, revision, operation) of the compactions that went beyond all answered before."""
+    answered = [each for each in operations if isinstance(each.response, c.CompactAnswer)]
+    found: list[tuple[int, int, Operation]] = []
+    for each in sorted(answered, key=lambda each: each.return_time_ns or 0):
+        revision = cast(c.Compact, each.call).revision
+        if not found or revision > found[-1][1]:
+            found.append((each.return_time_ns or 0, revision, each))
+    return found
 
 
 class Answers:
@@ -52,6 +65,7 @@ class Answers:
         ]
         if store.first > 1:  # somebody may have compacted what was there before
             self._compactions.append((0, store.first))
+        self._compacted = _ever_further(operations)
 
     def judge(self) -> None:
         for operation in self.operations:
@@ -83,6 +97,16 @@ class Answers:
                 self.owners.setdefault(revision, operation)
         if not c.is_serializable(call):
             self._in_time(operation, revision, wrote)
+            if isinstance(call, c.Range) and call.revision > 0:
+                self._still_kept(operation, call.revision)
+
+    def _still_kept(self, operation: Operation, revision: int) -> None:
+        """What is left of a compacted revision may be all of it, by chance. It has to be refused even so."""
+        place = bisect_left(self._compacted, operation.call_time_ns, key=lambda each: each[0])
+        if place and self._compacted[place - 1][1] > revision:
+            _, at, by = self._compacted[place - 1]
+            why = f"{_who(operation)} was answered after {_who(by)} had compacted the store at {at}"
+            self._fail("refusals", "answered from a compacted revision", why, by, operation)
 
     def _place(self, operation: Operation, call: c.Request, answer: Any) -> bool:
         """Finds the answer right or wrong; True when the call took its revision for itself.
