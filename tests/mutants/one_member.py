@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """Mutants of a member as a process: `one_member.py NAME FLAGS...` starts one that ends, hangs or complains.
 
-They are for the checks that look at members and not at answers, and cannot be simulated.
+They are for the checks that look at members and not at answers, and cannot be simulated. It starts those of
+`one_rule.py` too.
 """
 
 from __future__ import annotations
@@ -22,15 +23,10 @@ from gauntlet.reference.server.main import main
 from gauntlet.reference.server.member import Member
 from gauntlet.reference.services.kv import KvService
 from gauntlet.reference.services.maintenance import MaintenanceService
+from one_rule import NAMES, mutant
 
-NAMES: dict[str, Callable[[], None]] = {}
 ODD_ONE = "--name=m2" in sys.argv
 OF_CLIENTS = b"/gauntlet/register/"  # faults and the harness use other keys
-
-
-def mutant(patch: Callable[[], None]) -> Callable[[], None]:
-    NAMES[patch.__name__] = patch
-    return patch
 
 
 def at_call(number: int, owner: type, method: str, accident: Callable[[Any], object]) -> None:

@@ -17,8 +17,10 @@ from gauntlet.api.messages import v3electionpb
 from gauntlet.reference.apply import Applied, StateMachine
 from gauntlet.reference.apply_auth import Permissions
 from gauntlet.reference.lease import Lease, Lessor
-from gauntlet.reference.mvcc import operations, txn
+from gauntlet.reference.mvcc import keyindex, operations, revision, txn
+from gauntlet.reference.mvcc.store import Store
 from gauntlet.reference.mvcc.watch import WatchHub
+from gauntlet.reference.raft.raft import Raft
 from gauntlet.reference.server.main import main
 from gauntlet.reference.services.auth import AuthService
 from gauntlet.reference.services.cluster import ClusterService
@@ -204,6 +206,79 @@ def snapshot_without_leases() -> None:
     StateMachine.open = forget
 
 
+# ---- compaction ----
+
+
+@mutant
+def compaction_takes_too_much() -> None:
+    """A compaction takes the version of a key that was the newest at its revision, where a later one is."""
+    oldest_kept = keyindex._oldest_kept
+
+    def keep_less(history: Any, main: int) -> int:
+        place = oldest_kept(history, main)
+        return place + (place + 1 < len(history))
+
+    keyindex._oldest_kept = keep_less
+
+
+@mutant
+def compacted_past_is_read() -> None:
+    """A read of a compacted revision is answered with what is left of it."""
+    bound_for = Store.bound_for
+
+    def any_past(self: Store, view: Any, at: int) -> bytes:
+        return revision.bound_after(at) if 0 < at < view.compact_revision else bound_for(self, view, at)
+
+    Store.bound_for = any_past
+
+
+@mutant
+def watch_skips_a_compaction() -> None:
+    """A watcher that is behind a compaction goes on after it, and is not told."""
+
+    def go_on(self: WatchHub, watcher: Any) -> None:
+        watcher.next_revision = self._store.compact_revision
+
+    WatchHub._end_compacted = go_on
+
+
+# ---- raft ----
+
+
+@mutant
+def commit_without_majority() -> None:
+    """A leader commits what it holds itself."""
+
+    def commit(self: Raft) -> bool:
+        own = self.leading.progress[self.id].match
+        moved = own > self.log.committed and self.log.term(own) == self.term
+        if moved:
+            self.log.committed = own
+        return moved
+
+    Raft._maybe_commit = commit
+
+
+@mutant
+def reads_without_quorum() -> None:
+    """Who believes that it leads confirms reads without asking the others."""
+    Raft._start_read = lambda self, message: self._answer_read(message, self.log.committed)
+
+
+@mutant
+def follower_reads_too_early() -> None:
+    """A follower is told to wait for no more than it has."""
+
+    def start_read(self: Raft, message: Any) -> None:
+        progress = self.leading.progress.get(message.sender)
+        if progress is None or message.sender == self.id:
+            start(self, message)
+        else:
+            self._answer_read(message, min(progress.match, self.log.committed))
+
+    start, Raft._start_read = Raft._start_read, start_read
+
+
 # ---- leases ----
 
 
@@ -380,6 +455,18 @@ def newcomers_left_out() -> None:
         answer(self, response, members, reply)
 
     ClusterService._answer = shorter
+
+
+@mutant
+def learner_promoted_unready() -> None:
+    """A learner becomes a voter whatever it has of the log."""
+    refuses = ClusterService._refuses_promoting
+
+    def never_too_early(self: ClusterService, member_id: int) -> Any:
+        refusal = refuses(self, member_id)
+        return None if refusal == errors.LEARNER_NOT_READY else refusal
+
+    ClusterService._refuses_promoting = never_too_early
 
 
 @mutant

@@ -342,6 +342,7 @@ def init(**values: Any) -> int:
 @option("--fail-fast", is_flag=True, help="End with the first finding that counts.")
 @option("--strict", is_flag=True, help="Hunt for known bugs of this version too.")
 @option("--dask", metavar="ADDRESS", help="Spread the runs over a dask cluster: its scheduler's address.")
+@mutated
 @cluster("--nodes", metavar="N", type=int, help="Members of the cluster.")
 @cluster("--flag", "flags", metavar="FLAG", multiple=True, help="One more flag for members. Repeatable.")
 @cluster("--env", metavar="NAME=VALUE", multiple=True, help="One more variable for members. Repeatable.")

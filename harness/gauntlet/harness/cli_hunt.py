@@ -38,7 +38,7 @@ def hunt(
 ) -> int:
     """The exit code. asked: the target, the first seed, and values of a plan that no seed decides; None where
     nobody did."""
-    given = {name: value for name, value in asked.items() if value not in (None, (), False)}
+    given = {name: value for name, value in asked.items() if value not in (None, (), False, "")}
     if out is not None and (out / HUNT).exists():
         directory = _again(out, given)
         until = directory.asked["seconds"] if seconds is None else directory.spent + seconds

@@ -77,7 +77,7 @@ def findings(member: str, lines: Iterable[str]) -> Iterator[Finding]:
             continue
         frames = [each for each in frames if not each.startswith(_CATCHERS)][:_FRAMES]
         where = f" (in {' < '.join(frames)})" if frames else ""
-        label = re.sub(r"0x[0-9a-f]+|\d+", "N", said)[:120]
+        label = re.sub(r"0x[0-9a-f]+|-?\d+", "N", said)[:120]
         yield Finding("logs", label, f"{member} said: {said[:400]}{where}", part=member)
 
 

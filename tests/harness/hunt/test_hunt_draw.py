@@ -5,6 +5,7 @@ from __future__ import annotations
 from gauntlet.harness.faults import parse_faults
 from gauntlet.harness.hunt.draw import drawn, settings_of
 from gauntlet.harness.plan import Plan
+from gauntlet.workloads.registry import MIXED, find, taken, workloads
 
 HELP_OF_3_7 = """
   --snapshot-count '10000'
@@ -35,10 +36,17 @@ def test_a_seed_draws_the_same_run_each_time_and_another_seed_another() -> None:
     plans = [drawn(seed, "reference", {}, settings) for seed in range(40)]
     assert plans == [drawn(seed, "reference", {}, settings) for seed in range(40)]
     assert len({(plan.workload, plan.faults, plan.flags) for plan in plans}) > 20
-    assert {plan.nodes for plan in plans} == {1, 3}
+    assert {plan.nodes for plan in plans} == {1, 3, 5}
     for plan in plans:
         parse_faults(plan.faults)
         assert not plan.strict
+
+
+def test_no_workload_waits_long_for_its_turn() -> None:
+    plans = [drawn(seed, "reference", {"faults": "none"}, []) for seed in range(1000, 1064)]
+    assert {plan.workload for plan in plans} == {*workloads(), MIXED}
+    for plan in plans:
+        assert {*taken(plan.workload, plan.clients, plan.seed)} == {*find(plan.workload)}
 
 
 def test_what_was_asked_for_is_not_drawn() -> None:

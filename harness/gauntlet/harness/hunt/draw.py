@@ -24,10 +24,17 @@ from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.harness.targets.base import FAILPOINTS
 from gauntlet.harness.targets.programs import MODULE
 from gauntlet.harness.tools.find import find_etcd
-from gauntlet.workloads.registry import BUILT_IN
+from gauntlet.workloads.registry import BUILT_IN, MIXED, find
 
 # In simulated time: few kinds at a time, so that some runs have much of each.
 GROUPS: Final = ("all", "all", "peer,process", "machine", "power,kill", "power")
+
+SIZES: Final = (1, 1, 1, 3, 3, 3, 3, 3, 3, 5)  # of clusters; some faults need five members
+# How often a workload comes, where not once: these reach most of the API, or what no other does.
+CARDS: Final = {"api": 8, MIXED: 6, "auth": 3, "membership": 2}
+
+# These change who leads, or what a member knows, where most others make it slow. Runs with faults have one.
+SEVERE: Final = ("kill", "power", "pause", "stalled-disk", "isolate", "stale-candidate")
 
 # Each line is one thing to change, with the ways to do it. A flag that is still experimental in some version
 # has another name there.
@@ -76,16 +83,17 @@ def drawn(seed: int, target: str, given: Mapping[str, Any], settings: Sequence[S
     if target == SIMULATED.target:
         return with_seed(replace(SIMULATED, **given), seed)
     random = Random(f"{seed}:hunt")
-    nodes = given.get("nodes", random.choice((1, 3, 3)))
-    # Whole requests out of the API's description reach most of it, so they get more than their share.
-    workload = "api" if random.random() < 0.35 else random.choice([each.name() for each in BUILT_IN])
+    nodes = given.get("nodes", random.choice(SIZES))
+    workload = given.get("workload") or _dealt(seed)
     faults = _faults(random, target, nodes, given.get("failpoints", False))
     chosen: dict[str, Any] = {
         "workload": workload,
         "faults": faults,
         "duration": random.choice((4.0, 6.0, 10.0) if faults == "none" else (10.0, 15.0)),
         "rate": random.choice((100.0, 300.0, 1000.0)),
-        "clients": random.choice((3, 6, 12)),
+        "clients": len(find(MIXED)) * random.choice((1, 2))
+        if workload == MIXED
+        else random.choice((3, 6, 12)),
         "keys": random.choice((2, 4, 8, 20)),
         **given,
         "nodes": nodes,
@@ -94,6 +102,15 @@ def drawn(seed: int, target: str, given: Mapping[str, Any], settings: Sequence[S
     chosen["strict"] = given.get("strict", False) and random.random() < 0.5
     chosen["flags"] = (*given.get("flags", ()), *_flags(random, settings))
     return Plan(target=target, seed=seed, **chosen)
+
+
+def _dealt(seed: int) -> str:
+    """Like cards, seed after seed: no workload waits long for its turn."""
+    deck = [
+        name for each in (MIXED, *(each.name() for each in BUILT_IN)) for name in [each] * CARDS.get(each, 1)
+    ]
+    deal, card = divmod(seed, len(deck))
+    return Random(f"{deal}:workloads").sample(deck, len(deck))[card]
 
 
 def _faults(random: Random, target: str, nodes: int, failpoints: bool) -> str:
@@ -105,6 +122,8 @@ def _faults(random: Random, target: str, nodes: int, failpoints: bool) -> str:
         if kind.refusal(there.capabilities, there.member_names) is None
     ]
     chosen = random.sample(possible, min(random.choice((0, 0, 1, 2, 4)), len(possible)))
+    if chosen and (severe := [name for name in possible if name in SEVERE]):
+        chosen = [*dict.fromkeys((*chosen, random.choice(severe)))]
     if chosen and random.random() < 0.5:  # members that come back by a snapshot meet more bugs than others
         chosen = [*dict.fromkeys((*(name for name in possible if name == SnapshotRecovery.name()), *chosen))]
     if armed := [name for name in possible if known_faults()[name].needs == FAILPOINTS]:
