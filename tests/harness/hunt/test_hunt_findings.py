@@ -69,6 +69,14 @@ def test_what_a_run_shows_alone_is_a_finding_of_its_own() -> None:
     assert [each.symptom for each in findings.add(run(LOST))] == [LOST]
 
 
+def test_a_frequent_finding_hides_no_rare_one() -> None:
+    findings = Findings()
+    for _ in range(3):
+        findings.add(run(STALE))
+    assert [each.symptom for each in findings.add(run(STALE, LOST))] == [LOST]
+    assert findings.add(run(STALE, LOST)) == []
+
+
 def test_different_data_explain_everything_else() -> None:
     differ = Symptom("cluster", "members hold different data", "hashes", "Maintenance/HashKV")
     findings = Findings()

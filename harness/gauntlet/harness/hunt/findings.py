@@ -5,7 +5,8 @@ One bug has many symptoms. So a run tells of as few findings as explain it:
 2. a panic that nobody knows is one of its own;
 3. of all else, what shows a finding that there is already counts for that; otherwise the first that went
    wrong is a new one, or that members hold different data, for then much else is wrong. What the same runs
-   showed besides is noted with it, until a run shows it alone.
+   showed besides is noted with it, until a run shows it alone;
+4. but a frequent finding hides no rare one: it does not explain a broken promise that its runs so far kept.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from porcupine.search import Verdict
 _TITLES = {bug.reference: bug.title for bug in KNOWN_BUGS}
 SPOILING = frozenset(bug.reference for bug in KNOWN_BUGS if bug.asks is not None)
 
+FREQUENT = 3  # runs of a finding, after which it is known what comes with it
 NAMED = 5
 FAILING = 4  # runs without any that could be carried out, after which one gives up
 
@@ -55,6 +57,10 @@ class Finding:
     def sure(self) -> bool:
         """Is it more than a slow machine?"""
         return self.symptom.proven or self.showed > 0 or self.first.plan.target == SIMULATED.target
+
+    def may_explain(self, symptom: Symptom) -> bool:
+        broken = {(each.check, each.promise) for each in (self.symptom, *self.besides)}
+        return self.times < FREQUENT or (symptom.check, symptom.promise) in broken
 
     def __str__(self) -> str:
         more = f", in {self.times} runs" if self.times > 1 else ""
@@ -148,4 +154,9 @@ class Findings:
         panics = [each for each in rest if each.check == LOGS]
         differing = [each for each in rest if "hashes" in (each.check, each.promise)]
         there = [each for each in differing or rest if each in self.found and each not in panics]
-        return [*known, *panics, *(there if there or panics else (differing or rest)[:1])]
+        if panics or (there and differing):
+            return [*known, *panics, *there]
+        unexplained = [
+            each for each in differing or rest if not any(self.found[old].may_explain(each) for old in there)
+        ]
+        return [*known, *(unexplained[:1] or there)]
