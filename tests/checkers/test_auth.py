@@ -119,6 +119,11 @@ def test_rights_count_again_when_authentication_is_on_again() -> None:
     assert check_auth(run_of(READER, *OFF_AND_ON, READ)).verdict is Verdict.INVALID
 
 
+def test_a_member_that_has_caught_up_knows_that_it_is_on_again() -> None:
+    caught_up = call("KV/Range", 1.2, {"key": "b"}, answer(1))
+    assert check_auth(run_of(READER, *OFF_AND_ON, caught_up, STALE_READ)).verdict is Verdict.INVALID
+
+
 def test_a_user_who_is_gone_is_not_listed() -> None:
     gone = [ANN, auth("UserDelete", 1, name="ann"), auth("UserList", 2, {"users": ["ann"]})]
     assert check_auth(run_of(*gone)).verdict is Verdict.INVALID

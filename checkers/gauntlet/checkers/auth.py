@@ -25,6 +25,7 @@ does that of a put with a lease, which also needs the right to write all keys of
 
 from __future__ import annotations
 
+from bisect import bisect_left, insort
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Any, Final, NamedTuple, cast
@@ -83,8 +84,12 @@ class Rights:
         self.enabled = Presence([Moment(-1, -1, False)])  # it may have been on before
         self._gone: list[tuple[Mapping[Any, Presence], int, str, Moment]] = []
         self._replacing: list[tuple[str, str, Moment]] = []  # (user, new password, when)
+        self._up_to_date: dict[object, list[tuple[int, int]]] = {}  # member -> (return, call)
         for operation in operations:
             call: Any = operation.call
+            if operation.is_ok and isinstance(call, (c.Range, c.Put)) and not _by_one_member(call):
+                times = operation.return_time_ns or NEVER, operation.call_time_ns
+                insort(self._up_to_date.setdefault(operation.tags.get("member"), []), times)
             if isinstance(call, c.Other) and call.rpc.startswith("Auth/") and _may_have_happened(operation):
                 self._take(call.rpc, call.request, moment(operation))
         for user, new, at in self._replacing:
@@ -171,11 +176,16 @@ class Rights:
             ),
         )
 
-    def enforced(self, call: int, back: int, lagging: bool = False) -> bool:
-        """Was authentication on all the time? A client that has a user has seen it on. A member that is
-        behind may not know that it is on again."""
-        never_off = all(at.call > back for at in self.enabled.taken)
-        return never_off or (not lagging and self.enabled.certain(call, back))
+    def enforced(self, call: int, back: int) -> bool:
+        """Was authentication on all the time? A client that has a user has seen it on."""
+        return all(at.call > back for at in self.enabled.taken) or self.enabled.certain(call, back)
+
+    def enforced_by(self, member: object, call: int, back: int) -> bool:
+        """The same for what a member decides alone. It may not know that authentication is on again, until it
+        has answered a call that had to be up to date."""
+        answered = self._up_to_date.get(member, ())
+        place = bisect_left(answered, (call,))
+        return self.enforced(answered[place - 1][1] if place else 0, back)
 
     def certain(self, user: str, needed: Needed | None, call: int, back: int) -> bool:
         roles = {role for (who, role), item in self.roles.items() if who == user and item.certain(call, back)}
@@ -198,8 +208,9 @@ def check_auth(run: Run) -> CheckResult:
     judged = [each for each in run.history if each.tags.get("user") not in (None, ROOT)]
     leases = _Leases(run)
     for operation in judged:
+        times = operation.call_time_ns, operation.return_time_ns or NEVER
         alone = _by_one_member(operation.call) or isinstance(operation.call, c.Other)
-        if rights.enforced(operation.call_time_ns, operation.return_time_ns or NEVER, alone):
+        if rights.enforced_by(operation.tags.get("member"), *times) if alone else rights.enforced(*times):
             _judge(operation, leases, rights, tally)
     for watcher in run.watches:
         if watcher.user not in (None, ROOT):
@@ -255,7 +266,7 @@ def _judge(operation: Operation, leases: _Leases, rights: Rights, tally: Tally) 
 def _judge_watch(watcher: Watcher, rights: Rights, tally: Tally) -> None:
     """One that was told events was allowed."""
     told = next((each for each in watcher.deliveries if each.events), None)
-    if told is None or not rights.enforced(watcher.call_ns, told.at_ns, lagging=True):
+    if told is None or not rights.enforced_by(watcher.member, watcher.call_ns, told.at_ns):
         return
     tally.saw("denied")
     needed = Needed(READ, _plain(order(watcher.request.key), order(watcher.request.range_end)))
@@ -272,7 +283,7 @@ def _tokens(run: Run, rights: Rights, tally: Tally) -> None:
     for operation in run.history:
         shown = operation.tags.get("member"), operation.tags.get("token")
         back = operation.return_time_ns or NEVER
-        if not (shown[1] and run.direct and rights.enforced(operation.call_time_ns, back, lagging=True)):
+        if not (shown[1] and run.direct and rights.enforced_by(shown[0], operation.call_time_ns, back)):
             continue
         if _was_refused(operation, INVALID_TOKEN):
             if not faults.touches(operation.call_time_ns, operation.return_time_ns or 0):

@@ -61,7 +61,7 @@ GUARANTEES: Final = (
 )
 PROCESS: Final = "process"  # the object of an operation that starts a member; its key is the peer URL
 OF_LINKS: Final = ("network", "client")  # faults that leave the members running
-HOLDING: Final = ("pause", "sleep-at")  # these too
+HOLDING: Final = ("pause", "sleep-at", "stalled-disk")  # these too
 WAITING: Final = frozenset({"Lock/Lock", "Election/Campaign"})  # for others, as long as it takes
 GIVEN_UP: Final = frozenset({"DEADLINE_EXCEEDED", "UNAVAILABLE", "CANCELLED"})
 PATIENCE: Final = 1_000_000_000  # ns that a call must have had
@@ -256,7 +256,7 @@ def _learners(run: Run, tally: Tally) -> None:
                     "voter; nobody had promoted it"
                 )
                 _fail(tally, "learners", "learner became a voter by itself", text, before, operation)
-            elif call.rpc == "Cluster/MemberPromote":
+            elif call.rpc == "Cluster/MemberPromote" and number == call.request.get("ID", 0):
                 start = _first_start(run, member, before)
                 silent = number not in started and listed[number] > _returned(operation)
                 if silent if start is None else start > _returned(operation):

@@ -117,7 +117,7 @@ def _loads(line: str) -> object:
     """msgspec is the faster. Python's own also takes half of a surrogate pair and NaN, which it writes."""
     try:
         return msgspec.json.decode(line)
-    except msgspec.DecodeError:
+    except (msgspec.DecodeError, UnicodeEncodeError):
         return json.loads(line)
 
 

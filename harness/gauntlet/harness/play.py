@@ -17,6 +17,7 @@ import asyncio
 import contextlib
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AsyncExitStack
+from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
@@ -35,7 +36,7 @@ from gauntlet.harness.store_watch import StoreWatch
 from gauntlet.harness.targets import PROCESS, MemberDied, Target, TargetError
 from gauntlet.harness.targets.base import NotServing
 from gauntlet.harness.tasks import ended
-from gauntlet.workloads.client import ALL, Client
+from gauntlet.workloads.client import ALL, OLD_TOKEN, Client
 from gauntlet.workloads.known_bugs import meets
 from gauntlet.workloads.maintenance import Maintenance
 from gauntlet.workloads.registry import taken
@@ -110,7 +111,8 @@ class Play:
                 await self.stop.unless(clients.turn_auth_on())
             await self.stop.unless(store.start(WATCH_SECONDS))
             self.view.counts = recorder.counts
-            leader = LeaderObserver(self.target.witnesses(direct), self.clock, leaders)
+            witnesses = {name: _Witness(direct[name], watching[name]) for name in direct}
+            leader = LeaderObserver(self.target.witnesses(witnesses), self.clock, leaders)
             watch = asyncio.create_task(leader.run(), name="leader")
             stack.push_async_callback(ended, watch)
             self.view.leader = leader.current
@@ -180,6 +182,7 @@ class Play:
             place = Place(
                 *(etcd.number, members, connect, shared[kind], list(self.target.spares.values())),
                 gateway=None if self.target.gateway is None else by_gateway,
+                ours=self.target.can(PROCESS),
             )
             found.append(kind(etcd, settings, place))
         return found
@@ -307,6 +310,24 @@ class Play:
     def _phase(self, phase: str) -> None:
         self.view.phase = phase
         self.observer.phase(self.view)
+
+
+@dataclass(frozen=True, slots=True)
+class _Witness:
+    """Asks a member who leads, unrecorded, with the token of a client. A watch outlives its token, so that
+    client would not notice when it is lost."""
+
+    connection: EtcdClient
+    client: Client
+
+    async def status(self, *, timeout: float | None = None) -> pb.StatusResponse:
+        try:
+            return await self.connection.status(timeout=timeout)
+        except RpcError as error:
+            if error.message not in OLD_TOKEN:
+                raise
+        await self.client.log_in_again()
+        return await self.connection.status(timeout=timeout)
 
 
 class _Clients:

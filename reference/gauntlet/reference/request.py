@@ -15,8 +15,8 @@ from typing import Any
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.reference.auth.tokens import NOBODY, AuthInfo
 from gauntlet.reference.formats.varint import decode as read_varint
-from gauntlet.reference.formats.varint import encode, field_bytes, field_uint
-from google.protobuf.message import Message
+from gauntlet.reference.formats.varint import encode, field_bytes, field_uint, skip, take
+from google.protobuf.message import DecodeError, Message
 
 _FIELDS = {
     field.number << 3 | 2: field.name
@@ -47,7 +47,11 @@ def encode_request(name: str, body: Message, request_id: int, caller: AuthInfo =
 
 def decode_request(data: bytes) -> Request:
     """The name is empty for what only a later version of etcd could have proposed."""
-    parsed = pb.InternalRaftRequest.FromString(data)
+    try:
+        parsed = pb.InternalRaftRequest.FromString(data)
+    except DecodeError:  # etcd proposes txns that are nested deeper than Python's protobuf reads at once
+        parsed = pb.InternalRaftRequest()
+        _merge_by_levels(parsed, data)
     name = _FIELDS.get(read_varint(data, 0)[0]) or next(
         (field.name for field, _ in parsed.ListFields() if field.name in _TAGS), ""
     )
@@ -56,3 +60,18 @@ def decode_request(data: bytes) -> Request:
     return Request(
         name, getattr(parsed, name, None), AuthInfo(user, revision) if user or revision else NOBODY
     )
+
+
+def _merge_by_levels(message: Any, data: bytes) -> None:
+    message.SetInParent()
+    end = 0
+    while (begin := end) < len(data):
+        tag, value = read_varint(data, begin)
+        field = message.DESCRIPTOR.fields_by_number.get(tag >> 3)
+        if field is not None and field.message_type is not None:
+            inner, end = take(data, value)
+            there = getattr(message, field.name)
+            _merge_by_levels(there.add() if field.is_repeated else there, inner)
+        else:
+            end = skip(data, value, tag)
+            message.MergeFromString(data[begin:end])

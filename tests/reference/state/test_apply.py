@@ -11,9 +11,9 @@ from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.reference.auth.tokens import AuthInfo
-from gauntlet.reference.formats.varint import encode
+from gauntlet.reference.formats.varint import encode, field_bytes
 from gauntlet.reference.mvcc.checks import check_txn
-from gauntlet.reference.request import Request
+from gauntlet.reference.request import Request, decode_request
 from gauntlet.reference.steps import finished
 from gauntlet.workloads.requests import Requests, World
 from gauntlet.workloads.workload import Swarm
@@ -28,6 +28,17 @@ def grant(replica: Any, *lease_ids: int) -> None:
 
 def revoke(replica: Any, lease_id: int) -> None:
     assert replica.apply(lease_revoke=pb.LeaseRevokeRequest(ID=lease_id)).error is None
+
+
+@pytest.mark.parametrize("depth", [50, 120])
+def test_a_txn_that_etcd_committed_is_carried_out_however_deep(replica: MakeReplica, depth: int) -> None:
+    txn = pb.TxnRequest(success=[{"request_put": {"key": b"a", "value": b"1"}}]).SerializeToString()
+    for _ in range(depth):
+        txn = field_bytes(b"\x12", field_bytes(b"\x22", txn))  # success: request_txn
+    member = replica()
+    entry = field_bytes(b"\x32", txn) + pb.InternalRaftRequest(header={"ID": 1}).SerializeToString()
+    assert member.machine.apply(1, 1, decode_request(entry), 0.0).error is None
+    assert member.keys() == [b"a"]
 
 
 # ---- leases and keys

@@ -155,7 +155,7 @@ class Auth(Workload):
     async def switch_off_and_on(self) -> None:
         """Meanwhile everybody may do everything. Afterwards no token of before counts, and all rights do."""
         self.only(root=True)
-        if not self.swarm.share("switch authentication", (0.0, 0.0, 1.0)):
+        if not (self.place.ours and self.swarm.share("switch authentication", (0.0, 0.0, 1.0))):
             self.pick()
         with suppress(RpcError):  # it may be off even so
             await self.administer("AuthDisable", pb.AuthDisableRequest())
@@ -254,7 +254,7 @@ class Auth(Workload):
         self.only(root=False)
         rpc, request = self.pick(
             ("Auth/UserList", pb.AuthUserListRequest()),
-            ("Auth/UserGrantRole", pb.AuthUserGrantRoleRequest(user=self.etcd.user, role="root")),
+            ("Auth/UserGrantRole", pb.AuthUserGrantRoleRequest(user=FORGETFUL, role="root")),
             ("Auth/RoleAdd", pb.AuthRoleAddRequest(name="mine")),
             ("Maintenance/HashKV", pb.HashKVRequest()),
             ("Maintenance/Defragment", pb.DefragmentRequest()),

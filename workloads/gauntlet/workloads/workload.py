@@ -98,7 +98,8 @@ class Spare(Protocol):
 @dataclass(slots=True)
 class Place:
     """Where one client stands. `connect` gives another client, of any member or spare, and `gateway` one that
-    speaks JSON, where there is such a door; `shared` is one dictionary for all clients of the workload."""
+    speaks JSON, where there is such a door; `shared` is one dictionary for all clients of the workload.
+    `ours`: was the cluster started for this run?"""
 
     number: int
     members: Sequence[str]
@@ -106,6 +107,7 @@ class Place:
     shared: dict[str, Any] = field(default_factory=dict)
     spares: Sequence[Spare] = ()
     gateway: Callable[[str], Client] | None = None
+    ours: bool = False
 
 
 class Swarm:

@@ -6,8 +6,8 @@ Rules, in etcd's order (its v3rpc key service):
 - A put that keeps the value must not bring one; a put that keeps the lease must not bring one.
 - A txn has at most `max_txn_ops` compares, successes and failures, each counted alone. A nested txn may
   have what the largest of the three leaves over. An operation that is none is "key not found".
-- Txns are nested at most MAX_TXN_DEPTH deep, the outermost counted: no member could read a deeper one back
-  from the log (etcd has no such bound).
+- Txns are nested at most MAX_TXN_DEPTH deep, the outermost counted: protobuf could not write a deeper one's
+  answer. etcd has no such bound, and what it has committed is carried out.
 - Only when all that holds: within one txn no key may be put twice, or both put and deleted. The two branches
   of a nested txn exclude each other, so they may put the same key, or one put and the other delete it. (etcd
   3.7.4 misses two forms, against its documentation: a delete "from this key on", whose range end is one zero
