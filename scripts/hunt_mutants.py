@@ -17,7 +17,6 @@ import sys
 import time
 from itertools import count, islice
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from zlib import crc32
 
 from gauntlet.harness.cli_hunt import PER_CORE, SECONDS
@@ -55,19 +54,16 @@ def say(line: str) -> None:
     print(line, file=sys.stderr, flush=True)
 
 
-def started_by(name: str, folder: Path) -> tuple[str, dict[str, str]]:
-    """The target, and what else a plan is given."""
+def started_by(name: str) -> tuple[str, dict[str, str]]:
+    """The target, and what else a plan is given. As `etcd:PATH` it would be excused for etcd's known bugs."""
     if name == CONTROL or name in MUTANTS:
         return "reference", {"mutant": name} if name in MUTANTS else {}
-    program = folder / name
-    program.write_text(f'#!/bin/sh\nexec {shlex.join((sys.executable, str(OF_TESTS), name))} "$@"\n')
-    program.chmod(0o755)
-    return f"etcd:{program}", {}
+    return f"command:{shlex.join((sys.executable, str(OF_TESTS), name))} {{flags}}", {}
 
 
-async def hunt(name: str, jobs: int, seconds: float, folder: Path) -> bool:
+async def hunt(name: str, jobs: int, seconds: float) -> bool:
     """Prints its row, and says whether that is as it should be. Each begins at a seed of its own."""
-    target, given = started_by(name, folder)
+    target, given = started_by(name)
     settings = settable("reference", say)
     plans = (drawn(seed, target, given, settings) for seed in count(crc32(name.encode()) % 100_000))
     async with Workers(jobs) as workers:
@@ -106,8 +102,7 @@ def main() -> int:
     if unknown := set(asked.names) - {*GUARDED, CONTROL}:
         parser.error(f"no such mutant: {', '.join(sorted(unknown))}")
     print("| safeguard | mutant | first finding | workload | faults | runs | seconds |\n" + "|---" * 7 + "|")
-    with TemporaryDirectory() as folder:
-        done = [asyncio.run(hunt(name, asked.jobs, asked.seconds, Path(folder))) for name in asked.names]
+    done = [asyncio.run(hunt(name, asked.jobs, asked.seconds)) for name in asked.names]
     return 0 if all(done) else 1
 
 

@@ -66,7 +66,7 @@ def test_one_member_grows_to_five_and_back(tmp_path: Path) -> None:
         )
         assert attempt(plan, tmp_path / str(seed)).verdict is Verdict.VALID
         lines = map(json.loads, (tmp_path / str(seed) / "history.jsonl").read_text().splitlines())
-        told = (line["response"]["members"] for line in lines if "members" in line.get("response", {}))
+        told = (line["response"]["members"] for line in lines if "members" in (line.get("response") or ()))
         voters = [sum(not each.get("isLearner") for each in members) for members in told]
         if 5 in voters and min(voters[voters.index(5) :]) == 1:
             return
