@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from typing import Any
 
 import pytest
 from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.api.wire.http2_client import CONNECT_SECONDS
 from gauntlet.harness.conformance import cases
 from gauntlet.harness.conformance.case import REGISTRY
 from gauntlet.harness.conformance.random.machine import Duel, fight
@@ -52,6 +54,21 @@ def test_a_deviation_fails_the_case_that_promises_otherwise(stage: Any) -> None:
     assert set(found) == {"kv.delete_with_prev_kv_returns_the_pairs_in_order"}
     assert "prev_kvs: expected [" in found["kv.delete_with_prev_kv_returns_the_pairs_in_order"]
     assert found["kv.delete_with_prev_kv_returns_the_pairs_in_order"].endswith("got []")
+
+
+def test_a_member_that_is_slow_to_take_a_connection_fails_no_case(stage: Any) -> None:
+    arena, (case,) = stage.arena(), REGISTRY.select(globs=["kv.limit_cuts_and_says_more"])
+
+    async def main() -> Status:
+        await arena.place(case.needs)
+        (member,) = arena._clusters[case.needs].members.values()
+        await member.pause()
+        running = asyncio.create_task(run_case(case, arena, "t"))
+        await asyncio.wait([running], timeout=CONNECT_SECONDS + 0.5)
+        await member.resume()
+        return (await running).status
+
+    assert stage.runner.run(main()) is Status.PASS
 
 
 def test_another_deviation_fails_other_cases(stage: Any) -> None:
