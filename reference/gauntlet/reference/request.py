@@ -14,6 +14,7 @@ from typing import Any
 
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.reference.auth.tokens import NOBODY, AuthInfo
+from gauntlet.reference.formats import varint
 from gauntlet.reference.formats.varint import decode as read_varint
 from gauntlet.reference.formats.varint import encode, field_bytes, field_uint, skip, take
 from google.protobuf.message import DecodeError, Message
@@ -50,8 +51,7 @@ def decode_request(data: bytes) -> Request:
     try:
         parsed = pb.InternalRaftRequest.FromString(data)
     except DecodeError:  # etcd proposes txns that are nested deeper than Python's protobuf reads at once
-        parsed = pb.InternalRaftRequest()
-        _merge_by_levels(parsed, data)
+        parsed = _read_by_levels(data)
     name = _FIELDS.get(read_varint(data, 0)[0]) or next(
         (field.name for field, _ in parsed.ListFields() if field.name in _TAGS), ""
     )
@@ -62,13 +62,23 @@ def decode_request(data: bytes) -> Request:
     )
 
 
+def _read_by_levels(data: bytes) -> pb.InternalRaftRequest:
+    """DecodeError for what is none, however it is read."""
+    parsed = pb.InternalRaftRequest()
+    try:
+        _merge_by_levels(parsed, data)
+    except (IndexError, RecursionError, varint.DecodeError) as error:
+        raise DecodeError(f"no request: {error}") from error
+    return parsed
+
+
 def _merge_by_levels(message: Any, data: bytes) -> None:
     message.SetInParent()
     end = 0
     while (begin := end) < len(data):
         tag, value = read_varint(data, begin)
         field = message.DESCRIPTOR.fields_by_number.get(tag >> 3)
-        if field is not None and field.message_type is not None:
+        if field is not None and field.message_type is not None and tag & 7 == 2:
             inner, end = take(data, value)
             there = getattr(message, field.name)
             _merge_by_levels(there.add() if field.is_repeated else there, inner)

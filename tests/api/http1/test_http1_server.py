@@ -318,7 +318,7 @@ def test_a_streamed_body_can_be_paused(serve: Any, until: Any) -> None:
             writer.write(b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n" % total + bytes(total))
             await until(lambda: bool(sizes))
             transport = server.protocols[0].transport
-            assert not transport.is_reading()
+            await until(lambda: not transport.is_reading())  # a little is read ahead
             held = sum(sizes)
             await asyncio.sleep(0.05)
             assert sum(sizes) == held, "a paused body brings nothing"
