@@ -1,11 +1,13 @@
 """Prints what the harness itself costs, for docs/performance.md: recording a call, the rate of a `mixed` run,
-and judging 100,000 of its operations without the native kernel. It takes three minutes."""
+and judging 100,000 of its operations without the native kernel. It takes five minutes."""
 
 from __future__ import annotations
 
 import asyncio
+import json
 import os
 import time
+from collections import Counter
 from contextlib import closing
 from itertools import cycle, islice
 from pathlib import Path
@@ -18,11 +20,11 @@ from gauntlet.harness.judge import judge, read_run
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.recorder import Recorder, RunClock
 from gauntlet.harness.run import record
-from gauntlet.harness.rundir import LineWriter, RunDirectory
+from gauntlet.harness.rundir import LineWriter, RunDirectory, read_lines, write_lines
 from gauntlet.workloads.client import Client, compare, get, put
 
 CALLS = 60_000
-OPERATIONS = 100_000
+OPERATIONS, EVENTS = 100_000, 50_000
 TRIAL = 20.0  # seconds
 KEY = b"/gauntlet/register/3"
 HEADER = pb.ResponseHeader(cluster_id=2**63 + 5, member_id=2**62 + 7, revision=12345, raft_term=3)
@@ -61,6 +63,36 @@ def mixed(folder: Path, **plan: Any) -> tuple[RunDirectory, int]:
     return directory, len(read_run(directory).history)
 
 
+def judged(directory: RunDirectory) -> None:
+    began = time.process_time()
+    results = judge(directory)
+    took = time.process_time() - began
+    assert results["verdict"] == "valid", results["explanation"] or results["undecided"]
+    operations, events = results["stats"]["operations"], events_by_stream(directory).total()
+    print(f"judging: {took:.1f} s of CPU for {operations:,} operations and {events:,} events")
+
+
+def events_by_stream(directory: RunDirectory) -> Counter[int]:
+    found: Counter[int] = Counter()
+    for line in read_lines(directory.history_file):
+        if line.get("rpc") == "Watch/Watch":
+            found[line["stream"]] += len(line.get("response", {}).get("events", ()))
+    return found
+
+
+def thin_out(directory: RunDirectory) -> None:
+    """`mixed` has more events than the goal: whole streams of watches go, as long as enough are left. The
+    longest, that of the whole store, stays."""
+    events = events_by_stream(directory)
+    left, gone = events.total(), set()
+    for stream, count in events.most_common()[1:]:
+        if count and left - count >= EVENTS:
+            left -= count
+            gone.add(stream)
+    kept = (line for line in read_lines(directory.history_file) if line.get("stream") not in gone)
+    write_lines(directory.history_file, (f"{json.dumps(line, separators=(',', ':'))}\n" for line in kept))
+
+
 def main() -> None:
     os.environ["PORCUPINE_KERNEL"] = "python"
     with TemporaryDirectory() as folder:
@@ -71,15 +103,12 @@ def main() -> None:
         # One member of etcd leaves the cores to the clients. Runs slow down as their sets grow.
         duration, calls = TRIAL, 0
         while calls < OPERATIONS:
-            duration *= 1.1 * OPERATIONS / calls if calls else 1
+            duration *= 1.15 * OPERATIONS / calls if calls else 1
             where = Path(folder, f"{duration:.0f}s")
             directory, calls = mixed(where, target="etcd:3.7.4", nodes=1, duration=duration)
-        began = time.process_time()
-        results = judge(directory)
-        took = time.process_time() - began
-        assert results["verdict"] == "valid", results["explanation"] or results["undecided"]
-        events = sum(len(told.events) for each in read_run(directory).watches for told in each.deliveries)
-    print(f"judging: {took:.1f} s of CPU for {calls:,} operations and {events:,} events")
+        judged(directory)
+        thin_out(directory)
+        judged(directory)
 
 
 if __name__ == "__main__":

@@ -35,7 +35,6 @@ import json
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import lru_cache
 from operator import attrgetter
 from sys import intern
 from typing import Any, Final, NamedTuple
@@ -154,7 +153,7 @@ def decoded(records: Iterable[tuple[int, Fields]]) -> Run:
             stream.end()
         found.operations.sort(key=_called)
         found.objects.sort(key=_called)
-    _shared_kv.cache_clear()
+    _told_before.clear()
     return Run(found.operations, found.watchers, found.objects, headers)
 
 
@@ -312,13 +311,9 @@ def _revision(response: Fields) -> int | None:
     return None if header is None else header.get("revision", 0)
 
 
-# Wide ranges tell the same pairs again and again: they are held once.
-_shared_kv = lru_cache(maxsize=1 << 14)(c.KV)
-
-
 def kv_of(value: Fields) -> c.KV:
     get = value.get
-    return _shared_kv(
+    return c.KV(
         c.data(get("key", "")),
         c.data(get("value", "")),
         get("create_revision", 0),
@@ -328,8 +323,22 @@ def kv_of(value: Fields) -> c.KV:
     )
 
 
+_WIDE: Final = 16  # pairs in an answer
+_told_before: dict[object, tuple[Fields, c.KV]] = {}  # by their mod revision, while a history is read
+
+
+def _again(told: Iterable[Fields]) -> Iterator[c.KV]:
+    """Wide ranges tell the same pairs again and again: each is decoded and held once."""
+    for value in told:
+        before = _told_before.get(revision := value.get("mod_revision"))
+        if before is None or before[0] != value:
+            before = _told_before[revision] = value, kv_of(value)
+        yield before[1]
+
+
 def _ranged(_call: Any, response: Fields) -> c.RangeAnswer:
-    kvs = tuple(map(kv_of, response.get("kvs", ())))
+    told = response.get("kvs", ())
+    kvs = tuple(map(kv_of, told) if len(told) < _WIDE else _again(told))
     return c.RangeAnswer(_revision(response), kvs, response.get("more", False), response.get("count", 0))
 
 

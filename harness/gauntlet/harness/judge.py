@@ -156,7 +156,7 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
 
 def _read(path: Path, read: Callable[[Iterable[str]], T]) -> T:
     try:
-        with path.open("rb") as file:
+        with path.open("rb", buffering=1 << 20) as file:
             return read(decoded(file))
     except HistoryError as error:
         raise RunDirectoryError(f"{path}: {error}") from error

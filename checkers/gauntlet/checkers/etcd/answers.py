@@ -300,7 +300,7 @@ class Owners:
         self._unanswered = [
             each
             for each in answers.operations
-            if isinstance(each.call, (c.Put, c.Delete, c.Txn)) and c.writes(each.call) and _untold(each)
+            if isinstance(each.call, (c.Put, c.Delete, c.Txn)) and _untold(each) and c.writes(each.call)
         ]
         # Reports of etcd's robustness tests do not tell which lease a key has.
         self._granted = any(isinstance(each.call, c.Grant) for each in answers.operations)
