@@ -312,6 +312,14 @@ def test_a_list_of_leases_may_be_old_but_knows_none_that_nobody_was_granted(
     assert judge_one("lease", run).verdict == verdict
 
 
+@pytest.mark.parametrize(("rate", "labels"), [(0.7, {}), (1.0, {"TTL too short": 1})])
+def test_a_slow_clock_that_is_put_right_takes_its_lag_from_a_lease(
+    rate: float, labels: dict[str, int]
+) -> None:
+    clock = {"name": "clock", "params": {"rate": rate}, "start_ns": 0, "end_ns": 4 * SECOND}
+    assert judged([grant(3.8), left(4.2, 3)], faults=[clock]).details["labels"] == labels
+
+
 def test_a_change_of_members_is_named_where_a_lease_lives_too_long() -> None:
     update = call("Cluster/MemberUpdate", 3, {"ID": 1}, answer(0))
     too_long = "TTL too long"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 from gauntlet.checkers.etcd.calls import Other
@@ -68,6 +69,7 @@ def timelines(
     bounds: Bounds,
 ) -> tuple[Evidence, dict[int, Timeline]]:
     """What is known of each lease, by id."""
+    bounds = replace(bounds, leap=max((bounds.leap, *map(_time_lost, faults))))
     changes = [{"start_ns": at - bounds.noticed, "end_ns": at} for at in leader_changes or ()]
     windows = Windows([*faults, *changes])
     evidence = gather(operations, windows, bounds)
@@ -83,6 +85,13 @@ def timelines(
         number: Timeline(lease, windows, bounds, known, members) for number, lease in evidence.leases.items()
     }
     return evidence, lines
+
+
+def _time_lost(fault: Mapping[str, Any]) -> int:
+    """By a clock that this fault made slow, in ns."""
+    if fault.get("name") != "clock":
+        return 0
+    return int((1 - fault["params"]["rate"]) * (fault["end_ns"] - fault["start_ns"]))
 
 
 def check_leases(run: Run) -> CheckResult:

@@ -101,7 +101,7 @@ class Timeline:
         return other if self.earliest_end(other) >= self.earliest_end(one) else one
 
     def earliest_end(self, renewal: Renewal) -> int:
-        return renewal.call + int((renewal.ttl or 0) * SECOND * (1 - self.bounds.drift))
+        return renewal.call + int((renewal.ttl or 0) * SECOND * (1 - self.bounds.drift)) - self.bounds.leap
 
     def _end(self, renewal: Renewal) -> int:
         ttl = renewal.ttl if renewal.ttl is not None else self.ttl
