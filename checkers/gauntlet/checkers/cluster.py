@@ -397,13 +397,8 @@ def _alarms(run: Run, tally: Tally) -> None:
         for member, kind in sorted(alarms - asked_for):
             if kind == "CORRUPT" and not broken:
                 text = f"{_who(operation)} was told that {member:x} calls its store corrupt"
-                _fail(
-                    tally,
-                    "hashes",
-                    f"member calls {_called_corrupt(run, operation)} corrupt",
-                    text,
-                    operation,
-                )
+                which = _called_corrupt(run, operation)
+                _fail(tally, "hashes", f"member calls {which} corrupt", text, operation)
         begun, back = operation.call_time_ns, _returned(operation)
         wanted = _alarm(request)
         for alarm, presence in raised.items():

@@ -362,10 +362,8 @@ class Client:
                 self.be(name, password)
                 if error != AUTH_NOT_ENABLED:
                     raise
-                self._token_refused, self._token_id = (
-                    False,
-                    0,
-                )  # it goes on without, until it is asked for one
+                # It goes on without a token, until it is asked for one.
+                self._token_refused, self._token_id = False, 0
 
     async def log_in_again(self) -> None:
         """For a new token, where it is anybody."""

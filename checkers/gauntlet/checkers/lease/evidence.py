@@ -129,7 +129,7 @@ def gather(operations: Sequence[Operation], windows: Windows, bounds: Bounds) ->
         if isinstance(operation.call, c.Other):
             _session(operation, evidence, bounds)
         elif operation.is_ok or operation.is_unknown:
-            if isinstance(operation.call, (c.Range, c.Put, c.Delete, c.Txn)):
+            if isinstance(operation.call, c.REQUESTS):
                 _key_calls(operation, evidence, bounds)
             else:
                 _lease_call(operation, evidence, windows, bounds)

@@ -91,9 +91,7 @@ def drawn(seed: int, target: str, given: Mapping[str, Any], settings: Sequence[S
         "faults": faults,
         "duration": random.choice((4.0, 6.0, 10.0) if faults == "none" else (10.0, 15.0)),
         "rate": random.choice((100.0, 300.0, 1000.0)),
-        "clients": len(find(MIXED)) * random.choice((1, 2))
-        if workload == MIXED
-        else random.choice((3, 6, 12)),
+        "clients": random.choice(_crowds(workload)),
         "keys": random.choice((2, 4, 8, 20)),
         **given,
         "nodes": nodes,
@@ -102,6 +100,12 @@ def drawn(seed: int, target: str, given: Mapping[str, Any], settings: Sequence[S
     chosen["strict"] = given.get("strict", False) and random.random() < 0.5
     chosen["flags"] = (*given.get("flags", ()), *_flags(random, settings))
     return Plan(target=target, seed=seed, **chosen)
+
+
+def _crowds(workload: str) -> tuple[int, ...]:
+    """Numbers of clients: in a mixed run every kind has one or two."""
+    kinds = len(find(MIXED))
+    return (kinds, 2 * kinds) if workload == MIXED else (3, 6, 12)
 
 
 def _dealt(seed: int) -> str:
