@@ -34,6 +34,7 @@ from __future__ import annotations
 import json
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 from operator import attrgetter
 from sys import intern
@@ -125,7 +126,8 @@ def decoded(records: Iterable[tuple[int, Fields]]) -> Run:
     found = _Found()
     headers: list[Header] = []
     streams: dict[int, _Stream] = {}
-    with gc_paused():
+    with gc_paused(), ExitStack() as reading:
+        reading.callback(_told_before.clear)
         for number, record in records:
             try:
                 if "rpc" not in record:
@@ -153,7 +155,6 @@ def decoded(records: Iterable[tuple[int, Fields]]) -> Run:
             stream.end()
         found.operations.sort(key=_called)
         found.objects.sort(key=_called)
-    _told_before.clear()
     return Run(found.operations, found.watchers, found.objects, headers)
 
 

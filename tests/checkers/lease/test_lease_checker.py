@@ -312,11 +312,15 @@ def test_a_list_of_leases_may_be_old_but_knows_none_that_nobody_was_granted(
     assert judge_one("lease", run).verdict == verdict
 
 
-@pytest.mark.parametrize(("rate", "labels"), [(0.7, {}), (1.0, {"TTL too short": 1})])
-def test_a_slow_clock_that_is_put_right_takes_its_lag_from_a_lease(
-    rate: float, labels: dict[str, int]
+@pytest.mark.parametrize(
+    ("rate", "since", "labels"),
+    [(0.7, 0, {}), (1.0, 0, {"TTL too short": 1}), (0.7, 9, {"TTL too short": 1})],
+)
+def test_a_slow_clock_that_is_put_right_takes_its_lag_from_what_it_has_renewed(
+    rate: float, since: int, labels: dict[str, int]
 ) -> None:
-    clock = {"name": "clock", "params": {"rate": rate}, "start_ns": 0, "end_ns": 4 * SECOND}
+    span = {"start_ns": since * SECOND, "end_ns": (since + 4) * SECOND}
+    clock = {"name": "clock", "params": {"rate": rate}, **span}
     assert judged([grant(3.8), left(4.2, 3)], faults=[clock]).details["labels"] == labels
 
 

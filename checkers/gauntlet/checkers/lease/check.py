@@ -69,7 +69,7 @@ def timelines(
     bounds: Bounds,
 ) -> tuple[Evidence, dict[int, Timeline]]:
     """What is known of each lease, by id."""
-    bounds = replace(bounds, leap=max((bounds.leap, *map(_time_lost, faults))))
+    bounds = replace(bounds, leaps=tuple(_leap(each) for each in faults if each.get("name") == "clock"))
     changes = [{"start_ns": at - bounds.noticed, "end_ns": at} for at in leader_changes or ()]
     windows = Windows([*faults, *changes])
     evidence = gather(operations, windows, bounds)
@@ -87,11 +87,9 @@ def timelines(
     return evidence, lines
 
 
-def _time_lost(fault: Mapping[str, Any]) -> int:
-    """By a clock that this fault made slow, in ns."""
-    if fault.get("name") != "clock":
-        return 0
-    return int((1 - fault["params"]["rate"]) * (fault["end_ns"] - fault["start_ns"]))
+def _leap(clock: Mapping[str, Any]) -> tuple[int, int, int]:
+    start, end = clock["start_ns"], clock["end_ns"]
+    return start, end, int((1 - clock["params"]["rate"]) * (end - start))
 
 
 def check_leases(run: Run) -> CheckResult:

@@ -32,7 +32,7 @@ class Bounds:
     settle: how long after a fault answers from memory are not relied upon.
     noticed: how long a new leader may have led before that was written down.
     drift: by how much the clocks of client and member may run apart, as a share of the time.
-    leap: by how much a member's clock may have jumped ahead, when it was put right after running slow.
+    leaps: from when to when a member's clock ran slow, and by how much it jumped ahead as it was put right.
     least_ttl: in seconds, the most to which servers raise a shorter TTL: one and a half election time-outs.
     """
 
@@ -42,7 +42,7 @@ class Bounds:
     noticed: int = 2_000_000_000
     least_ttl: int = 5
     drift: float = 0.01
-    leap: int = 0
+    leaps: tuple[tuple[int, int, int], ...] = ()
 
 
 @dataclass(slots=True)

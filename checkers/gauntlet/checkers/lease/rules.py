@@ -101,7 +101,11 @@ class Timeline:
         return other if self.earliest_end(other) >= self.earliest_end(one) else one
 
     def earliest_end(self, renewal: Renewal) -> int:
-        return renewal.call + int((renewal.ttl or 0) * SECOND * (1 - self.bounds.drift)) - self.bounds.leap
+        """What was renewed by a slow clock loses the time that this makes up later."""
+        lost = sum(
+            by for start, end, by in self.bounds.leaps if start <= renewal.back and renewal.call <= end
+        )
+        return renewal.call + int((renewal.ttl or 0) * SECOND * (1 - self.bounds.drift)) - lost
 
     def _end(self, renewal: Renewal) -> int:
         ttl = renewal.ttl if renewal.ttl is not None else self.ttl
