@@ -108,16 +108,16 @@ def target(endpoint: str) -> tuple[str, bool]:
     return f"ipv{address.version}:{host}:{url.port}", url.scheme == "https"
 
 
-def wire_channel(endpoint: str, tls: Tls | None = None) -> Channel:
+def wire_channel(endpoint: str, tls: Tls | None = None, dial_seconds: float = CONNECT_MS / 1000) -> Channel:
     """A channel of our own wire (gauntlet.api.wire.http2_client)."""
     _, encrypted = target(endpoint)
     url = endpoint if "://" in endpoint else f"http://{endpoint}"
     if tls is None:
-        return Http2Channel(url)
+        return Http2Channel(url, connect_seconds=dial_seconds)
     if not encrypted:
         scheme, _, rest = url.partition("://")
         url = f"{scheme}s://{rest}"
-    return Http2Channel(url, tls=tls.context(), server_name=tls.server_name)
+    return Http2Channel(url, tls=tls.context(), server_name=tls.server_name, connect_seconds=dial_seconds)
 
 
 class GrpcChannel:

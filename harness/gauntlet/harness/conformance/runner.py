@@ -9,7 +9,6 @@ import time
 import zlib
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import Enum
 from itertools import zip_longest
@@ -134,24 +133,12 @@ async def run_case(case: Case, arena: Arena, nonce: str) -> Result:
 async def _talk(case: Case, place: Place, nonce: str) -> Talk:
     talk = Talk(place, prefix_of(case, nonce), 0, lease_base_of(case, nonce))
     try:
-        base = await _first_revision(talk)
+        base = await talk.revision()
     except RpcError:
         await talk.close()
         raise
     talk.base = talk.names.base = base
     return talk
-
-
-async def _first_revision(talk: Talk) -> int:
-    """A dial is given up after 2 s, which a busy machine can exceed. That is no mismatch."""
-    try:
-        return await talk.revision()
-    except RpcError as error:
-        if "no connection within" not in error.message:
-            raise
-    with suppress(TimeoutError):
-        await talk.client().ready(talk.client().timeout)
-    return await talk.revision()
 
 
 async def _attempt(case: Case, talk: Talk) -> str:

@@ -36,6 +36,8 @@ CLOCK = "clock"
 TRACED = "traced"  # somebody can hold what members do by themselves
 FAILPOINTS = "failpoints"  # members can end or wait at named places of their code
 
+DIRECT_DIAL_SECONDS = 10.0  # past the links no fault swallows a dial, and a busy machine can make it slow
+
 # Lines of ours in a member's log. Between them it may refuse its files as loudly as it likes.
 DAMAGED, MENDED = "gauntlet: a bit of this member's files is flipped", "gauntlet: that fault is over"
 TURNED_AWAY = "error validating peerURLs"  # how a newcomer ends whose list of members is not the cluster's
@@ -328,8 +330,9 @@ class Target(ABC):
         def dial(endpoint: str, tls: Tls | None = None) -> Channel:
             there = (*self.members.values(), *self.spares.values())
             asked = (member.tls for member in there if endpoint in (member.endpoint, member.direct))
-            past_links = any(endpoint == member.direct != member.endpoint for member in there)
-            return (wire_channel if past_links else GrpcChannel)(endpoint, tls or next(asked, None))
+            if any(endpoint == member.direct != member.endpoint for member in there):
+                return wire_channel(endpoint, tls or next(asked, None), DIRECT_DIAL_SECONDS)
+            return GrpcChannel(endpoint, tls or next(asked, None))
 
         return dial
 
