@@ -90,3 +90,14 @@ def test_what_requests_can_be_about() -> None:
     assert topics_in(pb.TxnRequest.DESCRIPTOR) == {"key", "revision", "lease"}
     assert topics_in(pb.MemberPromoteRequest.DESCRIPTOR) == {"member"}
     assert not topics_in(pb.StatusRequest.DESCRIPTOR)
+
+
+def test_in_some_runs_txns_have_as_many_reads_as_a_member_takes_and_one_more() -> None:
+    lengths = set()
+    for seed in range(12):
+        requests = Requests(World(keys=[b"a", b"b"]), Swarm(seed), random.Random(seed))
+        for txn in (requests.fill(pb.TxnRequest()) for _ in range(100)):
+            if len(txn.success) > 6:
+                assert all(each.HasField("request_range") for each in txn.success)
+                lengths.add(len(txn.success))
+    assert lengths >= {128, 129}

@@ -26,6 +26,7 @@ from google.protobuf.message import Message
 LARGEST: Final = 2**63 - 1
 INTEGERS: Final = (0, 1, -1, 2, 3, 127, 2**31 - 1, 2**31, 2**53, 2**62, LARGEST, -(2**63))
 DEEPEST: Final = 3  # txns within txns, that have something to do
+MOST_OPERATIONS: Final = 128  # of a txn, unless members are told otherwise
 ENCODABLE: Final = 50  # txns within txns: protobuf's libraries take 100 levels of messages
 
 
@@ -73,11 +74,20 @@ class Requests:
         to be about as well."""
         self._near, self._topic, self._put = None, topic, set()
         self._fill(message, 0)
-        if message.DESCRIPTOR.name == "TxnRequest" and self.random.random() < self.swarm.share(
-            "deep txns", (0.0, 0.0, 0.05)
-        ):
-            self._deepen(message)
+        if message.DESCRIPTOR.name == "TxnRequest":
+            if self.random.random() < self.swarm.share("deep txns", (0.0, 0.0, 0.05)):
+                self._deepen(message)
+            elif self.random.random() < self.swarm.share("long txns", (0.0, 0.0, 0.05)):
+                self._lengthen(message)
         return message
+
+    def _lengthen(self, txn: Any) -> None:
+        """Makes it read one range again and again: that takes its time, and needs no entry in the log."""
+        txn.Clear()
+        read = txn.success.add()
+        read.request_range.SetInParent()
+        self._fill(read.request_range, 1)
+        txn.success.extend([read] * (self.random.choice((30, MOST_OPERATIONS, MOST_OPERATIONS + 1)) - 1))
 
     def _deepen(self, txn: Any) -> None:
         """Adds empty txns within each other. The deepest lie on the way that is not taken: nobody could
@@ -136,7 +146,7 @@ class Requests:
             return self.swarm.share(name, (0.0, 0.0, 0.05, 0.3))
         if each.name == "success":
             return self.swarm.share(name, (0.5, 0.9, 1.0))
-        if each.name == "peerURLs":
+        if each.name in ("peerURLs", "password"):
             return self.swarm.share(name, (0.5, 1.0, 1.0))
         return MOSTLY.get(name, MOSTLY.get(each.name, self.swarm.share(name)))
 
@@ -328,6 +338,10 @@ KINDS: Final[dict[str, tuple[Class, ...]]] = {
             "not ASCII, or with signs", 5, lambda draws: draws.random.choice(("é", "名", "n/1", "n=", " "))
         ),
     ),
+    "hash": (
+        Class("Base64", 2, lambda draws: draws.random.choice(("YQ==", "JDJhJDA0JA=="))),
+        Class("not Base64, or not ASCII", 1, lambda draws: draws.random.choice(("a", "=", "é", "名"))),
+    ),
     "url": (
         Class("a URL", 4, lambda draws: f"http://127.0.0.1:{draws.random.randrange(1, 9)}"),
         Class("nonsense", 1, lambda draws: draws.random.choice(("", "u0", "http://x", "ftp://127.0.0.1:3"))),
@@ -339,7 +353,7 @@ _KIND_BY_FIELD: Final = {
     "key": "key",
     "value": "value",
     "password": "name",
-    "hashedPassword": "name",
+    "hashedPassword": "hash",
     "TTL": "seconds to live",
     "LeaseGrantRequest.ID": "new lease",
     "LeaseRevokeRequest.ID": "lease",
@@ -412,7 +426,7 @@ def topics_in(message: Descriptor) -> frozenset[str]:
 
 MOSTLY: Final = {
     **dict.fromkeys(("key", "TTL", "name", "role", "user", "targetID", "CompactionRequest.revision"), 1.0),
-    **dict.fromkeys(("value", "ID", "password", "leader", "action", "alarm"), 0.9),
+    **dict.fromkeys(("value", "ID", "leader", "action", "alarm"), 0.9),
     "RangeRequest.range_end": 0.7,
     "MemberAddRequest.isLearner": 1.0,  # a voter that nobody starts takes a small cluster its quorum
 }
