@@ -39,6 +39,7 @@ from gauntlet.harness.tasks import ended
 from gauntlet.workloads.client import ALL, OLD_TOKEN, Client
 from gauntlet.workloads.known_bugs import meets
 from gauntlet.workloads.maintenance import Maintenance
+from gauntlet.workloads.probe import Probe
 from gauntlet.workloads.registry import taken
 from gauntlet.workloads.workload import Place, Settings, Workload
 
@@ -157,11 +158,8 @@ class Play:
         return f"{self.plan.prefix}/".encode(), f"{self.plan.prefix}0".encode()
 
     def _workloads(self, clients: _Clients) -> list[Workload]:
-        """One for each client. A mixed run gives them different kinds in turn. Beside them somebody
-        administers the cluster, unless it is somebody else's."""
-        kinds = taken(self.plan.workload, self.plan.clients, self.plan.seed)
-        if self.target.can(PROCESS) and self.target.whole:
-            kinds.append(Maintenance)
+        """One for each client. A mixed run gives them different kinds in turn."""
+        kinds = [*taken(self.plan.workload, self.plan.clients, self.plan.seed), *self._beside()]
         members = list(self.target.members)
         settings = settings_of(self.plan)
         shared: dict[type[Workload], dict[str, Any]] = {kind: {} for kind in kinds}
@@ -169,7 +167,7 @@ class Play:
 
         def noted(connect: Callable[[str], Client], kind: type[Workload], member: str) -> Client:
             client = connect(member)
-            if kind is not Maintenance:
+            if kind not in (Maintenance, Probe):
                 self._of_workload.append(client)
             return client
 
@@ -186,6 +184,14 @@ class Play:
             )
             found.append(kind(etcd, settings, place))
         return found
+
+    def _beside(self) -> list[type[Workload]]:
+        """Somebody administers the cluster, unless it is somebody else's, and under faults each member is
+        probed. Not in simulated time: there calls are what costs, and many seeds do the same."""
+        if not (self.target.can(PROCESS) and self.target.whole):
+            return []
+        probed = self.faults.faults and self.plan.target != SIMULATED.target
+        return [Maintenance, *(Probe for _ in self.target.members if probed)]
 
     async def _load(
         self, workloads: Sequence[Workload], context: FaultContext, watch: asyncio.Task[None]

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-from gauntlet.harness.faults import parse_faults
-from gauntlet.harness.hunt.draw import drawn, settings_of
+from pathlib import Path
+
+from gauntlet.harness.faults import known_faults, parse_faults
+from gauntlet.harness.hunt.draw import SEVERE, drawn, settings_of
 from gauntlet.harness.plan import Plan
+from gauntlet.harness.run import prepare
 from gauntlet.workloads.registry import MIXED, find, taken, workloads
 
 HELP_OF_3_7 = """
@@ -43,10 +46,19 @@ def test_a_seed_draws_the_same_run_each_time_and_another_seed_another() -> None:
 
 
 def test_no_workload_waits_long_for_its_turn() -> None:
-    plans = [drawn(seed, "reference", {"faults": "none"}, []) for seed in range(1000, 1064)]
+    plans = [drawn(seed, "reference", {"faults": "none"}, []) for seed in range(1000, 1066)]
     assert {plan.workload for plan in plans} == {*workloads(), MIXED}
     for plan in plans:
         assert {*taken(plan.workload, plan.clients, plan.seed)} == {*find(plan.workload)}
+
+
+def test_every_severe_fault_really_comes_within_twelve_seeds() -> None:
+    for first in (0, 12, 6000):
+        plans = [drawn(seed, "reference", {}, []) for seed in range(first, first + 12)]
+        targets, schedules = zip(*(prepare(plan, Path()) for plan in plans), strict=True)
+        coming = {each.fault.name() for schedule in schedules for each in schedule.faults}
+        assert coming >= {name for name in SEVERE if known_faults()[name].needs in targets[0].capabilities}
+        assert sum(plan.faults == "none" for plan in plans) == 5
 
 
 def test_what_was_asked_for_is_not_drawn() -> None:

@@ -88,6 +88,11 @@ class FaultContext:
     down: set[str] = field(default_factory=set)
     """Members that a fault of processes holds now."""
 
+    def need_all_members(self) -> None:
+        """Raises `Refused` while a fault holds any."""
+        if self.down:
+            raise Refused(f"{', '.join(sorted(self.down))} is held by another fault")
+
 
 class Fault(ABC):
     """One fault of one run. `id` is unique in the run and names its toxics."""

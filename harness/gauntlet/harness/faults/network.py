@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from abc import abstractmethod
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from random import Random
 from typing import Any
 
@@ -16,9 +17,9 @@ from gauntlet.harness.faults.fault import (
     Fault,
     FaultContext,
     Params,
-    Refused,
     some_of,
 )
+from gauntlet.harness.faults.process import wake
 from gauntlet.harness.targets.base import NETWORK, PEER_NETWORK
 from gauntlet.harness.targets.links import HELD_MS, PEER, SWALLOW_DOWN, SWALLOW_UP, Link, Toxic
 from gauntlet.harness.tasks import ended
@@ -28,6 +29,8 @@ PROBED = 2  # links that are asked something, before and after
 MEASURED = 0.5  # seconds for which traffic is counted before it is limited
 BASELINE = 2.0  # seconds for an answer when nothing is in its way
 PATIENCE = 0.8  # seconds until it counts as stalled, when something is
+ELECTED = 6.0  # seconds until members have another leader, at the most
+TWO_LEADERS = 1.0  # seconds that the old one stays cut off then, at the least
 LEAST_DELAY = 1.0  # ms: who is delayed by less feels nothing
 Probe = dict[str, Any]
 Effect = tuple[Link, Sequence[Toxic] | None]  # None switches the link off
@@ -196,6 +199,7 @@ class Isolate(LinkFault):
     """Members are cut off from all others; their clients still reach them."""
 
     whom = "one one minority majority"
+    seconds = (1.0, 5.0)  # mostly longer than an election; `flap` is for what is shorter
 
     def effects(self) -> Iterable[Effect]:
         return [(link, None) for link in self.around(self.members)]
@@ -465,8 +469,7 @@ class StaleCandidate(LinkFault):
 
     async def start(self) -> None:
         await Fault.start(self)
-        if self.context.down:
-            raise Refused(f"{', '.join(sorted(self.context.down))} is held by another fault")
+        self.context.need_all_members()
         _, stale, *others = self.members
         await self.target.links.block(self._lag, self.around([stale]))
         await asyncio.sleep(self.params["lag_seconds"])
@@ -500,6 +503,56 @@ class StaleCandidate(LinkFault):
     def words(self) -> str:
         leader, stale, *_ = self.members
         return f"{leader} isolated as {stale} comes back"
+
+
+class StaleLeader(LinkFault):
+    """The leader stands still until another leads, and wakes up cut off from the others.
+
+    It has not seen the time pass, so two members believe that they lead, and clients reach both. It took
+    effect when another was elected meanwhile.
+    """
+
+    least_members = 3
+    seconds = (3.0, 5.0)
+    takes_down = True
+    _holding = False
+    _successor: str | None = None
+
+    @classmethod
+    def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
+        return {"members": [LEADER]}
+
+    async def start(self) -> None:
+        await Fault.start(self)
+        self.context.need_all_members()
+        (name,) = self.members
+        self._holding = True
+        self.context.down.add(name)
+        await self.begin()
+        await self.target.members[name].pause()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(ELECTED):
+                while (leader := self.context.leader()) in (None, name):  # noqa: ASYNC110 - one has to ask
+                    await asyncio.sleep(0.1)
+                self._successor = leader
+        await wake(self.target.members[name])
+        await asyncio.sleep(TWO_LEADERS)
+
+    def effects(self) -> Iterable[Effect]:
+        return [(link, None) for link in self.around(self.members)]
+
+    async def took_effect(self) -> bool:
+        self.proof = [f"{self._successor or 'nobody'} was elected while it stood still"]
+        return self._successor is not None
+
+    async def heal(self) -> None:
+        await super().heal()
+        if self._holding:
+            await wake(self.target.members[self.members[0]])
+            self.context.down.difference_update(self.members)
+
+    def words(self) -> str:
+        return f"{self.who} deposed without its knowledge"
 
 
 class ClientCut(OfClients):

@@ -73,6 +73,14 @@ async def until_it_serves(member: Member, seconds: float = SERVES_SECONDS) -> No
                 await asyncio.sleep(0.1)
 
 
+async def wake(member: Member) -> None:
+    """If it is paused."""
+    if member.paused and member.pid is None:
+        raise TargetError(f"{member.name} died while it was paused")
+    if member.paused:
+        await member.resume()
+
+
 class Kill(ProcessFault):
     """Members are killed (SIGKILL) and started again on their data, in any order."""
 
@@ -103,11 +111,7 @@ class Pause(ProcessFault):
         await self.target.members[name].pause()
 
     async def bring_back(self, name: str) -> None:
-        member = self.target.members[name]
-        if member.paused and member.pid is None:
-            raise TargetError(f"{name} died while it was paused")
-        if member.paused:
-            await member.resume()
+        await wake(self.target.members[name])
 
     async def took_effect(self) -> bool:
         states = self.states()

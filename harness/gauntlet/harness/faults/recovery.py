@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused
-from gauntlet.harness.targets.base import PEER_NETWORK, Member, TargetError
+from gauntlet.harness.faults.process import wake
+from gauntlet.harness.targets.base import PEER_NETWORK, Member
 from gauntlet.harness.targets.links import PEER
 from gauntlet.harness.tasks import ended
 
@@ -60,8 +61,7 @@ class SnapshotRecovery(Fault):
 
     async def start(self) -> None:
         await super().start()
-        if self.context.down:
-            raise Refused(f"{', '.join(sorted(self.context.down))} is held by another fault")
+        self.context.need_all_members()
         member = self._member
         held = member.log_entries
         if held is None or held > MOST_ENTRIES:
@@ -116,11 +116,8 @@ class SnapshotRecovery(Fault):
             return
         member = self._member
         await self.target.links.release(self.id)
-        if member.paused and member.pid is None:
-            raise TargetError(f"{member.name} died while it was paused")
-        if member.paused:
-            await member.resume()
-        elif member.pid is None:
+        await wake(member)
+        if member.pid is None:
             await member.restart()
         self._away = False
 

@@ -17,10 +17,10 @@ from pathlib import Path
 from random import Random
 from typing import Any, Final
 
-from gauntlet.harness.faults import known_faults
+from gauntlet.harness.faults import known_faults, make_plan, parse_faults
 from gauntlet.harness.faults.recovery import SnapshotRecovery
 from gauntlet.harness.plan import SIMULATED, Plan
-from gauntlet.harness.targets import TargetOptions, create_target
+from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.base import FAILPOINTS
 from gauntlet.harness.targets.programs import MODULE
 from gauntlet.harness.tools.find import find_etcd
@@ -31,10 +31,12 @@ GROUPS: Final = ("all", "all", "peer,process", "machine", "power,kill", "power")
 
 SIZES: Final = (1, 1, 1, 3, 3, 3, 3, 3, 3, 5)  # of clusters; some faults need five members
 # How often a workload comes, where not once: these reach most of the API, or what no other does.
-CARDS: Final = {"api": 8, MIXED: 6, "auth": 3, "membership": 2}
+CARDS: Final = {"api": 8, MIXED: 6, "auth": 3, "membership": 2, "lease": 2}
 
 # These change who leads, or what a member knows, where most others make it slow. Runs with faults have one.
-SEVERE: Final = ("kill", "power", "pause", "stalled-disk", "isolate", "stale-candidate")
+SEVERE: Final = ("kill", "power", "pause", "stalled-disk", "isolate", "stale-candidate", "stale-leader")
+CALM: Final = 5  # runs without faults, for each round of those
+DURATIONS: Final = (10.0, 15.0, 20.0, 25.0)  # of runs with faults
 
 # Each line is one thing to change, with the ways to do it. A flag that is still experimental in some version
 # has another name there.
@@ -83,13 +85,17 @@ def drawn(seed: int, target: str, given: Mapping[str, Any], settings: Sequence[S
     if target == SIMULATED.target:
         return with_seed(replace(SIMULATED, **given), seed)
     random = Random(f"{seed}:hunt")
-    nodes = given.get("nodes", random.choice(SIZES))
-    workload = given.get("workload") or _dealt(seed)
-    faults = _faults(random, target, nodes, given.get("failpoints", False))
+    workload = given.get("workload") or _dealt(seed, "workloads", _workloads())
+    severe = _dealt(seed, "faults", (*SEVERE, *[""] * CALM))
+    least = known_faults()[severe].least_members if severe else 1
+    nodes = given.get("nodes", random.choice([size for size in SIZES if size >= least]))
+    options = TargetOptions(Path(), nodes=nodes, failpoints=given.get("failpoints", False))
+    there = create_target(target, options)
+    faults = given.get("faults") or _faults(random, there, severe)
     chosen: dict[str, Any] = {
         "workload": workload,
         "faults": faults,
-        "duration": random.choice((4.0, 6.0, 10.0) if faults == "none" else (10.0, 15.0)),
+        "duration": _duration(random, there, faults, seed),
         "rate": random.choice((100.0, 300.0, 1000.0)),
         "clients": random.choice(_crowds(workload)),
         "keys": random.choice((2, 4, 8, 20)),
@@ -103,36 +109,51 @@ def drawn(seed: int, target: str, given: Mapping[str, Any], settings: Sequence[S
 
 
 def _crowds(workload: str) -> tuple[int, ...]:
-    """Numbers of clients: in a mixed run every kind has one or two."""
+    """Numbers of clients: in a mixed run every kind has one, or more often two, who can meet."""
     kinds = len(find(MIXED))
-    return (kinds, 2 * kinds) if workload == MIXED else (3, 6, 12)
+    return (kinds, 2 * kinds, 2 * kinds) if workload == MIXED else (3, 6, 12)
 
 
-def _dealt(seed: int) -> str:
-    """Like cards, seed after seed: no workload waits long for its turn."""
-    deck = [
-        name for each in (MIXED, *(each.name() for each in BUILT_IN)) for name in [each] * CARDS.get(each, 1)
-    ]
+def _workloads() -> list[str]:
+    names = (MIXED, *(each.name() for each in BUILT_IN))
+    return [name for each in names for name in [each] * CARDS.get(each, 1)]
+
+
+def _dealt(seed: int, what: str, deck: Sequence[str]) -> str:
+    """Like cards, seed after seed: none waits long for its turn."""
     deal, card = divmod(seed, len(deck))
-    return Random(f"{deal}:workloads").sample(deck, len(deck))[card]
+    return Random(f"{deal}:{what}").sample(deck, len(deck))[card]
 
 
-def _faults(random: Random, target: str, nodes: int, failpoints: bool) -> str:
-    """None, or a few kinds of those that the target can do."""
-    there = create_target(target, TargetOptions(Path(), nodes=nodes, failpoints=failpoints))
+def _faults(random: Random, there: Target, severe: str) -> str:
+    """The severe one and a few others, of those that the target can do."""
     possible = [
         name
         for name, kind in known_faults().items()
         if kind.refusal(there.capabilities, there.member_names) is None
     ]
-    chosen = random.sample(possible, min(random.choice((0, 0, 1, 2, 4)), len(possible)))
-    if chosen and (severe := [name for name in possible if name in SEVERE]):
-        chosen = [*dict.fromkeys((*chosen, random.choice(severe)))]
+    chosen = [severe] if severe in possible else []
+    if severe:
+        others = max(random.choice((0, 1, 2, 4)), 1 - len(chosen))
+        chosen = [*dict.fromkeys((*random.sample(possible, min(others, len(possible))), *chosen))]
     if chosen and random.random() < 0.5:  # members that come back by a snapshot meet more bugs than others
         chosen = [*dict.fromkeys((*(name for name in possible if name == SnapshotRecovery.name()), *chosen))]
     if armed := [name for name in possible if known_faults()[name].needs == FAILPOINTS]:
         chosen = [*dict.fromkeys((random.choice(armed), *chosen))]
     return ",".join(chosen) or "none"
+
+
+def _duration(random: Random, there: Target, faults: str, seed: int) -> float:
+    """Long enough for the severe faults to come."""
+    if faults == "none":
+        return random.choice((4.0, 6.0, 10.0))
+    kinds = parse_faults(faults)
+    for seconds in DURATIONS[random.randrange(2) :]:
+        plan = make_plan(kinds, there.member_names, str(seed), seconds, there.capabilities)
+        missing = {*kinds} - {each.fault for each in plan.faults}
+        if not any(kind.name() in SEVERE and kind.name() not in plan.refused for kind in missing):
+            break
+    return seconds
 
 
 def _flags(random: Random, settings: Sequence[Sequence[str]]) -> tuple[str, ...]:
