@@ -29,6 +29,7 @@ PROBED = 2  # links that are asked something, before and after
 MEASURED = 0.5  # seconds for which traffic is counted before it is limited
 BASELINE = 2.0  # seconds for an answer when nothing is in its way
 PATIENCE = 0.8  # seconds until it counts as stalled, when something is
+SILENT = 0.1  # seconds for which answers are lost before a connection breaks
 ELECTED = 6.0  # seconds until members have another leader, at the most
 TWO_LEADERS = 1.0  # seconds that the old one stays cut off then, at the least
 LEAST_DELAY = 1.0  # ms: who is delayed by less feels nothing
@@ -422,6 +423,46 @@ class Flap(Repeated):
 
     def words(self) -> str:
         return f"links of {self.who} up and down"
+
+
+class Firewall(Repeated):
+    """Nobody can dial one member; the connections that it dials fall silent and break, again and again.
+
+    Receivers dial the streams, so it has none to send on, and takes etcd's other way: a request for each
+    message. Of one that loses its answer, it cannot know whether it arrived.
+    """
+
+    seconds = (1.5, 4.0)
+
+    @classmethod
+    def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
+        """More often a follower, which has its clients' writes to pass on."""
+        return {**super().draw(random, members), "members": [random.choice(members)]}
+
+    def effects(self) -> Iterable[Effect]:
+        return [(link, None) for link in self.around(self.members) if link.target in self.members]
+
+    async def apply(self) -> None:
+        await LinkFault.apply(self)
+        await super().apply()
+
+    async def once(self) -> None:
+        """Connections that have lost something are closed when that ends."""
+        outward = [link for link in self.around(self.members) if link.dialer in self.members]
+        await self.target.links.poison(self._silence, outward, [SWALLOW_DOWN])
+        await asyncio.sleep(SILENT)
+        await self.target.links.release(self._silence)
+
+    async def heal(self) -> None:
+        await super().heal()
+        await self.target.links.release(self._silence)
+
+    @property
+    def _silence(self) -> str:
+        return f"{self.id}-silence"
+
+    def words(self) -> str:
+        return f"{self.who} behind a firewall"
 
 
 class Late(LinkFault):

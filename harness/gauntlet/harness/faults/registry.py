@@ -15,7 +15,7 @@ GROUP = "gauntlet.faults"  # of entry points
 BUILT_IN: tuple[type[Fault], ...] = (
     *(network.Cut, network.Mute, network.Isolate, network.Split, network.Ring, network.Bridge),
     *(network.Latency, network.Bandwidth, network.Slice, network.Reset, network.Flap, network.Late),
-    *(network.StaleCandidate, network.StaleLeader),
+    *(network.Firewall, network.StaleCandidate, network.StaleLeader),
     *(network.ClientCut, network.ClientMute, network.ClientLatency, network.ClientBandwidth),
     *(network.ClientSlice, network.ClientReset, network.ClientFlap),
     *(process.Kill, process.Pause, process.Restart, process.Upgrade, process.Downgrade, alarm.NoSpace),
