@@ -402,12 +402,12 @@ class _Clients:
         """From now on every client is root until it logs in as somebody else."""
         if self._user is not None:  # it is on, and who we are is somebody else's business
             return
-        first = self._open[0][0]
+        call = partial(self._open[0][0].call, timeout=CONNECT_SECONDS)  # a password can take seconds
         try:
-            await first.call("Auth/UserAdd", pb.AuthUserAddRequest(name=ROOT, password=ROOT))
-            await first.call("Auth/RoleAdd", pb.AuthRoleAddRequest(name=ROOT))
-            await first.call("Auth/UserGrantRole", pb.AuthUserGrantRoleRequest(user=ROOT, role=ROOT))
-            await first.call("Auth/AuthEnable", pb.AuthEnableRequest())
+            await call("Auth/UserAdd", pb.AuthUserAddRequest(name=ROOT, password=ROOT))
+            await call("Auth/RoleAdd", pb.AuthRoleAddRequest(name=ROOT))
+            await call("Auth/UserGrantRole", pb.AuthUserGrantRoleRequest(user=ROOT, role=ROOT))
+            await call("Auth/AuthEnable", pb.AuthEnableRequest())
         except RpcError as error:
             if error.code is Code.UNIMPLEMENTED:
                 raise NotPossible(f"this store does not offer authentication: {error.message}") from error

@@ -34,7 +34,7 @@ from gauntlet.harness.plan import SIMULATED, NotPossible, Plan, PlanError
 from gauntlet.harness.play import Play
 from gauntlet.harness.report import write_report
 from gauntlet.harness.rundir import COMPLETE, FAILED, INTERRUPTED, RUNNING, RUNS, RunDirectory
-from gauntlet.harness.target_spec import without_proxy
+from gauntlet.harness.target_spec import takes_flags, without_proxy
 from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.data import remove_data
 from gauntlet.harness.versions import versions
@@ -157,9 +157,7 @@ def planned_faults(plan: Plan, target: Target) -> FaultPlan:
 
 def target_options(plan: Plan, members: Path, observer: Observer | None = None) -> TargetOptions:
     kinds = taken(plan.workload, plan.clients, plan.seed)
-    wanted = (
-        () if without_proxy(plan.target).startswith("command:") else dict.fromkeys(kinds)
-    )  # that takes no flags of etcd's
+    wanted = dict.fromkeys(kinds) if takes_flags(plan.target) else ()
     flags = [flag for kind in wanted for flag in kind.flags(Swarm(plan.seed))]
     env: dict[str, str] = {}
     member_flags: dict[str, tuple[str, ...]] = {}

@@ -350,3 +350,11 @@ def test_work_that_is_done_wins() -> None:
         return 7
 
     assert asyncio.run(Stop().unless(seven())) == 7
+
+
+@pytest.mark.parametrize(("command", "given"), [("x {flags}", True), ("x --port {port}", False)])
+def test_a_command_gets_the_workloads_flags_if_it_takes_those_of_etcd(
+    command: str, given: bool, tmp_path: Path
+) -> None:
+    options = target_options(Plan(target=f"command:{command}", workload="auth"), tmp_path)
+    assert ("--bcrypt-cost=4" in options.flags) == given

@@ -28,7 +28,7 @@ from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.conformance.case import Needs, Version, parse_version
 from gauntlet.harness.conformance.talk import Place
 from gauntlet.harness.plan import SIMULATED
-from gauntlet.harness.target_spec import without_proxy
+from gauntlet.harness.target_spec import takes_flags, without_proxy
 from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.base import MemberDied, TargetError, TargetSpecError
 from gauntlet.harness.targets.programs import REFERENCE
@@ -55,7 +55,7 @@ class Arena:
         self._directory = directory
         self._toxiproxy = toxiproxy
         self.whole = True  # of all of etcd's API
-        self._takes_flags = not without_proxy(spec).startswith("command:") or "{flags}" in spec
+        self._takes_flags = takes_flags(spec)
         self._token: str | None = None
         self._pages: bool | None = None
         self._clusters: dict[Needs, Target] = {}
