@@ -119,6 +119,8 @@ class Requests:
             self._choose(message, oneof, depth)
         if message.DESCRIPTOR.name == "PutRequest" and self.random.random() < 0.95:
             self._be_accepted(message)
+        if getattr(message, "hashedPassword", "") and self.random.random() < 0.8:
+            message.ClearField("password")  # or nobody looks at the hash
 
     def _takes_up(self, each: FieldDescriptor) -> bool:
         return self._topic is not None and topic_of(each) == self._topic
@@ -146,7 +148,7 @@ class Requests:
             return self.swarm.share(name, (0.0, 0.0, 0.05, 0.3))
         if each.name == "success":
             return self.swarm.share(name, (0.5, 0.9, 1.0))
-        if each.name in ("peerURLs", "password"):
+        if each.name == "peerURLs":
             return self.swarm.share(name, (0.5, 1.0, 1.0))
         return MOSTLY.get(name, MOSTLY.get(each.name, self.swarm.share(name)))
 
@@ -426,7 +428,7 @@ def topics_in(message: Descriptor) -> frozenset[str]:
 
 MOSTLY: Final = {
     **dict.fromkeys(("key", "TTL", "name", "role", "user", "targetID", "CompactionRequest.revision"), 1.0),
-    **dict.fromkeys(("value", "ID", "leader", "action", "alarm"), 0.9),
+    **dict.fromkeys(("value", "ID", "password", "leader", "action", "alarm"), 0.9),
     "RangeRequest.range_end": 0.7,
     "MemberAddRequest.isLearner": 1.0,  # a voter that nobody starts takes a small cluster its quorum
 }

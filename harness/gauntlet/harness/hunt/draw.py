@@ -30,8 +30,11 @@ from gauntlet.workloads.registry import BUILT_IN, MIXED, find
 GROUPS: Final = ("all", "all", "peer,process", "machine", "power,kill", "power")
 
 SIZES: Final = (1, 1, 1, 3, 3, 3, 3, 3, 3, 5)  # of clusters; some faults need five members
-# How often a workload comes, where not once: these reach most of the API, or what no other does.
-CARDS: Final = {"api": 8, MIXED: 6, "auth": 3, "membership": 2, "lease": 2}
+# How often each workload comes. Those that come more than once reach most of the API, or what no other does.
+CARDS: Final = {
+    **{each.name(): 1 for each in BUILT_IN},
+    **{"api": 8, MIXED: 6, "auth": 3, "membership": 2, "lease": 2},
+}
 
 # These change who leads, or what a member knows, where most others make it slow. Runs with faults have one.
 SEVERE: Final = ("kill", "power", "pause", "stalled-disk", "isolate", "stale-candidate", "stale-leader")
@@ -85,8 +88,8 @@ def drawn(seed: int, target: str, given: Mapping[str, Any], settings: Sequence[S
     if target == SIMULATED.target:
         return with_seed(replace(SIMULATED, **given), seed)
     random = Random(f"{seed}:hunt")
-    workload = given.get("workload") or _dealt(seed, "workloads", _workloads())
-    severe = _dealt(seed, "faults", (*SEVERE, *[""] * CALM))
+    workload = given.get("workload") or _dealt(seed, "workloads", CARDS)
+    severe = _dealt(seed, "faults", {**dict.fromkeys(SEVERE, 1), "": CALM})
     least = known_faults()[severe].least_members if severe else 1
     nodes = given.get("nodes", random.choice([size for size in SIZES if size >= least]))
     options = TargetOptions(Path(), nodes=nodes, failpoints=given.get("failpoints", False))
@@ -114,15 +117,15 @@ def _crowds(workload: str) -> tuple[int, ...]:
     return (kinds, 2 * kinds, 2 * kinds) if workload == MIXED else (3, 6, 12)
 
 
-def _workloads() -> list[str]:
-    names = (MIXED, *(each.name() for each in BUILT_IN))
-    return [name for each in names for name in [each] * CARDS.get(each, 1)]
-
-
-def _dealt(seed: int, what: str, deck: Sequence[str]) -> str:
-    """Like cards, seed after seed: none waits long for its turn."""
-    deal, card = divmod(seed, len(deck))
-    return Random(f"{deal}:{what}").sample(deck, len(deck))[card]
+def _dealt(seed: int, what: str, cards: Mapping[str, int]) -> str:
+    """Like cards, seed after seed: none waits long for its turn. Those of one name lie evenly apart."""
+    deal, card = divmod(seed, sum(cards.values()))
+    random = Random(f"{deal}:{what}")
+    first = {name: random.random() for name in cards}
+    deck = sorted(
+        ((first[name] + each) / times, name) for name, times in cards.items() for each in range(times)
+    )
+    return deck[card][1]
 
 
 def _faults(random: Random, there: Target, severe: str) -> str:
