@@ -30,11 +30,9 @@ from gauntlet.workloads.registry import BUILT_IN, MIXED, find
 GROUPS: Final = ("all", "all", "peer,process", "machine", "power,kill", "power")
 
 SIZES: Final = (1, 1, 1, 3, 3, 3, 3, 3, 3, 5)  # of clusters; some faults need five members
-# How often each workload comes. Those that come more than once reach most of the API, or what no other does.
-CARDS: Final = {
-    **{each.name(): 1 for each in BUILT_IN},
-    **{"api": 8, MIXED: 6, "auth": 3, "membership": 2, "lease": 2},
-}
+# How often a workload comes, where not once: these reach most of the API, or what no other does.
+MORE_CARDS: Final = {"api": 8, MIXED: 6, "auth": 3, "membership": 2, "lease": 2}
+CARDS: Final = {each.name(): 1 for each in BUILT_IN} | MORE_CARDS
 
 # These change who leads, or what a member knows, where most others make it slow. Runs with faults have one.
 SEVERE: Final = ("kill", "power", "pause", "stalled-disk", "isolate", "stale-candidate", "stale-leader")
