@@ -324,6 +324,18 @@ def test_a_slow_clock_that_is_put_right_takes_its_lag_from_what_it_has_renewed(
     assert judged([grant(3.8), left(4.2, 3)], faults=[clock]).details["labels"] == labels
 
 
+@pytest.mark.parametrize(
+    ("paused", "gone_at", "labels"),
+    [("m1", 7, ["lease renewed in vain after a pause"]), ("m2", 7, ["lease ended early"]), ("m1", 10, [])],
+)
+def test_a_renewal_by_a_member_that_stood_still_is_told_apart(
+    paused: str, gone_at: int, labels: list[str]
+) -> None:
+    pause = {"name": "stale-leader", "targets": [paused], "start_ns": SECOND, "end_ns": 5 * SECOND}
+    lines = [grant(0), keep(4.5), revoke(gone_at, error=GONE)]
+    assert list(judged(lines, faults=[pause]).details["labels"]) == labels
+
+
 def test_a_change_of_members_is_named_where_a_lease_lives_too_long() -> None:
     update = call("Cluster/MemberUpdate", 3, {"ID": 1}, answer(0))
     too_long = "TTL too long"

@@ -316,7 +316,13 @@ KNOWN_BUGS: Final = (
         "a leader that stood still revokes leases that its successor has renewed",
         {"3.4": (0, 30), "3.5": (0, 12)},
         _label("lease ended early", "key gone before its lease"),
-        faults=("stalled-disk", "pause"),
+        faults=("stalled-disk", "pause", "stale-leader"),
+    ),
+    KnownBug(
+        "renewed by a deposed leader",
+        "a leader that stood still renews leases until it learns of its successor, who ends them sooner",
+        {"3.4": (0, None), **NEWEST},
+        _label("lease renewed in vain after a pause"),
     ),
     KnownBug(
         "etcd#22140",

@@ -2,8 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
+from contextlib import suppress
+
+from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.workloads.workload import Workload, step, together
+from gauntlet.workloads.client import Client
+from gauntlet.workloads.workload import Workload, beside, step, together
+
+RENEWED_EVERY = 0.5  # seconds
 
 
 class Lease(Workload):
@@ -13,6 +20,18 @@ class Lease(Workload):
 
     async def begin(self) -> None:
         self.held: list[int] = self.place.shared.setdefault("leases", [])
+        self.sessions: dict[int, int] = self.place.shared.setdefault("sessions", {})  # by client
+
+    @beside
+    async def keep_a_session(self, etcd: Client) -> None:
+        """One lease with a key, renewed at one member for as long as it lives: it outlasts leaders."""
+        lease = self.sessions[self.place.number] = await etcd.grant(self.pick(3, 10))
+        await etcd.put(f"{self.prefix}/session/{self.place.number}", self.fresh(), lease=lease)
+        while True:
+            await asyncio.sleep(RENEWED_EVERY)
+            with suppress(RpcError, TimeoutError):
+                if not await etcd.renew(lease):
+                    return
 
     @step(2)
     async def grant(self) -> None:
@@ -67,7 +86,8 @@ class Lease(Workload):
 
     @step(2)
     async def ask(self) -> None:
-        await self.etcd.time_to_live(self.pick(*self.held), keys=self.often("keys"))
+        lease = self.pick(*self.held, *self.sessions.values())
+        await self.etcd.time_to_live(lease, keys=self.often("keys"))
 
     @step(0.5)
     async def leave(self) -> None:

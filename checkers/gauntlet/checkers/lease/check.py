@@ -72,7 +72,7 @@ def timelines(
     bounds = replace(bounds, leaps=tuple(_leap(each) for each in faults if each.get("name") == "clock"))
     changes = [{"start_ns": at - bounds.noticed, "end_ns": at} for at in leader_changes or ()]
     windows = Windows([*faults, *changes])
-    evidence = gather(operations, windows, bounds)
+    evidence = gather(operations, windows, bounds, _asleep(faults))
     members = Windows(
         [
             {"start_ns": each.call_time_ns, "end_ns": each.return_time_ns or each.call_time_ns}
@@ -87,9 +87,15 @@ def timelines(
     return evidence, lines
 
 
+def _asleep(faults: Sequence[Mapping[str, Any]]) -> dict[str, Windows]:
+    pauses = [each for each in faults if each.get("name") in ("pause", "stale-leader")]
+    members = {member for each in pauses for member in each.get("targets", ())}
+    return {name: Windows([each for each in pauses if name in each.get("targets", ())]) for name in members}
+
+
 def _leap(clock: Mapping[str, Any]) -> tuple[int, int, int]:
     start, end = clock["start_ns"], clock["end_ns"]
-    return start, end, int((1 - clock["params"]["rate"]) * (end - start))
+    return start, end, int(max(0, 1 - clock["params"]["rate"]) * (end - start))
 
 
 def check_leases(run: Run) -> CheckResult:

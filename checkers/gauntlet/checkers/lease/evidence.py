@@ -10,7 +10,7 @@ went through the log or a quorum; keep-alives and time-to-live answers count whe
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, cast
 
@@ -58,7 +58,8 @@ class Observation:
 
 @dataclass(slots=True)
 class Renewal:
-    """A grant or keep-alive: the TTL (seconds) counts from a moment between `call` and `back`."""
+    """A grant or keep-alive: the TTL (seconds) counts from a moment between `call` and `back`. `overslept`:
+    it was answered by a member that had stood still, and may have been deposed; then it is not `sure`."""
 
     operation: Operation
     call: int
@@ -66,6 +67,7 @@ class Renewal:
     ttl: int | None  # None: not known
     sure: bool
     is_grant: bool
+    overslept: bool = False
 
 
 @dataclass(slots=True)
@@ -122,8 +124,10 @@ def back_of(operation: Operation, bounds: Bounds) -> int:
     return NEVER if returned is None else returned + bounds.linger
 
 
-def gather(operations: Sequence[Operation], windows: Windows, bounds: Bounds) -> Evidence:
-    """`operations`: of a run's history."""
+def gather(
+    operations: Sequence[Operation], windows: Windows, bounds: Bounds, asleep: Mapping[str, Windows]
+) -> Evidence:
+    """`operations`: of a run's history. `asleep`: when each member was made to stand still."""
     evidence = Evidence()
     for operation in operations:
         if isinstance(operation.call, c.Other):
@@ -132,7 +136,7 @@ def gather(operations: Sequence[Operation], windows: Windows, bounds: Bounds) ->
             if isinstance(operation.call, c.REQUESTS):
                 _key_calls(operation, evidence, bounds)
             else:
-                _lease_call(operation, evidence, windows, bounds)
+                _lease_call(operation, evidence, windows, bounds, asleep)
     return evidence
 
 
@@ -157,7 +161,9 @@ def _session(operation: Operation, evidence: Evidence, bounds: Bounds) -> None:
             lease.keys.add(c.data(request.get("name", "")) + b"/%x" % number)
 
 
-def _lease_call(operation: Operation, evidence: Evidence, windows: Windows, bounds: Bounds) -> None:
+def _lease_call(
+    operation: Operation, evidence: Evidence, windows: Windows, bounds: Bounds, asleep: Mapping[str, Windows]
+) -> None:
     call: Any = operation.call
     answer: Any = operation.response if operation.is_ok else None
     begin, back = operation.call_time_ns, back_of(operation, bounds)
@@ -176,7 +182,9 @@ def _lease_call(operation: Operation, evidence: Evidence, windows: Windows, boun
             if answer is None:
                 lease.renewals.append(Renewal(operation, begin, back, None, False, False))
             elif isinstance(answer, c.KeepAliveAnswer) and answer.ttl > 0:
-                lease.renewals.append(Renewal(operation, begin, back, answer.ttl, True, False))
+                slept = asleep.get(str(operation.tags.get("member")))
+                late = slept is not None and slept.touches(begin, back)
+                lease.renewals.append(Renewal(operation, begin, back, answer.ttl, not late, False, late))
                 lease.alive.append(Observation(operation, begin, back, not near))
             else:
                 lease.gone.append(Observation(operation, begin, back, not near))

@@ -193,6 +193,7 @@ def judge_lease(line: Timeline, tally: Tally) -> None:
     tally.saw("lives", sum(1 for each in lease.alive if line.certainly_alive(each.call, each.back)))
     for alive in lease.alive:
         _ends(line, alive, tally)
+    _overslept(line, tally)
     _final(line, lease.alive, tally)
     tally.saw("final", sum(each.firm for each in lease.gone))
     _unique(line, tally)
@@ -217,13 +218,28 @@ def _lives(line: Timeline, observations: Iterable[Observation], tally: Tally) ->
     wrong = []
     for gone, renewal in _renewed(line, observations):
         if gone.back < line.earliest_end(renewal):
-            text = (
-                f"Lease {line.lease.id:x} was gone by {words(gone.operation)}, although "
-                f"{words(renewal.operation)} gave it {renewal.ttl} s and nobody revoked it."
-            )
-            tally.accuse("lives", "lease ended early", text, renewal.operation, gone.operation)
+            _too_early(line, renewal, gone, "lease ended early", tally)
             wrong.append(gone)
     return wrong
+
+
+def _overslept(line: Timeline, tally: Tally) -> None:
+    """Rule 1 for what a leader promised that did not know of its successor. That is a mistake of its own, and
+    no other rule builds on such a renewal."""
+    for renewal in (each for each in line.lease.renewals if each.overslept):
+        for gone in line.lease.gone:
+            early = gone.firm and renewal.back <= gone.call and gone.back < line.earliest_end(renewal)
+            if early and not line.may_be_revoked(renewal.call, gone.back):
+                _too_early(line, renewal, gone, "lease renewed in vain after a pause", tally)
+                return
+
+
+def _too_early(line: Timeline, renewal: Renewal, gone: Observation, label: str, tally: Tally) -> None:
+    text = (
+        f"Lease {line.lease.id:x} was gone by {words(gone.operation)}, although "
+        f"{words(renewal.operation)} gave it {renewal.ttl} s and nobody revoked it."
+    )
+    tally.accuse("lives", label, text, renewal.operation, gone.operation)
 
 
 def _ends(line: Timeline, alive: Observation, tally: Tally) -> None:
