@@ -94,3 +94,11 @@ def test_a_served_administrator_does_not_make_up_for_the_workload(
     run = run_of(*puts, *(call("Maintenance/Status", at, {}, answer(2), client=2) for at in range(20)))
     run.notes[LOAD] = Load("register", clients, answered=True)
     assert by_name("stats")(run).verdict is verdict
+
+
+@pytest.mark.parametrize(("probes", "verdict"), [({2}, Verdict.VALID), (set(), Verdict.UNKNOWN)])
+def test_calls_that_probes_give_up_do_not_count(probes: set[int], verdict: Verdict) -> None:
+    given_up = [call("KV/Put", at, {"key": "b"}, None, client=2) for at in range(5)]
+    run = run_of(call("KV/Put", 0, {"key": "a"}, answer(2), client=1), *given_up)
+    run.notes[LOAD] = Load("register", {1}, answered=True, probes=probes)
+    assert by_name("stats")(run).verdict is verdict

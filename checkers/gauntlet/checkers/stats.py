@@ -35,6 +35,7 @@ class Load(NamedTuple):
     name: str
     clients: Collection[Hashable]
     answered: bool  # any of its calls or streams
+    probes: Collection[Hashable] = ()  # clients that give calls up at once: that says nothing of the service
 
 
 class Windows:
@@ -130,7 +131,9 @@ def check_stats(run: Run) -> CheckResult:
     counts: dict[str, dict[Outcome, int]] = defaultdict(lambda: dict.fromkeys(Outcome, 0))
     latencies: dict[str, list[int]] = defaultdict(list)
     errors: dict[str, int] = {}
-    for operation in run.history:
+    probes = run.notes[LOAD].probes if LOAD in run.notes else ()
+    history = [each for each in run.history if each.client not in probes]
+    for operation in history:
         end = operation.return_time_ns if operation.return_time_ns is not None else operation.call_time_ns
         (inside if windows.touches(operation.call_time_ns, end) else outside).append(operation)
         name = _name(operation)
@@ -145,13 +148,13 @@ def check_stats(run: Run) -> CheckResult:
     seen = run.notes.get(SEEN, frozenset())
     clear["seen"] = sum(operation.id in seen for operation in outside)
     details = {
-        "operations": len(run.history),
+        "operations": len(history),
         "counts": {
             name: {outcome.value: count for outcome, count in by_outcome.items()}
             for name, by_outcome in sorted(counts.items())
         },
         "latency_ms": {name: quantiles(values) for name, values in sorted(latencies.items())},
-        "service": _service(run.history),
+        "service": _service(history),
         "elections": max(0, len(run.leader_changes) - 1) if run.leader_changes is not None else None,
         "outside_faults": clear,
         "inside_faults": faulty,

@@ -84,7 +84,8 @@ def judge(directory: RunDirectory, tell: Tell = quietly, strict: bool | None = N
     with gc_paused():  # the history is millions of objects, and no garbage
         run = read_run(directory, strict)
         if load := members.get("workload"):
-            run.notes[LOAD] = Load(plan.workload, frozenset(load["clients"]), load["answered"])
+            clients, probes = frozenset(load["clients"]), frozenset(load.get("probes", ()))
+            run.notes[LOAD] = Load(plan.workload, clients, load["answered"], probes)
         found = _check_history(run, directory, (*asked, *Maintenance.checks), tell)
         known = run.known
         del run  # or the collector's first act is to walk all of it

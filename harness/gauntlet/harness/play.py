@@ -40,7 +40,7 @@ from gauntlet.workloads.client import ALL, OLD_TOKEN, Client
 from gauntlet.workloads.known_bugs import meets
 from gauntlet.workloads.maintenance import Maintenance
 from gauntlet.workloads.probe import Probe
-from gauntlet.workloads.registry import taken
+from gauntlet.workloads.registry import checks, taken
 from gauntlet.workloads.workload import Place, Settings, Workload
 
 CONNECT_SECONDS = 20.0
@@ -85,6 +85,7 @@ class Play:
         self._loading = True
         self._patience = HEALTHY_SECONDS  # at the end
         self._of_workload: list[Client] = []  # not the harness's own, nor the administrator's
+        self._probes: list[Client] = []
 
     async def run(self) -> None:
         """Stopped when it was asked to stop, with everything healed and written down so far."""
@@ -122,6 +123,7 @@ class Play:
                 await self._load(workloads, context, watch)
                 self.members["workload"] = {
                     "clients": [client.number for client in self._of_workload],
+                    "probes": [client.number for client in self._probes],
                     "answered": any(client.answered for client in self._of_workload),
                 }
                 await self._recover()
@@ -159,7 +161,8 @@ class Play:
 
     def _workloads(self, clients: _Clients) -> list[Workload]:
         """One for each client. A mixed run gives them different kinds in turn."""
-        kinds = [*taken(self.plan.workload, self.plan.clients, self.plan.seed), *self._beside()]
+        kinds = taken(self.plan.workload, self.plan.clients, self.plan.seed)
+        kinds += self._beside(kinds)
         members = list(self.target.members)
         settings = settings_of(self.plan)
         shared: dict[type[Workload], dict[str, Any]] = {kind: {} for kind in kinds}
@@ -167,7 +170,9 @@ class Play:
 
         def noted(connect: Callable[[str], Client], kind: type[Workload], member: str) -> Client:
             client = connect(member)
-            if kind not in (Maintenance, Probe):
+            if kind is Probe:
+                self._probes.append(client)
+            elif kind is not Maintenance:
                 self._of_workload.append(client)
             return client
 
@@ -185,12 +190,13 @@ class Play:
             found.append(kind(etcd, settings, place))
         return found
 
-    def _beside(self) -> list[type[Workload]]:
-        """Somebody administers the cluster, unless it is somebody else's, and under faults each member is
-        probed. Not in simulated time: there calls are what costs, and many seeds do the same."""
+    def _beside(self, kinds: Sequence[type[Workload]]) -> list[type[Workload]]:
+        """Somebody administers the cluster, unless it is somebody else's. Under faults each member is probed,
+        if a check looks at that; but not in simulated time, where calls are what costs."""
         if not (self.target.can(PROCESS) and self.target.whole):
             return []
-        probed = self.faults.faults and self.plan.target != SIMULATED.target
+        judged = {*Probe.checks} <= {*checks(kinds), *self.plan.checks}
+        probed = judged and self.faults.faults and self.plan.target != SIMULATED.target
         return [Maintenance, *(Probe for _ in self.target.members if probed)]
 
     async def _load(

@@ -61,6 +61,16 @@ def test_every_severe_fault_really_comes_within_twelve_seeds() -> None:
         assert sum(plan.faults == "none" for plan in plans) == 5
 
 
+def test_sizes_and_faults_are_drawn_to_fit_what_was_asked_for() -> None:
+    def plans(target: str, **given: object) -> list[Plan]:
+        return [drawn(seed, target, given, []) for seed in range(24)]
+
+    assert {plan.nodes for plan in plans("reference", faults="stale-leader")} == {3, 5}
+    assert {plan.nodes for plan in plans("etcd:3.6.17,3.6.17,3.6.17,3.7.4")} <= {1, 3}
+    for plan in plans("reference", nodes=1):
+        assert plan.faults == "none" or {*plan.faults.split(",")} & {*SEVERE}
+
+
 def test_what_was_asked_for_is_not_drawn() -> None:
     given = {"workload": "kv", "faults": "kill", "nodes": 5, "flags": ("--max-wals=2",), "strict": True}
     plans = [drawn(seed, "reference", given, settings_of(HELP_OF_3_7)) for seed in range(20)]

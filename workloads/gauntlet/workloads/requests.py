@@ -82,12 +82,13 @@ class Requests:
         return message
 
     def _lengthen(self, txn: Any) -> None:
-        """Makes it read one range again and again: that takes its time, and needs no entry in the log."""
+        """Makes it read many keys again and again: that takes its time, and needs no entry in the log. A
+        filter keeps them out of the answer, which could have hundreds of megabytes."""
         txn.Clear()
-        read = txn.success.add()
-        read.request_range.SetInParent()
-        self._fill(read.request_range, 1)
-        txn.success.extend([read] * (self.random.choice((30, MOST_OPERATIONS, MOST_OPERATIONS + 1)) - 1))
+        read = {"key": self.a_key(), "range_end": self.world.end, "min_mod_revision": LARGEST}
+        serializable = self.random.random() < 0.5
+        for _ in range(self.random.choice((30, MOST_OPERATIONS, MOST_OPERATIONS + 1))):
+            txn.success.add(request_range={**read, "serializable": serializable})
 
     def _deepen(self, txn: Any) -> None:
         """Adds empty txns within each other. The deepest lie on the way that is not taken: nobody could

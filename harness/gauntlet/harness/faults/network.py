@@ -561,21 +561,24 @@ class StaleLeader(LinkFault):
 
     @classmethod
     def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
-        return {"members": [LEADER]}
+        return {"members": [LEADER], "oversleep_seconds": random.choice((0.0, 2.0))}
 
     async def start(self) -> None:
-        await Fault.start(self)
+        name = await self._leader()
+        self.members = [name]
         self.context.need_all_members()
-        (name,) = self.members
         self._holding = True
         self.context.down.add(name)
         await self.begin()
+        self.links = []  # the record names the member
+        led = self.context.leader() == name
         await self.target.members[name].pause()
         with suppress(TimeoutError):
             async with asyncio.timeout(ELECTED):
                 while (leader := self.context.leader()) in (None, name):  # noqa: ASYNC110 - one has to ask
                     await asyncio.sleep(0.1)
-                self._successor = leader
+                self._successor = leader if led else None
+        await asyncio.sleep(float(self.params["oversleep_seconds"]))
         await wake(self.target.members[name])
         await asyncio.sleep(TWO_LEADERS)
 
@@ -583,7 +586,7 @@ class StaleLeader(LinkFault):
         return [(link, None) for link in self.around(self.members)]
 
     async def took_effect(self) -> bool:
-        self.proof = [f"{self._successor or 'nobody'} was elected while it stood still"]
+        self.proof = [f"{self._successor or 'nobody'} was seen to take over while it stood still"]
         return self._successor is not None
 
     async def heal(self) -> None:

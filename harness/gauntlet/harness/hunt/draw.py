@@ -12,6 +12,7 @@ import re
 import subprocess
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from random import Random
@@ -21,7 +22,7 @@ from gauntlet.harness.faults import known_faults, make_plan, parse_faults
 from gauntlet.harness.faults.recovery import SnapshotRecovery
 from gauntlet.harness.plan import SIMULATED, Plan
 from gauntlet.harness.targets import Target, TargetOptions, create_target
-from gauntlet.harness.targets.base import FAILPOINTS
+from gauntlet.harness.targets.base import FAILPOINTS, TargetSpecError
 from gauntlet.harness.targets.programs import MODULE
 from gauntlet.harness.tools.find import find_etcd
 from gauntlet.workloads.registry import BUILT_IN, MIXED, find
@@ -88,10 +89,7 @@ def drawn(seed: int, target: str, given: Mapping[str, Any], settings: Sequence[S
     random = Random(f"{seed}:hunt")
     workload = given.get("workload") or _dealt(seed, "workloads", CARDS)
     severe = _dealt(seed, "faults", {**dict.fromkeys(SEVERE, 1), "": CALM})
-    least = known_faults()[severe].least_members if severe else 1
-    nodes = given.get("nodes", random.choice([size for size in SIZES if size >= least]))
-    options = TargetOptions(Path(), nodes=nodes, failpoints=given.get("failpoints", False))
-    there = create_target(target, options)
+    nodes, there = _cluster(random, target, given, given.get("faults") or severe or "none")
     faults = given.get("faults") or _faults(random, there, severe)
     chosen: dict[str, Any] = {
         "workload": workload,
@@ -126,17 +124,34 @@ def _dealt(seed: int, what: str, cards: Mapping[str, int]) -> str:
     return deck[card][1]
 
 
+def _cluster(random: Random, target: str, given: Mapping[str, Any], faults: str) -> tuple[int, Target]:
+    """Of a size that the target can have, and that is enough for one of the faults if any is."""
+    least = min((kind.least_members for kind in parse_faults(faults)), default=1)
+    sizes = sorted(random.sample(SIZES, len(SIZES)), key=lambda size: size < least)
+    *tried, last = [given["nodes"]] if "nodes" in given else sizes
+
+    def of(nodes: int) -> tuple[int, Target]:
+        options = TargetOptions(Path(), nodes=nodes, failpoints=given.get("failpoints", False))
+        return nodes, create_target(target, options)
+
+    for nodes in tried:
+        with suppress(TargetSpecError):  # such as four programs for five members
+            return of(nodes)
+    return of(last)
+
+
 def _faults(random: Random, there: Target, severe: str) -> str:
-    """The severe one and a few others, of those that the target can do."""
+    """The severe one and a few others. Where the target cannot do it, another takes its place."""
     possible = [
         name
         for name, kind in known_faults().items()
         if kind.refusal(there.capabilities, there.member_names) is None
     ]
-    chosen = [severe] if severe in possible else []
+    chosen: list[str] = []
     if severe:
-        others = max(random.choice((0, 1, 2, 4)), 1 - len(chosen))
-        chosen = [*dict.fromkeys((*random.sample(possible, min(others, len(possible))), *chosen))]
+        instead = [name for name in possible if name in SEVERE] or possible
+        others = random.sample(possible, min(random.choice((0, 1, 2, 4)), len(possible)))
+        chosen = [*dict.fromkeys((*others, *([severe] if severe in possible else random.sample(instead, 1))))]
     if chosen and random.random() < 0.5:  # members that come back by a snapshot meet more bugs than others
         chosen = [*dict.fromkeys((*(name for name in possible if name == SnapshotRecovery.name()), *chosen))]
     if armed := [name for name in possible if known_faults()[name].needs == FAILPOINTS]:

@@ -113,13 +113,15 @@ class ContainerMember(Member):
 
     async def pause(self) -> None:
         self._living()
-        await shielded(asyncio.to_thread(self._container.pause))
-        self._state = "T"
+        await shielded(self._become("T", self._container.pause))
 
     async def resume(self) -> None:
         self._living()
-        await shielded(asyncio.to_thread(self._container.unpause))
-        self._state = "S"
+        await shielded(self._become("S", self._container.unpause))
+
+    async def _become(self, state: str, change: Callable[[], object]) -> None:
+        await asyncio.to_thread(change)
+        self._state = state
 
     async def end(self) -> None:
         """At the end of the run: whatever state it is in."""
