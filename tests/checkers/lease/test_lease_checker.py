@@ -331,7 +331,7 @@ def test_a_slow_clock_that_is_put_right_takes_its_lag_from_what_it_has_renewed(
 def test_a_renewal_by_a_member_that_stood_still_is_told_apart(
     paused: str, gone_at: int, labels: list[str]
 ) -> None:
-    pause = {"name": "stale-leader", "targets": [paused], "start_ns": SECOND, "end_ns": 5 * SECOND}
+    pause = {"name": "snapshot-recovery", "paused": [paused], "start_ns": SECOND, "end_ns": 5 * SECOND}
     lines = [grant(0), keep(4.5), revoke(gone_at, error=GONE)]
     assert list(judged(lines, faults=[pause]).details["labels"]) == labels
 

@@ -88,9 +88,8 @@ def timelines(
 
 
 def _asleep(faults: Sequence[Mapping[str, Any]]) -> dict[str, Windows]:
-    pauses = [each for each in faults if each.get("name") in ("pause", "stale-leader")]
-    members = {member for each in pauses for member in each.get("targets", ())}
-    return {name: Windows([each for each in pauses if name in each.get("targets", ())]) for name in members}
+    members = {member for each in faults for member in each.get("paused", ())}
+    return {name: Windows([each for each in faults if name in each.get("paused", ())]) for name in members}
 
 
 def _leap(clock: Mapping[str, Any]) -> tuple[int, int, int]:

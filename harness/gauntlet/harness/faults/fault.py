@@ -125,6 +125,8 @@ class Fault(ABC):
         """The members that it hits, once it has started."""
         self.links: list[str] = []
         """The links that it hits, as `m1>m2` or `client>m1`."""
+        self.paused: list[str] = []
+        """The members that it has made stand still. They may not know what happened meanwhile."""
         self.proof: list[str] = []
         """Observations that show its effect, for the report."""
 
@@ -185,9 +187,13 @@ class Fault(ABC):
         others = [name for name in self.target.members if name not in named and name != leader]
         return [leader, *(others.pop(0) if name == leader else name for name in named if name != LEADER)]
 
-    async def _leader(self) -> str:
-        deadline = asyncio.get_running_loop().time() + LEADER_SECONDS
-        while (leader := self.context.leader()) is None:
+    async def _pause(self, name: str) -> None:
+        self.paused.append(name)
+        await self.target.members[name].pause()
+
+    async def _leader(self, within: float = LEADER_SECONDS, other_than: str | None = None) -> str:
+        deadline = asyncio.get_running_loop().time() + within
+        while (leader := self.context.leader()) is None or leader == other_than:
             if asyncio.get_running_loop().time() >= deadline:
                 raise Refused("nobody leads")
             await asyncio.sleep(0.1)

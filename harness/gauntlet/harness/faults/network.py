@@ -17,6 +17,7 @@ from gauntlet.harness.faults.fault import (
     Fault,
     FaultContext,
     Params,
+    Refused,
     some_of,
 )
 from gauntlet.harness.faults.process import wake
@@ -570,14 +571,11 @@ class StaleLeader(LinkFault):
         self._holding = True
         self.context.down.add(name)
         await self.begin()
-        self.links = []  # the record names the member
         led = self.context.leader() == name
-        await self.target.members[name].pause()
-        with suppress(TimeoutError):
-            async with asyncio.timeout(ELECTED):
-                while (leader := self.context.leader()) in (None, name):  # noqa: ASYNC110 - one has to ask
-                    await asyncio.sleep(0.1)
-                self._successor = leader if led else None
+        await self._pause(name)
+        with suppress(Refused):
+            successor = await self._leader(within=ELECTED, other_than=name)
+            self._successor = successor if led else None
         await asyncio.sleep(float(self.params["oversleep_seconds"]))
         await wake(self.target.members[name])
         await asyncio.sleep(TWO_LEADERS)

@@ -150,6 +150,7 @@ class Schedule:
                 "start_ns": start,
                 "end_ns": start if "refused" in evidence else clock.ns(),
                 "targets": fault.links or fault.members,
+                "paused": fault.paused,
                 "params": dict(fault.params),
                 "evidence": {**evidence, "proof": "; ".join(fault.proof)},
             }
