@@ -126,18 +126,20 @@ def _dealt(seed: int, what: str, cards: Mapping[str, int]) -> str:
 
 def _cluster(random: Random, target: str, given: Mapping[str, Any], faults: str) -> tuple[int, Target]:
     """Of a size that the target can have, and that is enough for one of the faults if any is."""
-    least = min((kind.least_members for kind in parse_faults(faults)), default=1)
-    sizes = sorted(random.sample(SIZES, len(SIZES)), key=lambda size: size < least)
-    *tried, last = [given["nodes"]] if "nodes" in given else sizes
 
     def of(nodes: int) -> tuple[int, Target]:
         options = TargetOptions(Path(), nodes=nodes, failpoints=given.get("failpoints", False))
         return nodes, create_target(target, options)
 
-    for nodes in tried:
-        with suppress(TargetSpecError):  # such as four programs for five members
-            return of(nodes)
-    return of(last)
+    sizes = random.sample(SIZES, len(SIZES))
+    if "nodes" in given:
+        return of(given["nodes"])
+    least = min((kind.least_members for kind in parse_faults(faults)), default=1)
+    for nodes in sizes:
+        if nodes >= least:
+            with suppress(TargetSpecError):  # such as four programs for five members
+                return of(nodes)
+    return of(min(SIZES))
 
 
 def _faults(random: Random, there: Target, severe: str) -> str:
