@@ -19,7 +19,7 @@ pytestmark = pytest.mark.chaos
 
 
 def test_the_area_passes_on_etcd_3_4() -> None:
-    suite = run_suite(f"etcd:{witness()[0]}", REGISTRY.select(["v2"]), toxiproxy="embedded", jobs=1)
+    suite = run_suite(f"etcd:{witness()[0]}", REGISTRY.select(["v2"]), jobs=1)
     results = asyncio.run(suite).results
     assert results
     assert [(each.case.name, each.detail) for each in results if each.status is not Status.PASS] == []

@@ -530,7 +530,7 @@ def check(budget: float | None, **values: Any) -> int:
     "--toxiproxy",
     metavar="SERVER",
     default="auto",
-    help=f"What breaks the links: {TOXIPROXIES}",
+    help=f"For containers and endpoints: {TOXIPROXIES}",
     **_offered(completion.toxiproxies),
 )
 @option("--list", "list_cases", is_flag=True, help="Print the cases and exit.")

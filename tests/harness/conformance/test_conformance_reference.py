@@ -59,7 +59,7 @@ UNREACHED = {
 
 @pytest.fixture(scope="module")
 def outcome() -> Outcome:
-    return asyncio.run(run_suite("reference", REGISTRY.all(), toxiproxy="embedded"))
+    return asyncio.run(run_suite("reference", REGISTRY.all()))
 
 
 @pytest.mark.chaos

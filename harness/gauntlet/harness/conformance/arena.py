@@ -9,7 +9,7 @@ Rules:
    Its keys are deleted, because two targets that are compared need not have run the same cases before.
 4. `endpoints:` targets are somebody's: only cases with plain needs run there.
 5. A target that is no whole etcd (a `command:`, say) is not tidied up: every case has keys of its own.
-Requests go past the client links: conformance wants no network between.
+Conformance wants no network between: local processes get no links, and requests go past those of others.
 """
 
 from __future__ import annotations
@@ -137,7 +137,9 @@ class Arena:
     async def _start(self, needs: Needs) -> Target:
         self._count += 1
         folder = self._directory / f"cluster-{self._count}"
-        options = TargetOptions(folder, nodes=needs.nodes, toxiproxy=self._toxiproxy, flags=needs.flags)
+        options = TargetOptions(
+            folder, nodes=needs.nodes, toxiproxy=self._toxiproxy, proxied=False, flags=needs.flags
+        )
         if not self.ours:
             options = replace(options, start_timeout=_THERE)
         target = create_target(self.spec, options)

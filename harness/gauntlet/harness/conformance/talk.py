@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -27,6 +28,7 @@ from google.protobuf.message import Message
 Key = str | bytes
 ALL = b"\0"  # as a range's end: everything from its key on
 _WAIT = 8.0  # seconds for one answer of a stream
+_CHANGES = (pb.MemberAddRequest, pb.MemberRemoveRequest, pb.MemberUpdateRequest, pb.MemberPromoteRequest)
 
 _PATHS: dict[type[Message], str] = {}
 for _path, _method in services.items():
@@ -137,6 +139,8 @@ class Talk:
         # Entered when it is asked, not when it is answered: calls side by side keep the order of the case.
         exchange = Exchange(via, path, self.names.message(request), "no answer")
         self.record.append(exchange)
+        if isinstance(request, _CHANGES):
+            await self.before_a_change_of_members(via)
         try:
             answer: Any = await self.client(via).call(path, request, timeout=timeout)
         except RpcError as error:
@@ -147,6 +151,13 @@ class Talk:
             self.names.lease_named(answer.ID)
         exchange.answer = self.names.outcome(answer)
         return answer
+
+    async def before_a_change_of_members(self, via: str = "") -> None:
+        """Old etcd answers one before raft knows that it is applied, and drops the next if it comes at
+        once. After another entry of the log, raft knows. Asking for alarms makes one, and changes nothing."""
+        request = pb.AlarmRequest(action=pb.AlarmRequest.GET)
+        with suppress(RpcError):
+            await self.client(via).call(path_of(request), request)
 
     def note_lack(self, error: RpcError) -> None:
         if not self.lacking and not_offered(error):

@@ -81,9 +81,7 @@ class V2Talk:
         """Anything else below /v2/, with JSON both ways. It must have this status."""
         data = None if body is None else json.dumps(body).encode()
         if method != "GET" and path.startswith("members"):
-            # Old etcd answers a change of members before raft knows that it is applied, and drops one that
-            # comes at once. After another entry of the log, raft knows.
-            await self._request("GET", "/v2/keys/?quorum=true", via=via)
+            await self.talk.before_a_change_of_members(via)
         await self._request(method, f"/v2/{path}", data, "application/json", via)
         expect(f"status of {method} {path} ({self.last.text.strip()})", self.last.status, status)
         return self._note(f"{method} {path}", body, self.last)
