@@ -16,7 +16,8 @@ from gauntlet.workloads.workload import REST, Swarm, Workload, beside, step
 
 USERS: Final = ("ann", "ben", "cleo")
 FORGETFUL: Final = "dora"  # does nothing but get new passwords
-ROLES: Final = ("reader", "writer", "keeper")
+ROLES: Final = ("keeper", "reader", "writer")  # where they are kept apart, one for each of the users
+ONLY: Final = {"reader": authpb.Permission.READ, "writer": authpb.Permission.WRITE}
 # Any file does as the secret. This one is the same on every machine, and in every container.
 SIGNED_TOKENS: Final = "--auth-token=jwt,sign-method=HS256,priv-key=/proc/sys/kernel/ostype"
 
@@ -74,6 +75,12 @@ class Auth(Workload):
         key = self.a_key()
         return {"key": key.encode(), "range_end": self.pick("", f"{key}0", f"{self.prefix}0").encode()}
 
+    @property
+    def kept_apart(self) -> bool:
+        """Do some users never read, and others never write? Else everybody has had every right before long,
+        and a member that lags may answer whatever it is asked."""
+        return bool(self.swarm.share("roles kept apart", (0.0, 1.0, 1.0)))
+
     # ---- root ----
 
     def only(self, root: bool) -> None:
@@ -83,13 +90,14 @@ class Auth(Workload):
     @step(2)
     async def permit(self) -> None:
         self.only(root=True)
-        kind = self.pick(*authpb.Permission.Type.values())
+        role, kind = self.pick(*ROLES), self.pick(*authpb.Permission.Type.values())
+        if self.kept_apart:
+            kind = ONLY.get(role, kind)
         permission = authpb.Permission(permType=kind, **self.some_keys())
         if self.often("any end"):
-            permission.range_end = (
-                self.a_key().encode()
-            )  # it may lie before the key: then there is no such range
-        request = pb.AuthRoleGrantPermissionRequest(name=self.pick(*ROLES), perm=permission)
+            # It may lie before the key: then there is no such range.
+            permission.range_end = self.a_key().encode()
+        request = pb.AuthRoleGrantPermissionRequest(name=role, perm=permission)
         self.place.shared.setdefault("permitted", []).append((request.name, permission))
         await self.administer("RoleGrantPermission", request)
 
@@ -105,8 +113,9 @@ class Auth(Workload):
     @step(2)
     async def give_role(self) -> None:
         self.only(root=True)
-        request = pb.AuthUserGrantRoleRequest(user=self.pick(*USERS), role=self.pick(*ROLES))
-        await self.administer("UserGrantRole", request)
+        user = self.pick(*USERS)
+        role = ROLES[USERS.index(user)] if self.kept_apart else self.pick(*ROLES)
+        await self.administer("UserGrantRole", pb.AuthUserGrantRoleRequest(user=user, role=role))
 
     @step(0.5)
     async def take_role(self) -> None:
