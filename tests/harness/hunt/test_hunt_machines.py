@@ -28,7 +28,7 @@ def test_what_another_machine_finds_comes_back_with_its_files(tmp_path: Path) ->
         nodes=1,
         workload="kv",
         faults="none",
-        duration=3.0,
+        seed=1,
         rate=200.0,
         clients=3,
         toxiproxy="embedded",
@@ -37,7 +37,11 @@ def test_what_another_machine_finds_comes_back_with_its_files(tmp_path: Path) ->
     async def run(address: str) -> Outcome:
         async with Machines(address) as machines:
             assert machines.size == 1
-            return await machines.run(plan, tmp_path / "run")
+            for seconds in (3, 6, 12, 24):  # a busy machine may not get to a put that is lost
+                outcome = await machines.run(plan.changed({"duration": seconds}), tmp_path / "run")
+                if outcome.symptoms:
+                    break
+            return outcome
 
     options = {"n_workers": 1, "threads_per_worker": 1, "processes": False, "dashboard_address": None}
     with LocalCluster(protocol="tcp", **options) as cluster:

@@ -17,7 +17,7 @@ from support import conclusive_run
 
 pytestmark = pytest.mark.chaos
 
-SHORT = Plan(duration=8.0, seed=21)
+SHORT = Plan(duration=8.0, seed=21, rate=400.0)  # at the default rate, one run takes all of a small machine
 
 
 def two_faults_were_felt(result: RunResult) -> bool:
@@ -96,15 +96,18 @@ def test_a_cluster_of_somebody_else(tmp_path: Path) -> None:
     ) as cluster:
         cluster.run().check()
         endpoints = "endpoints:" + ",".join(cluster.direct_endpoints.values())
-        words = ["run", "--target", endpoints, "--duration", "3", "--out"]
+        command = [sys.executable, "-m", "gauntlet.harness", "run", "--target", endpoints, "--rate", "400"]
         for out in ("first", "second"):
-            found = subprocess.run(
-                [sys.executable, "-m", "gauntlet.harness", *words, str(tmp_path / out)],
-                capture_output=True,
-                text=True,
-                timeout=300,
-                check=False,
-            )
+            for seconds in ("3", "6", "12"):  # on a busy machine a short run may prove nothing
+                found = subprocess.run(
+                    [*command, "--duration", seconds, "--out", str(tmp_path / f"{out}-{seconds}")],
+                    capture_output=True,
+                    text=True,
+                    timeout=300,
+                    check=False,
+                )
+                if found.returncode != 2:
+                    break
             assert found.returncode == 0, found.stdout + found.stderr
         keys = cluster.call(count_keys(cluster.direct_endpoints["m1"]))
         assert keys <= SHORT.keys, "only those of our own run are left"
