@@ -61,15 +61,17 @@ NEWEST = "$(ls -d gauntlet-runs/*/ | tail -n 1)"  # a run that was tried again h
 
 # What is run in place of a command (nothing, if empty), and why.
 INSTEAD: dict[str, tuple[str, str]] = {
-    "pip install tox && tox": ("pip install --quiet tox && tox list", "tox runs this test"),
-    "tox": ("", "tox runs this test"),
+    "pip install tox && tox": ("pip install --quiet tox && tox list", "CI runs it before this test"),
+    "tox": ("", "CI runs it before this test"),
+    "tox -e newcomer": ("", "it is this test"),
+    "tox -e simulator": ("", "CI runs it"),
     "tox -e docs": ("", "tox runs it"),
     "pip install /path/to/gauntlet pytest": ("pip install --quiet $PWD pytest", "the path is any clone"),
     "tox -e upstream": ("", NEEDS_ETCD),
     "tox -e mutants": ("", "many minutes"),
     "tox -e traces": ("", "needs TLC"),
     "tox -e kills": ("", "many minutes"),
-    "pytest tests/reference": ("pytest -q tests/reference/formats", "tox runs the rest"),
+    "pytest tests/reference": ("pytest -q tests/reference/formats/test_formats_wal.py", "tox runs the rest"),
     "gauntlet tools install etcd@3.7.4": ("", NEEDS_GO),
     "gauntlet tools install toxiproxy": ("", NEEDS_GO),
     "gauntlet bench --target reference --target etcd:3.7.4": (
@@ -221,7 +223,7 @@ def pages() -> Iterator[object]:
     for document in DOCUMENTS:
         name = Path(document).stem
         shared = [] if document == "CONTRIBUTING.md" else [pytest.mark.xdist_group("pages")]
-        yield pytest.param(document, False, id=name, marks=[pytest.mark.chaos, *shared])
+        yield pytest.param(document, False, id=name, marks=[pytest.mark.newcomer, *shared])
         if any(piece.slow for piece in pieces(document)):
             yield pytest.param(document, True, id=f"{name}-whole", marks=[pytest.mark.upstream, *shared])
 

@@ -141,7 +141,7 @@ def test_a_mark_tries_seeds(gauntlet_campaign: Findings) -> None:
     assert gauntlet_campaign.runs == 3
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.gauntlet_seeds(100)
 def test_a_hundred_seeds_find_nothing(gauntlet_campaign: Findings) -> None:
     gauntlet_campaign.check()
