@@ -26,6 +26,8 @@ from gauntlet.checkers.registry import find as find_check
 from gauntlet.checkers.story import in_words
 from gauntlet.harness.errors import RunFailed
 from gauntlet.harness.faults import FaultPlan, make_plan, parse_faults
+from gauntlet.harness.faults.fault import Fault
+from gauntlet.harness.faults.machine import Crowd
 from gauntlet.harness.faults.plan_file import read_plan
 from gauntlet.harness.faults.recovery import SnapshotRecovery
 from gauntlet.harness.judge import Tell, judge, quietly
@@ -177,11 +179,15 @@ def target_options(plan: Plan, members: Path, observer: Observer | None = None) 
         member, assignment = Plan.for_member(setting)
         name, _, value = assignment.partition("=")
         (env if member is None else member_env.setdefault(member, {}))[name] = value
+
+    def may_come(fault: type[Fault]) -> bool:
+        return bool(plan.phases) or any(issubclass(kind, fault) for kind in parse_faults(plan.faults))
+
     return TargetOptions(
         directory=members,
         seed=plan.seed,
-        short_log=bool(plan.phases)
-        or any(issubclass(kind, SnapshotRecovery) for kind in parse_faults(plan.faults)),
+        short_log=may_come(SnapshotRecovery),
+        few_files=may_come(Crowd),
         story=observer is not None and observer.story,
         mutant=plan.mutant,
         failpoints=plan.failpoints,

@@ -31,6 +31,7 @@ from gauntlet.harness.targets.base import (
     DISK,
     FAILPOINTS,
     FILES,
+    OPEN_FILES,
     POWER,
     PROCESS,
     PROGRAMS,
@@ -50,6 +51,7 @@ _MEANS: Final = {
     DISK: "strace, and the right to use it on processes of ours",
     CLOCK: "members that are processes on Linux, x86-64",
     FILES: "members that are processes and take etcd's flags",
+    OPEN_FILES: "members that are processes",
     POWER: "strace, and the right to use it on processes of ours",
     TRACED: "strace, and the right to use it on processes of ours",
 }

@@ -1,9 +1,11 @@
-"""Faults of the machine under a member: its power, its disk, its clock."""
+"""Faults of the machine under a member: its power, its disk, its clock, its limits."""
 
 from __future__ import annotations
 
 import asyncio
 import errno
+import resource
+import socket
 from collections.abc import Sequence
 from contextlib import suppress
 from random import Random
@@ -13,10 +15,22 @@ from gauntlet.api.errors import RpcError
 from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused
 from gauntlet.harness.faults.process import Kill, ProcessFault, until_it_serves
 from gauntlet.harness.faults.replace import Replacement
-from gauntlet.harness.targets.base import CLOCK, DISK, FILES, POWER, TRACED, DiskCounts, Member, TargetError
+from gauntlet.harness.targets.base import (
+    CLOCK,
+    DISK,
+    FILES,
+    OPEN_FILES,
+    POWER,
+    TRACED,
+    DiskCounts,
+    Member,
+    TargetError,
+)
 
 DECIDED_SECONDS: Final = 60.0  # until a member with damaged files serves or has ended
 STALLED_KEY: Final = "/gauntlet/stalled"
+OWN_FILES: Final = 1000  # that the harness keeps for itself, beside a crowd
+KNOCK_SECONDS: Final = 0.5  # until a member counts as taking no more connections
 
 
 class Power(Kill):
@@ -340,6 +354,60 @@ class Clock(Fault):
 
     def words(self) -> str:
         return f"clock of {self.who} wrong"
+
+
+class Crowd(Fault):
+    """Thousands of clients connect to one member, and say nothing.
+
+    They are more than the files that most systems let a process open, until it asks for more. A member may
+    turn them away; it has to keep what it needs for its own files and for the other members.
+    """
+
+    kind = "machine"
+    needs = OPEN_FILES
+    seconds = (1.5, 4.0)
+
+    def __init__(self, id: str, params: Params, context: FaultContext) -> None:
+        super().__init__(id, params, context)
+        self._sockets: list[socket.socket] = []
+        self._before = 0
+
+    @classmethod
+    def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
+        return {**super().draw(random, members), "clients": random.choice((1200, 3000))}
+
+    async def start(self) -> None:
+        await super().start()
+        member, clients = _running(self), int(self.params["clients"])
+        _allow_files(clients + OWN_FILES)
+        self._before = member.open_files()
+        host, _, port = member.direct.rpartition(":")
+        with suppress(OSError):  # a time-out too: the queue at its door is full
+            for _ in range(clients):
+                self._sockets.append(client := socket.socket())
+                client.setblocking(False)
+                async with asyncio.timeout(KNOCK_SECONDS):
+                    await asyncio.get_running_loop().sock_connect(client, (host, int(port)))
+
+    async def took_effect(self) -> bool:
+        now = self.target.members[self.members[0]].open_files()
+        self.proof.append(f"{len(self._sockets)} came; it held {self._before} files before, and {now} then")
+        return now > 2 * self._before
+
+    async def heal(self) -> None:
+        while self._sockets:
+            self._sockets.pop().close()
+
+    def words(self) -> str:
+        return f"{self.params['clients']:,} idle clients at {self.who}"
+
+
+def _allow_files(count: int) -> None:
+    """To this process."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if hard < count:
+        raise Refused(f"Gauntlet may open {hard} files, and would need {count}: raise ulimit -Hn")
+    resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, count), hard))
 
 
 def _running(fault: Fault) -> Member:

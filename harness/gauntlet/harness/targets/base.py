@@ -34,6 +34,7 @@ DISK = "disk"  # writes and syncs can fail, or take long
 FILES = "files"  # what a member that is down has on its disk can be changed
 CLOCK = "clock"
 TRACED = "traced"  # somebody can hold what members do by themselves
+OPEN_FILES = "open files"  # members have a limit of them, and it can be seen how many they hold
 FAILPOINTS = "failpoints"  # members can end or wait at named places of their code
 
 DIRECT_DIAL_SECONDS = 10.0  # past the links no fault swallows a dial, and a busy machine can make it slow
@@ -77,6 +78,7 @@ class TargetOptions:
     spares: int = 0  # members beside the cluster, for workloads that add and remove some
     seed: int = 0  # where the target itself draws something
     short_log: bool = False  # so that a member that was away for seconds needs a snapshot
+    few_files: bool = False  # members may open as many as most systems allow, until they ask for more
     story: bool = False  # whether simulated members `say` every change of theirs
     mutant: str = ""  # a bug that our own node is given on purpose
     failpoints: bool = False  # members are built with them, and offer them
@@ -246,6 +248,10 @@ class Member:
 
     def disk_counts(self) -> DiskCounts:
         """The counters of disk faults. An error if the target does not control the member's disk."""
+        raise self._no_machine()
+
+    def open_files(self) -> int:
+        """How many files and connections its process holds now; 0 if it has ended."""
         raise self._no_machine()
 
     async def set_clock(self, ahead: float, rate: float) -> None:

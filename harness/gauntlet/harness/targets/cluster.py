@@ -33,6 +33,7 @@ from gauntlet.harness.targets.base import (
     FILES,
     MENDED,
     NETWORK,
+    OPEN_FILES,
     PEER_NETWORK,
     POWER,
     PROCESS,
@@ -72,6 +73,7 @@ if TYPE_CHECKING:
 
 _HOST = "127.0.0.1"
 _ATTEMPTS = 3
+_FEW_FILES = 1024  # the soft limit of systemd, and of most shells
 _PORT_TAKEN = "address already in use"
 
 
@@ -151,7 +153,8 @@ class LocalMember(Member):
         assert self.log is not None
         self._log_start = self.log.stat().st_size if self.log.exists() else 0
         self._told_to_end = self._may_crash = self._paused = False
-        child = spawn(command, self.log, env=environment, cwd=self._cluster.options.directory)
+        files = _FEW_FILES if options.few_files else 0
+        child = spawn(command, self.log, env=environment, cwd=options.directory, files=files)
         self._child = child
         child.ended.add_done_callback(lambda ended: self._has_ended(child, ended.result()))
 
@@ -262,6 +265,12 @@ class LocalMember(Member):
     def disk_counts(self) -> DiskCounts:
         return self._disk.counts()
 
+    def open_files(self) -> int:
+        try:
+            return len(os.listdir(f"/proc/{self.pid}/fd"))
+        except OSError:
+            return 0
+
     async def set_clock(self, ahead: float, rate: float) -> None:
         self._clock.ahead += ahead
         self._clock.rate = rate
@@ -324,6 +333,7 @@ class LocalCluster(Target):
             PROCESS: True,
             PROGRAMS: len(self._programs) > 1,
             FILES: True,
+            OPEN_FILES: True,
             DISK: traced,
             POWER: traced,
             TRACED: traced,

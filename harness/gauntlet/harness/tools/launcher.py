@@ -1,6 +1,6 @@
 """Run as a script by spawn.py: asks to be killed when the harness dies, then becomes the program.
 
-    python -I -S launcher.py PARENT_PID PROGRAM ARGUMENT...
+    python -I -S launcher.py PARENT_PID FILES PROGRAM ARGUMENT...
 
 It imports little, for it delays the start of every member.
 """
@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import ctypes
 import os
+import resource
 import signal
 import sys
 
@@ -25,8 +26,11 @@ def end_with(parent: int) -> None:
             sys.exit("the harness ended before its child began")
 
 
-def main(parent: int, command: list[str]) -> None:
+def main(parent: int, files: int, command: list[str]) -> None:
     end_with(parent)
+    if files:
+        soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (min(files, soft), hard))
     try:
         os.execv(command[0], command)  # noqa: S606 - becoming the program is the purpose
     except OSError as error:
@@ -34,4 +38,4 @@ def main(parent: int, command: list[str]) -> None:
 
 
 if __name__ == "__main__":
-    main(int(sys.argv[1]), sys.argv[2:])
+    main(int(sys.argv[1]), int(sys.argv[2]), sys.argv[3:])

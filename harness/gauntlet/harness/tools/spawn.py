@@ -129,11 +129,15 @@ def spawn(
     env: Mapping[str, str] | None = None,
     cwd: Path | None = None,
     pass_fds: Sequence[int] = (),
+    files: int = 0,
 ) -> Child:
-    """Starts the program with its output appended to the log. Call it inside the event loop."""
+    """Starts the program with its output appended to the log. Call it inside the event loop.
+
+    files: its soft limit of open files; 0 leaves it as ours is.
+    """
     loop = asyncio.get_running_loop()
     log.parent.mkdir(parents=True, exist_ok=True)
-    launcher = [sys.executable, "-I", "-S", str(_LAUNCHER), str(os.getpid()), *command]
+    launcher = [sys.executable, "-I", "-S", str(_LAUNCHER), str(os.getpid()), str(files), *command]
     with log.open("ab") as output:
         process = subprocess.Popen(
             launcher,
