@@ -290,3 +290,10 @@ def test_a_learner_is_promoted_after_its_start_whatever_it_tells(at: float, verd
     assert (
         check_cluster(run_of(ADDED, start, promoted, members("MemberList", 2, ONE, told))).verdict is verdict
     )
+
+
+@pytest.mark.parametrize(("fault", "excused"), [("bit-flip", True), ("clock", False), ("crowd", False)])
+def test_only_a_fault_that_touches_files_excuses_a_corrupt_store(fault: str, excused: bool) -> None:
+    run = run_of(WRONG["member calls its store corrupt"])
+    run.faults = [{"name": fault, "kind": "machine", "start_ns": 0, "end_ns": SECOND}]
+    assert (check_cluster(run).verdict is not Verdict.INVALID) == excused

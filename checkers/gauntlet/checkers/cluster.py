@@ -61,7 +61,8 @@ GUARANTEES: Final = (
 )
 PROCESS: Final = "process"  # the object of an operation that starts a member; its key is the peer URL
 OF_LINKS: Final = ("network", "client")  # faults that leave the members running
-HOLDING: Final = ("pause", "sleep-at", "stalled-disk")  # these too
+# These too, and they leave their files alone.
+HOLDING: Final = ("pause", "sleep-at", "stalled-disk", "slow-disk", "unread-log", "clock", "crowd")
 WAITING: Final = frozenset({"Lock/Lock", "Election/Campaign"})  # for others, as long as it takes
 GIVEN_UP: Final = frozenset({"DEADLINE_EXCEEDED", "UNAVAILABLE", "CANCELLED"})
 PATIENCE: Final = 1_000_000_000  # ns that a call must have had
@@ -392,7 +393,7 @@ def _alarms(run: Run, tally: Tally) -> None:
             response: Any = operation.response
             told.append((operation, call.request, set(map(_alarm, response.get("alarms", ())))))
     asked_for = {alarm for alarm, presence in raised.items() if presence.given}
-    broken = any(fault.get("kind") == "machine" for fault in run.faults)
+    broken = any(each.get("kind") == "machine" and each.get("name") not in HOLDING for each in run.faults)
     for operation, request, alarms in told:
         for member, kind in sorted(alarms - asked_for):
             if kind == "CORRUPT" and not broken:

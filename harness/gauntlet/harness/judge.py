@@ -149,7 +149,8 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
         bugs = known_to(plan, (stored.get("versions") or {}).get("members") or {})
         # What looks like a bug whose requests were never sent is another one.
         possible = (bug for bug in bugs if plan.strict or bug.asks is None)
-        run.known = recognise(possible, (str(each.get("name")) for each in run.faults))
+        had = ("pause" if each.get("paused") else str(each.get("name")) for each in run.faults)
+        run.known = recognise(possible, had)
     run.leader_changes = directory.leader_changes()
     run.direct = not without_proxy(plan.target).startswith("endpoints:")
     return run

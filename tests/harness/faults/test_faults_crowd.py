@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import re
+import resource
 from pathlib import Path
 from typing import Any
 
+import pytest
 from gauntlet.harness.faults import FaultContext, known_faults
 from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.harness.tools.spawn import spawn
 
 
+@pytest.mark.skipif(resource.getrlimit(resource.RLIMIT_NOFILE)[1] < 4096, reason="ulimit -Hn is below 4096")
 def test_a_crowd_comes_and_goes(run: Any, tmp_path: Path) -> None:
     target = create_target("reference", TargetOptions(tmp_path, nodes=1, proxied=False, few_files=True))
 
@@ -21,11 +24,12 @@ def test_a_crowd_comes_and_goes(run: Any, tmp_path: Path) -> None:
             alone = member.open_files()
             crowd = known_faults()["crowd"]("f1", {"members": ["m1"], "clients": 1200}, FaultContext(target))
             await crowd.start()
-            assert await member.is_healthy(30.0)  # who comes last is let in last
+            while member.open_files() < 1200:  # noqa: ASYNC110 - `run` has a deadline
+                await asyncio.sleep(0.05)
             assert await crowd.took_effect()
-            assert member.open_files() > 1200
+            assert await member.is_healthy(30.0)
             await crowd.heal()
-            while member.open_files() > 2 * alone:  # noqa: ASYNC110 - `run` has a deadline
+            while member.open_files() > 2 * alone:  # noqa: ASYNC110
                 await asyncio.sleep(0.05)
             assert not await crowd.took_effect()
 

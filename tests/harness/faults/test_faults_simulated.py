@@ -43,6 +43,8 @@ def test_every_fault_takes_effect_and_is_healed(kind: str, lines: Any, carried_o
         assert record["evidence"]["proof"]
         assert record["start_ns"] < record["end_ns"] <= record["served_ns"]
         assert (record["name"], record["about"]) == (fault.name(), fault.about())
+        stood_still = record["name"] in ("pause", "stale-leader") or record["params"].get("by") == "pause"
+        assert bool(record["paused"]) == stood_still
         assert "m" in record["words"]
         assert len(record["words"]) < 60
 

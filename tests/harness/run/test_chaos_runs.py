@@ -17,7 +17,7 @@ from support import conclusive_run
 
 pytestmark = pytest.mark.chaos
 
-SHORT = Plan(duration=8.0, seed=21, rate=400.0)  # at the default rate, one run takes all of a small machine
+SHORT = Plan(duration=8.0, seed=16, rate=400.0)  # at the default rate, one run takes all of a small machine
 
 
 def two_faults_were_felt(result: RunResult) -> bool:

@@ -316,7 +316,7 @@ KNOWN_BUGS: Final = (
         "a leader that stood still revokes leases that its successor has renewed",
         {"3.4": (0, 30), "3.5": (0, 12)},
         _label("lease ended early", "key gone before its lease"),
-        faults=("stalled-disk", "pause", "stale-leader"),
+        faults=("stalled-disk", "pause"),
     ),
     KnownBug(
         "renewed by a deposed leader",
@@ -496,7 +496,8 @@ def meets(bugs: Iterable[KnownBug]) -> Callable[[str, Message, str], bool]:
 def recognise(
     bugs: Iterable[KnownBug], faults: Iterable[str] = ()
 ) -> Callable[[Finding, Sequence[Operation]], str | None]:
-    """Gives the reference of the bug that a finding shows, for `Run.known`. faults: those of the run."""
+    """Gives the reference of the bug that a finding shows, for `Run.known`. faults: those of the run; any
+    that made a member stand still is called `pause`."""
     had = set(faults)
     there = [bug for bug in bugs if not bug.faults or had.intersection(bug.faults)]
 

@@ -180,6 +180,11 @@ class Fault(ABC):
         everybody = len(self.members) == len(self.target.members) > 1
         return "all members" if everybody else ", ".join(self.members)
 
+    async def pause(self, name: str) -> None:
+        """Makes a member stand still, and says so in the record: the checks have to know."""
+        self.paused.append(name)
+        await self.target.members[name].pause()
+
     async def _meant(self) -> list[str]:
         """Where the leader is named beside itself, somebody else takes that place."""
         named = list(self.params.get("members", ()))
@@ -188,10 +193,6 @@ class Fault(ABC):
         leader = await self._leader()
         others = [name for name in self.target.members if name not in named and name != leader]
         return [leader, *(others.pop(0) if name == leader else name for name in named if name != LEADER)]
-
-    async def _pause(self, name: str) -> None:
-        self.paused.append(name)
-        await self.target.members[name].pause()
 
     async def _leader(self, within: float = LEADER_SECONDS, other_than: str | None = None) -> str:
         deadline = asyncio.get_running_loop().time() + within

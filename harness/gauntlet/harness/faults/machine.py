@@ -18,6 +18,7 @@ from gauntlet.harness.faults.replace import Replacement
 from gauntlet.harness.targets.base import (
     CLOCK,
     DISK,
+    FEW_FILES,
     FILES,
     OPEN_FILES,
     POWER,
@@ -30,7 +31,7 @@ from gauntlet.harness.targets.base import (
 DECIDED_SECONDS: Final = 60.0  # until a member with damaged files serves or has ended
 STALLED_KEY: Final = "/gauntlet/stalled"
 OWN_FILES: Final = 1000  # that the harness keeps for itself, beside a crowd
-KNOCK_SECONDS: Final = 0.5  # until a member counts as taking no more connections
+KNOCKING: Final = 100  # clients of a crowd who come at one moment
 
 
 class Power(Kill):
@@ -382,17 +383,18 @@ class Crowd(Fault):
         _allow_files(clients + OWN_FILES)
         self._before = member.open_files()
         host, _, port = member.direct.rpartition(":")
-        with suppress(OSError):  # a time-out too: the queue at its door is full
-            for _ in range(clients):
-                self._sockets.append(client := socket.socket())
-                client.setblocking(False)
-                async with asyncio.timeout(KNOCK_SECONDS):
-                    await asyncio.get_running_loop().sock_connect(client, (host, int(port)))
+        for number in range(clients):
+            self._sockets.append(client := socket.socket())
+            client.setblocking(False)
+            client.connect_ex((host, int(port)))  # the system goes on knocking until it is let in
+            if number % KNOCKING == 0:
+                await asyncio.sleep(0.01)
 
     async def took_effect(self) -> bool:
+        """It may keep a reserve under its limit."""
         now = self.target.members[self.members[0]].open_files()
-        self.proof.append(f"{len(self._sockets)} came; it held {self._before} files before, and {now} then")
-        return now > 2 * self._before
+        self.proof.append(f"it held {self._before} files before, and {now} then")
+        return now - self._before > FEW_FILES / 2
 
     async def heal(self) -> None:
         while self._sockets:

@@ -572,7 +572,7 @@ class StaleLeader(LinkFault):
         self.context.down.add(name)
         await self.begin()
         led = self.context.leader() == name
-        await self._pause(name)
+        await self.pause(name)
         with suppress(Refused):
             successor = await self._leader(within=ELECTED, other_than=name)
             self._successor = successor if led else None

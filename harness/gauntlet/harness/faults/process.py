@@ -108,7 +108,7 @@ class Pause(ProcessFault):
     seconds = (0.2, 4.0)  # an election takes one to two
 
     async def take_down(self, name: str) -> None:
-        await self._pause(name)
+        await self.pause(name)
 
     async def bring_back(self, name: str) -> None:
         await wake(self.target.members[name])

@@ -102,7 +102,7 @@ class SnapshotRecovery(Fault):
         if self.params["by"] == "kill":
             await member.kill()
         elif self.params["by"] == "pause":
-            await self._pause(member.name)
+            await self.pause(member.name)
         else:
             around = [link for link in links.all(PEER) if member.name in (link.dialer, link.target)]
             await links.block(self.id, around)

@@ -37,6 +37,7 @@ TRACED = "traced"  # somebody can hold what members do by themselves
 OPEN_FILES = "open files"  # members have a limit of them, and it can be seen how many they hold
 FAILPOINTS = "failpoints"  # members can end or wait at named places of their code
 
+FEW_FILES = 1024  # that a process may open under systemd and in most shells, until it asks for more
 DIRECT_DIAL_SECONDS = 10.0  # past the links no fault swallows a dial, and a busy machine can make it slow
 
 # Lines of ours in a member's log. Between them it may refuse its files as loudly as it likes.
@@ -78,7 +79,7 @@ class TargetOptions:
     spares: int = 0  # members beside the cluster, for workloads that add and remove some
     seed: int = 0  # where the target itself draws something
     short_log: bool = False  # so that a member that was away for seconds needs a snapshot
-    few_files: bool = False  # members may open as many as most systems allow, until they ask for more
+    few_files: bool = False  # members start with a soft limit of FEW_FILES
     story: bool = False  # whether simulated members `say` every change of theirs
     mutant: str = ""  # a bug that our own node is given on purpose
     failpoints: bool = False  # members are built with them, and offer them
@@ -251,7 +252,7 @@ class Member:
         raise self._no_machine()
 
     def open_files(self) -> int:
-        """How many files and connections its process holds now; 0 if it has ended."""
+        """How many files and connections its processes hold now; 0 if it has ended."""
         raise self._no_machine()
 
     async def set_clock(self, ahead: float, rate: float) -> None:

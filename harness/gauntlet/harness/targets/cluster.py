@@ -30,6 +30,7 @@ from gauntlet.harness.targets.base import (
     DAMAGED,
     DISK,
     FAILPOINTS,
+    FEW_FILES,
     FILES,
     MENDED,
     NETWORK,
@@ -49,6 +50,7 @@ from gauntlet.harness.targets.base import (
 )
 from gauntlet.harness.targets.clock import Clock, can_set_clock
 from gauntlet.harness.targets.data import Flipped, data_of, flip_bit, remove_data, shorten_data
+from gauntlet.harness.targets.dialer import open_files
 from gauntlet.harness.targets.disk import Disk, can_trace
 from gauntlet.harness.targets.failpoints import PANIC, VARIABLE, Failpoints
 from gauntlet.harness.targets.links import CLIENT, PEER, Links
@@ -73,7 +75,6 @@ if TYPE_CHECKING:
 
 _HOST = "127.0.0.1"
 _ATTEMPTS = 3
-_FEW_FILES = 1024  # the soft limit of systemd, and of most shells
 _PORT_TAKEN = "address already in use"
 
 
@@ -153,7 +154,7 @@ class LocalMember(Member):
         assert self.log is not None
         self._log_start = self.log.stat().st_size if self.log.exists() else 0
         self._told_to_end = self._may_crash = self._paused = False
-        files = _FEW_FILES if options.few_files else 0
+        files = FEW_FILES if options.few_files else 0
         child = spawn(command, self.log, env=environment, cwd=options.directory, files=files)
         self._child = child
         child.ended.add_done_callback(lambda ended: self._has_ended(child, ended.result()))
@@ -266,10 +267,7 @@ class LocalMember(Member):
         return self._disk.counts()
 
     def open_files(self) -> int:
-        try:
-            return len(os.listdir(f"/proc/{self.pid}/fd"))
-        except OSError:
-            return 0
+        return 0 if self.pid is None else open_files(self.pid)
 
     async def set_clock(self, ahead: float, rate: float) -> None:
         self._clock.ahead += ahead

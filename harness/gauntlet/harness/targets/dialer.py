@@ -10,7 +10,9 @@ from __future__ import annotations
 import os
 import socket
 import struct
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+from itertools import zip_longest
 from pathlib import Path
 
 _NETLINK_SOCK_DIAG = 4
@@ -43,16 +45,12 @@ class DialerLookup:
         if inode is None:
             return None
         wanted = f"socket:[{inode}]"
-        for name, pid in members.items():
-            if _holds(pid, wanted):
-                return name
+        names = {pid: name for name, pid in members.items()}
+        if pid := _holder(names, wanted):
+            return names[pid]
         # A member that is started by a wrapper dials from a child; members lead sessions of their own.
-        sessions = {pid: name for name, pid in members.items()}
-        for pid in _processes():
-            name = sessions.get(_session(pid), "")
-            if name and _holds(pid, wanted):
-                return name
-        return None
+        names = {pid: name for pid in _processes() if (name := names.get(_session(pid)))}
+        return names.get(_holder(names, wanted))
 
     def inode(self, local: Address, remote: Address) -> int | None:
         if self._netlink is not None:
@@ -120,20 +118,27 @@ def _hex(address: Address) -> str:
     return f"{number:08X}:{address[1]:04X}"
 
 
-def _holds(pid: int, wanted: str) -> bool:
-    folder = f"/proc/{pid}/fd"
-    try:
-        names = os.listdir(folder)
-    except OSError:
-        return False
-    # The connection was opened just now, so its number is likely among the last.
-    for name in reversed(names):
-        try:
-            if os.readlink(f"{folder}/{name}") == wanted:
-                return True
-        except OSError:
-            continue
-    return False
+def _holder(pids: Iterable[int], wanted: str) -> int:
+    """Or 0. The connection was opened just now, so its number is likely among the last. The processes are
+    looked at in turn: one of them may hold thousands."""
+    for turn in zip_longest(*map(_newest_first, pids)):
+        for pid, path in filter(None, turn):
+            with suppress(OSError):
+                if os.readlink(path) == wanted:
+                    return int(pid)
+    return 0
+
+
+def _newest_first(pid: int) -> Iterator[tuple[int, str]]:
+    """Its descriptors."""
+    with suppress(OSError):
+        for name in reversed(os.listdir(f"/proc/{pid}/fd")):
+            yield pid, f"/proc/{pid}/fd/{name}"
+
+
+def open_files(leader: int) -> int:
+    """Of a process and all others of its session."""
+    return sum(1 for pid in _processes() if _session(pid) == leader for _ in _newest_first(pid))
 
 
 def _processes() -> Iterable[int]:
