@@ -16,9 +16,10 @@ def unknown(what: str, name: str, known: Iterable[str], listed_by: str = "") -> 
     Where nothing is near, it lists what there is, or names the command that does (`listed_by`).
     """
     known = list(known)
-    near = get_close_matches(name.lower(), known, n=1)
+    spelled = {each.lower(): each for each in known}
+    near = get_close_matches(name.lower(), spelled, n=1)
     if near:
-        return f"unknown {what} {name!r}: did you mean {near[0]}?"
+        return f"unknown {what} {name!r}: did you mean {spelled[near[0]]}?"
     there_are = f"`{listed_by}` lists them" if listed_by else f"there are: {', '.join(known)}"
     return f"unknown {what} {name!r}; {there_are}"
 

@@ -16,6 +16,7 @@ from gauntlet.harness.hunt.attempt import Outcome, attempt
 from gauntlet.harness.hunt.draw import with_seed
 from gauntlet.harness.hunt.findings import Findings
 from gauntlet.harness.plan import SIMULATED
+from gauntlet.harness.report.logs import read_logs
 from porcupine.search import Verdict
 
 BROKEN = """
@@ -77,7 +78,8 @@ def test_a_run_leaves_the_directory_of_any_other(tmp_path: Path) -> None:
     summary = json.loads((outcome.directory / "members" / "simulation.json").read_text())
     assert summary["digest"] == outcome.digest
     assert summary["seconds"] > 6.0
-    assert (outcome.directory / "members" / "m1.log").stat().st_size > 0
+    logs = read_logs(outcome.directory, json.loads((outcome.directory / "members.json").read_text()))
+    assert logs.axis(6 * 10**9), "what members logged has its place on the time axis of the page"
 
 
 def test_the_plan_repeats_itself_by_its_command() -> None:
@@ -113,7 +115,10 @@ def test_seeds_that_cannot_be_run_are_no_pass(tmp_path: Path) -> None:
     assert "--seed 5" in done.stdout
 
 
-@pytest.mark.parametrize(("wrong", "said"), [({"flags": ["--nope"]}, "-nope"), ({"only": "f99"}, "are f1")])
+@pytest.mark.parametrize(
+    ("wrong", "said"),
+    [({"flags": ["--nope"]}, "-nope"), ({"only": "f99"}, "are f1"), ({"calls": "KV/Putt"}, "mean.*KV/Put")],
+)
 def test_a_wrong_option_is_an_error_and_no_finding(
     wrong: dict[str, object], said: str, tmp_path: Path
 ) -> None:

@@ -149,6 +149,7 @@ def check_stats(run: Run) -> CheckResult:
     clear["seen"] = sum(operation.id in seen for operation in outside)
     details = {
         "operations": len(history),
+        "probes": len(run.history) - len(history),
         "counts": {
             name: {outcome.value: count for outcome, count in by_outcome.items()}
             for name, by_outcome in sorted(counts.items())

@@ -7,13 +7,12 @@ may think better of it.
 from __future__ import annotations
 
 import sys
-from importlib import import_module
-
-from gauntlet.harness.interrupt import answer, ignore, leave
 
 
 def run_ctl(arguments: list[str]) -> int:
     """The exit code of `gauntlet ctl ARGUMENTS`, a program of its own that is looked up by name."""
+    from importlib import import_module
+
     code: int = import_module("gauntlet.ctl.__main__").main(arguments, "gauntlet ctl")
     return code
 
@@ -21,7 +20,13 @@ def run_ctl(arguments: list[str]) -> int:
 def main() -> None:
     if sys.argv[1:2] == ["ctl"]:  # scripts call it in loops: it does not wait for the other commands to load
         sys.exit(run_ctl(sys.argv[2:]))
-    answer(leave())
+    try:
+        from gauntlet.harness.interrupt import answer, ignore, leave
+
+        answer(leave())
+    except KeyboardInterrupt:
+        print("gauntlet: interrupted", file=sys.stderr)
+        sys.exit(3)
     from gauntlet.harness.cli import call
 
     code = call(sys.argv[1:])

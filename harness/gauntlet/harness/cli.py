@@ -129,7 +129,7 @@ def _defaults_of_the_project(context: click.Context, _param: click.Parameter, ig
     """[tool.gauntlet] gives the defaults of the options, unless --no-config is there."""
     if ignored or context.resilient_parsing:
         return
-    options: dict[str, Any] = {param.opts[0].removeprefix("--"): param for param in context.command.params}
+    options: dict[str, Any] = {param.opts[-1].removeprefix("--"): param for param in context.command.params}
     config = read_config()
     config.check([name for name in options if name != "no-config"])
     context.default_map = {}

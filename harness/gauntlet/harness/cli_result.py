@@ -43,7 +43,8 @@ def body(result: RunResult, width: int | None) -> Iterator[str]:
             yield _row("" if number else "try", advice, width)
     numbers = counts(results)
     said = ", ".join(f"{numbers.get(outcome, 0):,} {outcome}" for outcome in ("ok", "failed", "unknown"))
-    yield _row("operations", said, width)
+    probes = results["stats"].get("probes")
+    yield _row("operations", f"{said}; and {probes:,} probes" if probes else said, width)
     if numbers.get("failed") and result.verdict is Verdict.VALID:
         yield _row("", FAILURES, width)
     by_kind = {kind: sum(each.values()) for kind, each in results["stats"].get("counts", {}).items()}

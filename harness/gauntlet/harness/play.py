@@ -97,7 +97,8 @@ class Play:
                 for name, endpoint in self.target.direct_endpoints.items()
             }
             self.clock = RunClock(asyncio.get_running_loop().time)
-            self.members["machine"] = {"begin": machine()}  # at second 0 of every file of the run
+            # At second 0 of every file of the run.
+            self.members["machine"] = {"begin": machine(self.target.now())}
             recorder = Recorder(history, self.clock)
             clients = _Clients(self.plan, self.target, recorder)
             stack.push_async_callback(clients.close)
@@ -149,7 +150,7 @@ class Play:
                     await self._tidy(direct)
             finally:
                 self._note_deaths()
-                self.members["machine"]["end"] = machine()
+                self.members["machine"]["end"] = machine(self.target.now())
                 self.directory.write_members(self.members)
 
     def _scope(self) -> tuple[bytes, bytes]:

@@ -24,7 +24,7 @@ from typing import Any
 from gauntlet.checkers.registry import UnknownCheck
 from gauntlet.checkers.registry import find as find_check
 from gauntlet.checkers.story import in_words
-from gauntlet.harness.errors import RunFailed
+from gauntlet.harness.errors import RunFailed, unknown
 from gauntlet.harness.faults import FaultPlan, make_plan, parse_faults
 from gauntlet.harness.faults.fault import Fault
 from gauntlet.harness.faults.machine import Crowd
@@ -40,6 +40,7 @@ from gauntlet.harness.target_spec import takes_flags, without_proxy
 from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.data import remove_data
 from gauntlet.harness.versions import versions
+from gauntlet.workloads.client import PATHS
 from gauntlet.workloads.registry import UnknownWorkload, checks, find, taken
 from gauntlet.workloads.workload import Swarm
 from porcupine.search import Verdict
@@ -142,6 +143,9 @@ def prepare(plan: Plan, members: Path) -> tuple[Target, FaultPlan]:
             find_check(name)
     except (UnknownWorkload, UnknownCheck) as error:
         raise PlanError(str(error)) from error
+    for call in filter(None, plan.calls.split(",")):
+        if call not in PATHS:
+            raise PlanError(unknown("call", call, PATHS))
     target = create_target(plan.target, target_options(plan, members))
     faults = planned_faults(plan, target)
     if faults.refused and not faults.phases:

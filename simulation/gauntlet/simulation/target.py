@@ -12,6 +12,7 @@ import json
 from collections import Counter
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack, suppress
+from datetime import UTC, datetime
 
 from gauntlet.api import errors
 from gauntlet.api.messages import etcdserverpb as pb
@@ -46,7 +47,7 @@ from gauntlet.simulation.options import Options
 from gauntlet.simulation.process import Process
 from gauntlet.simulation.running_loop import VirtualTime
 from gauntlet.simulation.story import Story
-from gauntlet.simulation.world import World
+from gauntlet.simulation.world import EPOCH, World
 
 MOST_MISSED = 100  # entries: a thousand cost five seconds of CPU
 AIM_SECONDS = 0.1
@@ -229,6 +230,9 @@ class SimulatedTarget(Target):
     @property
     def capabilities(self) -> frozenset[str]:
         return frozenset((NETWORK, PEER_NETWORK, PROCESS, POWER, DISK, FILES, CLOCK))
+
+    def now(self) -> datetime:
+        return datetime.fromtimestamp(EPOCH + self.cluster.world.seconds, UTC)
 
     def witnesses(self, clients: Mapping[str, StatusClient]) -> Mapping[str, StatusClient]:
         return {name: self._simulated[name] for name in clients}

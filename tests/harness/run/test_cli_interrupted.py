@@ -82,7 +82,10 @@ def interrupted(program: str, at: str, cwd: Path) -> str:
 
 @pytest.mark.parametrize(
     "module",
-    ["gauntlet.harness.cli", "click", "rich.console", "grpc", "google.protobuf", "gauntlet.harness.run"],
+    [
+        *("gauntlet.harness.interrupt", "gauntlet.harness.cli", "click", "rich.console", "grpc"),
+        *("google.protobuf", "gauntlet.harness.run"),
+    ],
 )
 def test_while_modules_are_loaded(module: str, tmp_path: Path) -> None:
     assert interrupted(WHILE_LOADING, module, tmp_path) == "gauntlet: interrupted\n"

@@ -19,6 +19,7 @@ name = "service"
 target = "etcd:3.7.4"
 faults = ["cut", "kill"]
 nodes = 5
+workload = "kv"
 duration = 10
 flag = ["--snapshot-count=100"]
 seed = 7
@@ -28,6 +29,7 @@ PROJECTS = Plan(
     target="etcd:3.7.4",
     faults="cut,kill",
     nodes=5,
+    workload="kv",
     duration=10.0,
     flags=("--snapshot-count=100",),
     seed=7,

@@ -10,7 +10,7 @@ from typing import Any, Final
 from gauntlet.api.errors import LEASE_NOT_FOUND, NO_SPACE, Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
-from gauntlet.workloads.client import Client, Stream
+from gauntlet.workloads.client import PATHS, Client, Stream
 from gauntlet.workloads.membership import changing_members
 from gauntlet.workloads.requests import Requests, World, topics_in
 from gauntlet.workloads.workload import Swarm, Workload, beside, step, together
@@ -249,6 +249,3 @@ class Api(Workload):
         finally:
             self.stream = None
             await stream.close()
-
-
-PATHS: Final = {f"{info.service.rpartition('.')[2]}/{info.name}": path for path, info in services.items()}

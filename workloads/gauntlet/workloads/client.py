@@ -77,7 +77,7 @@ def data(value: Data) -> bytes:
     return value.encode() if isinstance(value, str) else value
 
 
-_PATHS: Final = {f"{info.service.rpartition('.')[2]}/{info.name}": path for path, info in services.items()}
+PATHS: Final = {f"{info.service.rpartition('.')[2]}/{info.name}": path for path, info in services.items()}
 
 
 class Avoided(Exception):
@@ -140,7 +140,7 @@ class Client:
             line["gateway"] = True
         try:
             answer = await self._connection.call(
-                _PATHS[rpc], request, timeout=self.timeout if timeout is None else timeout
+                PATHS[rpc], request, timeout=self.timeout if timeout is None else timeout
             )
             line["return_ns"] = history.now()
             line["outcome"] = "ok"
@@ -432,7 +432,7 @@ class Stream:
         for request in requests:
             self._write("request", plain(request))
         try:
-            self._raw = await connection.stream(_PATHS[self._about["rpc"]], *requests, timeout=timeout)
+            self._raw = await connection.stream(PATHS[self._about["rpc"]], *requests, timeout=timeout)
         except RpcError as error:
             self._end(error)
             raise

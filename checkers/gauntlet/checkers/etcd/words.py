@@ -109,8 +109,9 @@ def answer_words(answer: object) -> str:
             return f"deleted {'?' if answer.deleted is None else answer.deleted}{_at(answer.revision)}"
         case TxnAnswer():
             branch = "then" if answer.succeeded else "else"
-            inner = _several([answer_words(each) for each in answer.answers or ()])
-            return f"{branch}: {inner}{_at(answer.revision)}"
+            at = _at(answer.revision)
+            inner = _several([answer_words(each).removesuffix(at) for each in answer.answers or ()])
+            return f"{branch}: {inner}{at}"
         case GrantAnswer():
             return f"lease {answer.id:x}{_at(answer.revision)}"
         case KeepAliveAnswer() | TimeToLiveAnswer():

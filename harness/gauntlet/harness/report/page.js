@@ -2,7 +2,7 @@
 // The charts of one run. Everything is drawn on canvas from the JSON above; times are microseconds since the run began.
 const data = JSON.parse(document.getElementById("data").textContent);
 const OUTCOMES = ["ok", "failed", "unknown"];
-const LEFT = 58, RIGHT = 12, FONT = "12px system-ui, sans-serif";
+const LEFT = 66, RIGHT = 12, FONT = "12px system-ui, sans-serif";
 const tip = document.getElementById("tip");
 const root = document.documentElement;
 

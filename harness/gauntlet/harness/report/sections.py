@@ -33,7 +33,7 @@ def banner(run: RunFiles) -> str:
     if said.verdict == "unknown" and machine_words(run):
         more += f"<p>{text(machine_words(run))}</p>"
     if whole:
-        more += fold("The same in full", f"<p>{text(whole)}</p>")
+        more += fold("What the check saw", f"<p>{text(whole)}</p>")
     return (
         f'<section class="banner {text(said.verdict)}" id="verdict"><p class="verdict">'
         f'<strong class="word">{text(said.verdict)}</strong> <span>{text(said.meaning)}</span> {label}</p>'
@@ -42,9 +42,9 @@ def banner(run: RunFiles) -> str:
 
 
 def _numbers(run: RunFiles) -> str:
-    log = run.history
+    log, probes = run.history, (run.results.get("stats") or {}).get("probes")
     numbers = [
-        (f"{len(log):,}", "operations"),
+        (f"{len(log):,}", f"operations, {probes:,} of them probes" if probes else "operations"),
         (f"{log.outcome.count(0):,}", "answered"),
         (f"{len(log.clients.known):,}", "clients in all"),
         (f"{len(log.keys.known):,}", "keys"),

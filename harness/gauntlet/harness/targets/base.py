@@ -8,6 +8,7 @@ import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from email.utils import mktime_tz, parsedate_tz
 from pathlib import Path
 from types import TracebackType
@@ -414,6 +415,10 @@ class Target(ABC):
     @abstractmethod
     async def stop(self) -> None:
         """Stops everything, though the caller be cancelled; may be called twice and after a failed start."""
+
+    def now(self) -> datetime:
+        """The time that the members write into their logs."""
+        return datetime.now(UTC)
 
     def check(self) -> None:
         """Raises MemberDied when a member ended by itself since the start."""
