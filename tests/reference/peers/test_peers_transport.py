@@ -181,7 +181,7 @@ def test_a_proposal_is_never_sent_twice(pair: Any, until: Any, kind: MessageType
             await until(lambda: a.transport.peers()[B].active)
             message = Message(kind, to=B, sender=A, entries=[Entry(data=b"x")])
             a.transport.send([message])
-            await until(lambda: len(arrived) > 1)
+            await until(lambda: len(arrived) > times)  # what follows could overtake a second try
             a.transport.send([vote(2)])
             await until(lambda: encode_message(vote(2)) in arrived)
             assert arrived.count(encode_message(message)) == times
