@@ -38,7 +38,7 @@ CARDS: Final = {each.name(): 1 for each in BUILT_IN} | MORE_CARDS
 # These change who leads, or what a member knows, where most others make it slow. Runs with faults have one.
 SEVERE: Final = ("kill", "power", "pause", "stalled-disk", "isolate", "stale-candidate", "stale-leader")
 CALM: Final = 5  # runs without faults, for each round of those
-DURATIONS: Final = (10.0, 15.0, 20.0, 25.0)  # of runs with faults
+DURATIONS: Final = (10.0, 15.0, 20.0, 25.0, 35.0)  # of runs with faults
 
 # Each line is one thing to change, with the ways to do it. A flag that is still experimental in some version
 # has another name there.
