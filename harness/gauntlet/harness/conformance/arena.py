@@ -35,6 +35,7 @@ from gauntlet.harness.targets.programs import REFERENCE
 
 NEWEST: Version = (99, 0, 0)  # of a target that tells no version: it is held to every promise
 _THERE = 10.0  # seconds that somebody's cluster is given to answer: it runs already or it does not
+_PATIENT = ("--election-timeout=3000",)  # no case expects an election, and a busy machine would bring one
 ROOT, PASSWORD = "root", "root-password"
 
 
@@ -137,8 +138,9 @@ class Arena:
     async def _start(self, needs: Needs) -> Target:
         self._count += 1
         folder = self._directory / f"cluster-{self._count}"
+        flags = (*(_PATIENT if needs.nodes > 1 and self._takes_flags else ()), *needs.flags)
         options = TargetOptions(
-            folder, nodes=needs.nodes, toxiproxy=self._toxiproxy, proxied=False, flags=needs.flags
+            folder, nodes=needs.nodes, toxiproxy=self._toxiproxy, proxied=False, flags=flags
         )
         if not self.ours:
             options = replace(options, start_timeout=_THERE)

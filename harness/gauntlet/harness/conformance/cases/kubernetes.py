@@ -324,7 +324,7 @@ async def a_watch_from_before_a_compaction_ends_and_says_why(t: Talk) -> None:
 
 @case("kubernetes", compared=False)
 async def events_go_with_their_lease(t: Talk) -> None:
-    lease = (await t.call(pb.LeaseGrantRequest(TTL=2))).ID
+    lease = (await t.call(pb.LeaseGrantRequest(TTL=4))).ID
     await create(t, "event", b"1", lease=lease)
     await create(t, "pod", b"2")
     await t.until_keys(1)

@@ -265,7 +265,7 @@ async def keep_alive_after_revoke_answers_zero(t: Talk) -> None:
 
 @case("lease", timeout=20)
 async def an_expired_lease_takes_its_keys_along(t: Talk) -> None:
-    lease = await t.grant(2)
+    lease = await t.grant(4)
     await t.put("a", lease=lease)
     await t.put("b", lease=lease)
     watcher = await t.watch("a", "z")
@@ -278,7 +278,7 @@ async def an_expired_lease_takes_its_keys_along(t: Talk) -> None:
 @case("lease", timeout=20, compared=False)
 async def keep_alive_keeps_it_alive(t: Talk) -> None:
     """Two equal leases; the one that is renewed outlives the other by about its TTL."""
-    kept, dropped = await t.grant(2), await t.grant(2)
+    kept, dropped = await t.grant(4), await t.grant(4)
     await t.put("kept", lease=kept)
     watcher = await t.watch("dropped")
     await t.put("dropped", lease=dropped)
@@ -286,7 +286,7 @@ async def keep_alive_keeps_it_alive(t: Talk) -> None:
     channel = await keep_alive(t)
     for _ in range(100):
         await channel.send(pb.LeaseKeepAliveRequest(ID=kept))
-        expect("TTL", (await channel.receive()).TTL, 2)
+        expect("TTL", (await channel.receive()).TTL, 4)
         try:
             await watcher.event(0.3)
         except Mismatch:
