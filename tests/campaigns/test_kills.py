@@ -181,16 +181,20 @@ async def campaign(folder: Path, kills: int, seed: int) -> None:
         writers.stop()
     print(f"{killed} kills, {writers.acknowledged} acknowledged writes")
     assert writers.acknowledged > 10 * kills
-    found = set()
+    found, revision = set(), 0
     for client in clients:
-        await client.ready(START)
-        answer = await client.get(b"0", b":")
+        answer = None
+        async with asyncio.timeout(START):
+            while answer is None:
+                await client.ready(START)
+                with suppress(RpcError):  # an election may come between
+                    answer = await client.get(b"0", b":")
+        revision = revision or answer.header.revision  # a put that was given up may still come
         pairs = {pair.key: (int(pair.value), pair.mod_revision) for pair in answer.kvs}
         for keys in writers.keys:
             for name, key in keys.items():
                 check(key, *pairs.get(name, (0, 0)))
-        state = await client.hash_kv()
-        found.add((state.hash, state.header.revision))
+        found.add((await client.hash_kv(revision)).hash)
         await client.close()
     assert len(found) == 1, f"the members differ: {found}"
     for member in cluster:

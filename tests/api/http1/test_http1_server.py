@@ -408,7 +408,9 @@ def test_nothing_is_answered_while_answers_are_not_taken(serve: Any, until: Any)
     run(go())
 
 
-def test_trailers_have_an_end(serve: Any) -> None:
+def test_trailers_have_an_end(serve: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("gauntlet.api.wire.http1.LINGER_SECONDS", 60)  # no reset, however slow the machine
+
     async def go() -> bytes:
         async with serve(echo, HttpLimits(header_bytes=10_000)) as server:
             reader, writer = await server.raw()

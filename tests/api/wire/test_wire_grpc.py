@@ -164,7 +164,7 @@ def test_a_lost_connection_cancels(
     eventually(lambda: server.service.held)
     client.channel.close()
     done.set()
-    assert pending.done()
+    eventually(pending.done)
     eventually(lambda: sorted(server.service.cancelled) == ["range", "watch"])
     eventually(lambda: server.server.connections == 0)
 

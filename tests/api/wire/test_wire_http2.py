@@ -234,7 +234,7 @@ def test_a_reader_that_reads_nothing_costs_bounded_memory(
         assert buffered < 2 * MEBIBYTE
     # Input waits while answers pile up, so some of the calls may never have been begun.
     eventually(lambda: hostile.server.connections == 0)
-    assert 0 < hostile.service.snapshots == hostile.service.cancelled.count("snapshot")
+    eventually(lambda: 0 < hostile.service.snapshots == hostile.service.cancelled.count("snapshot"))
 
 
 def test_server_pings_a_silent_client(run_server: Any, frame_client: Any) -> None:

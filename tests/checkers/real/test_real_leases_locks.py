@@ -118,7 +118,7 @@ async def contender(client: Client, turns: int) -> None:
 
 async def forgetful(client: Client) -> None:
     """Goes on after its lease has run out: the fence holds it off."""
-    lease = await client.grant(TTL)
+    lease = await client.grant(3 * TTL)  # it has to outlast the wait behind the others
     key, token = await lock(client, lease)
     await until_gone(client, lease)
     assert not await write(client, key, token, "late")

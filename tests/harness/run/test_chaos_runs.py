@@ -94,7 +94,7 @@ def test_a_cluster_of_somebody_else(tmp_path: Path) -> None:
     with ClusterUnderTest(
         Settings(dataclasses.replace(SHORT, workload="register", duration=3.0, faults="none")), tmp_path
     ) as cluster:
-        cluster.run().check()
+        cluster.run(timeout=10.0).check()
         endpoints = "endpoints:" + ",".join(cluster.direct_endpoints.values())
         command = [sys.executable, "-m", "gauntlet.harness", "run", "--target", endpoints, "--rate", "400"]
         for out in ("first", "second"):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import os
+import re
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -18,16 +19,16 @@ from rich.console import Console
 
 
 def view(phase: str = LOAD) -> View:
-    shown = View(Plan(), Path("somewhere"), phase, RunClock())
+    shown = View(Plan(), Path("somewhere"), phase, RunClock(lambda: 0.0))
     shown.counts.outcomes.update(ok=1005, failed=2, unknown=1)
     shown.leader = lambda: "m2"
     shown.active = lambda: ["m1 and m2 cut apart", "[m3] killed"]
     return shown
 
 
-def until(file: io.StringIO, words: str) -> str:
+def until(file: io.StringIO, pattern: str) -> str:
     deadline = time.monotonic() + 20
-    while words not in file.getvalue():
+    while not re.search(pattern, file.getvalue()):
         assert time.monotonic() < deadline, file.getvalue()
         os.sched_yield()
     return file.getvalue()
@@ -66,7 +67,7 @@ def test_a_line_now_and_then_says_what_is_waited_for(
     starting.waiting = lambda: ["m2", "m3"]
     plain.begin(starting)
     plain.phase(starting)
-    until(plain.console.file, "starting reference for 1 s; waiting for m2, m3\n")  # type: ignore[arg-type]
+    until(plain.console.file, r"starting reference for \d+ s; waiting for m2, m3\n")  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize("width", [60, 80, 120])
@@ -88,7 +89,7 @@ def test_the_live_display_moves_by_itself() -> None:
     file = io.StringIO()
     with LiveDisplay(Console(file=file, width=80, force_terminal=True), Plan()) as display:
         display.wait_for("judging: linearizable")
-        until(file, "  1 s")
+        until(file, r"  [1-9]\d* s")
 
 
 def test_nobody_has_to_read_it(plain: PlainDisplay, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -14,6 +14,7 @@ from gauntlet.harness.targets.links import CLIENT, PEER, SWALLOW_DOWN, Links, To
 from gauntlet.harness.toxiproxy.adapter import ToxiproxyRefused
 from gauntlet.harness.toxiproxy.launch import start_toxiproxy
 from gauntlet.harness.toxiproxy.toxics import InvalidToxic
+from support import DEADLINE
 
 Run = Callable[[Coroutine[Any, Any, None]], None]
 
@@ -51,18 +52,24 @@ def test_holders_compose(tmp_path: Path, toxiproxy: str, run: Run) -> None:
     async def main() -> None:
         async with two_members(tmp_path, toxiproxy) as links:
             there, back = links.peer("m1", "m2"), links.peer("m2", "m1")
-            assert (await links.probe(there))["result"] == "answered"
+            assert (await links.probe(there, DEADLINE))["result"] == "answered"
             await links.cut("f1", "m1", "m2")
             await links.block("f2", [there])
             await links.poison("f3", [there], [Toxic("latency", "downstream", {"latency": 1})])
-            assert [(await links.probe(link))["result"] for link in (there, back)] == ["refused", "refused"]
+            assert [(await links.probe(link, DEADLINE))["result"] for link in (there, back)] == [
+                "refused",
+                "refused",
+            ]
             await links.release("f1")
-            assert [(await links.probe(link))["result"] for link in (there, back)] == ["refused", "answered"]
+            assert [(await links.probe(link, DEADLINE))["result"] for link in (there, back)] == [
+                "refused",
+                "answered",
+            ]
             await links.bounce("f4", [there, back])  # opens nothing that is blocked
-            assert (await links.probe(there))["result"] == "refused"
+            assert (await links.probe(there, DEADLINE))["result"] == "refused"
             assert len(await links.unclean()) == 1
             await links.release("f2")
-            assert (await links.probe(there))["result"] == "answered"
+            assert (await links.probe(there, DEADLINE))["result"] == "answered"
             assert [toxic.name for toxic in (await links.state(there)).toxics] == ["f3-latency-downstream"]
             await links.release("f3")
             await links.release("f3")
@@ -84,7 +91,7 @@ def test_mute_is_one_way(tmp_path: Path, toxiproxy: str, run: Run) -> None:
             assert (await links.probe(links.peer("m1", "m2"), 0.2))["result"] == "stalled"
             await links.release("f2")
             assert await links.unclean() == []
-            assert (await links.probe(links.peer("m1", "m2")))["result"] == "answered"
+            assert (await links.probe(links.peer("m1", "m2"), DEADLINE))["result"] == "answered"
 
     run(main())
 

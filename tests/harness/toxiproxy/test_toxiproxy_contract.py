@@ -298,12 +298,15 @@ def test_slicer(api: Toxiproxy, run: Run, tcp_server: Serving, echo: Handler) ->
             await asyncio.to_thread(api.add_toxic, "p", "slicer", attributes=attributes)
             data = PATTERN[:3000]
             reader, writer = await asyncio.open_connection(*address)
-            writer.write(data)
-            pieces: list[bytes] = []
-            while sum(map(len, pieces)) < len(data):
-                pieces.append(await reader.read(65536))
-                assert pieces[-1]
-            assert b"".join(pieces) == data
+            for _ in range(20):  # a reader who is held up finds the pieces joined
+                writer.write(data)
+                pieces: list[bytes] = []
+                while sum(map(len, pieces)) < len(data):
+                    pieces.append(await reader.read(65536))
+                    assert pieces[-1]
+                assert b"".join(pieces) == data
+                if len(pieces) >= 5:
+                    break
             assert len(pieces) >= 5
             writer.close()
 

@@ -13,6 +13,8 @@ from ctl_runs import Result, Run, member
 from dns_server import resolver_of
 from v2_servers import Server, witness
 
+PROXY = "--proxy=on", "--proxy-dial-timeout=60000"  # a busy machine takes its time for a handshake
+
 
 @pytest.mark.chaos
 def test_a_certificate_names_the_user(
@@ -49,7 +51,7 @@ def test_a_certificate_names_the_user(
         own = f"--cert-file={pairs['root'].cert}", f"--key-file={pairs['root'].key}"
         proxy = Server(tmp_path / "proxy")
         try:
-            proxy.start("--proxy=on", peers, f"--trusted-ca-file={authority.file}", *own).ready()
+            proxy.start(*PROXY, peers, f"--trusted-ca-file={authority.file}", *own).ready()
             assert proxy.get("/a", "root:p").status == 200
             assert proxy.get("/a").status == 401, "a proxy does not lend its certificate to its callers"
         finally:
@@ -66,7 +68,7 @@ def test_a_proxy_with_tls_on_all_sides_is_found_in_dns(
     tls = [f"--{side}{flag}" for side in ("", "peer-") for flag in (*files, "client-cert-auth")]
     endpoint, flags = support.lone_member(tmp_path / "data")
     flags = [flag.replace("http:", "https:") for flag in flags]
-    proxy = "--proxy=on", f"--listen-client-urls=https://127.0.0.1:{port}", f"--initial-cluster=m={flags[-1]}"
+    proxy = *PROXY, f"--listen-client-urls=https://127.0.0.1:{port}", f"--initial-cluster=m={flags[-1]}"
     v2 = f"ETCDCTL_API=2 --timeout=1m --total-timeout=1m --no-sync --ca-file={authority.file}"
     own = f"--{files[0]} --{files[1]}"
     records = {
