@@ -273,7 +273,7 @@ def _serve(shared: SharedCluster, plan: Mapping[str, Any], runs: Path) -> tuple[
 def _ask(target: str, cases: Sequence[Case]) -> Sequence[Result]:
     if not cases:
         return []
-    return asyncio.run(run_suite(target, cases, seed=SEED, toxiproxy="embedded", jobs=2)).results
+    return asyncio.run(run_suite(target, cases, seed=SEED, jobs=2)).results
 
 
 def _line(result: Result) -> list[str]:

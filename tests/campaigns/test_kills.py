@@ -195,8 +195,12 @@ async def campaign(folder: Path, kills: int, seed: int) -> None:
             for name, key in keys.items():
                 check(key, *pairs.get(name, (0, 0)))
         found.add((await client.hash_kv(revision)).hash)
-        await client.close()
     assert len(found) == 1, f"the members differ: {found}"
+    async with asyncio.timeout(START):
+        while len({(await client.hash_kv()).header.revision for client in clients}) > 1:  # noqa: ASYNC110
+            await asyncio.sleep(PAUSE)
+    for client in clients:
+        await client.close()
     for member in cluster:
         member.kill()
 

@@ -251,7 +251,7 @@ def test_who_starts_anew_may_have_forgotten_the_last_revisions() -> None:
     for kind, verdict in (("network", Verdict.INVALID), ("process", Verdict.VALID)):
         run.faults = [{"kind": kind, "start_ns": 500_000_000, "end_ns": 600_000_000}]
         assert check_cluster(run).verdict is verdict
-    run.faults = [{**run.faults[0], "name": "pause"}]
+    run.faults = [{**run.faults[0], "name": "pause", "only_holds": True}]
     assert check_cluster(run).verdict is Verdict.INVALID
 
 
@@ -292,8 +292,8 @@ def test_a_learner_is_promoted_after_its_start_whatever_it_tells(at: float, verd
     )
 
 
-@pytest.mark.parametrize(("fault", "excused"), [("bit-flip", True), ("clock", False), ("crowd", False)])
-def test_only_a_fault_that_touches_files_excuses_a_corrupt_store(fault: str, excused: bool) -> None:
+@pytest.mark.parametrize("excused", [True, False])
+def test_only_a_fault_that_touches_files_excuses_a_corrupt_store(excused: bool) -> None:
     run = run_of(WRONG["member calls its store corrupt"])
-    run.faults = [{"name": fault, "kind": "machine", "start_ns": 0, "end_ns": SECOND}]
+    run.faults = [{"kind": "machine", "only_holds": not excused, "start_ns": 0, "end_ns": SECOND}]
     assert (check_cluster(run).verdict is not Verdict.INVALID) == excused

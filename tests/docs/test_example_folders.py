@@ -48,7 +48,7 @@ def any_etcd() -> Path:
     return Path(found)
 
 
-@pytest.mark.chaos
+@pytest.mark.newcomer
 def test_local_etcd(tmp_path: Path) -> None:
     etcd = any_etcd()
     folder = tmp_path / "example"
@@ -56,7 +56,7 @@ def test_local_etcd(tmp_path: Path) -> None:
     assert " 2 passed in " in printed
 
 
-@pytest.mark.chaos
+@pytest.mark.newcomer
 def test_container(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     image = f"gauntlet-example-{secrets.token_hex(4)}"  # the daemon may have a my-etcd of its owner's
     commands = copy("container", tmp_path).replace("my-etcd", image)

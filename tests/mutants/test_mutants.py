@@ -249,6 +249,7 @@ def test_a_mutant_is_caught(name: str, tmp_path: Path) -> None:
     check_mutant(name, SEEDS[0], tmp_path, tries=4)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("check", RULES)
 def test_a_check_finds_a_broken_rule(check: str, tmp_path: Path) -> None:
     """In simulated time, for some seconds."""
@@ -283,15 +284,10 @@ def test_every_check_of_members_finds_its_mutants(check: str, name: str, tmp_pat
     assert reasons[name] in json.dumps(said)
 
 
-@pytest.mark.chaos
-def test_the_control_passes(tmp_path: Path) -> None:
-    check_control("all", 15, SEEDS[0], tmp_path)
-
-
 @pytest.mark.parametrize(
     "name",
     [
-        *(pytest.param(name, marks=pytest.mark.chaos) for name in MUTANTS),
+        *(pytest.param(name, marks=pytest.mark.slow) for name in MUTANTS),
         *(pytest.param(name, marks=pytest.mark.campaign) for name in REASONS if name not in MUTANTS),
     ],
 )

@@ -61,8 +61,6 @@ GUARANTEES: Final = (
 )
 PROCESS: Final = "process"  # the object of an operation that starts a member; its key is the peer URL
 OF_LINKS: Final = ("network", "client")  # faults that leave the members running
-# These too, and they leave their files alone.
-HOLDING: Final = ("pause", "sleep-at", "stalled-disk", "slow-disk", "unread-log", "clock", "crowd")
 WAITING: Final = frozenset({"Lock/Lock", "Election/Campaign"})  # for others, as long as it takes
 GIVEN_UP: Final = frozenset({"DEADLINE_EXCEEDED", "UNAVAILABLE", "CANCELLED"})
 PATIENCE: Final = 1_000_000_000  # ns that a call must have had
@@ -164,7 +162,7 @@ class _Highest:
 
 def _never_back(run: Run, tally: Tally) -> None:
     restarts = Windows(
-        [each for each in run.faults if each.get("kind") not in OF_LINKS and each.get("name") not in HOLDING]
+        [each for each in run.faults if each.get("kind") not in OF_LINKS and not each.get("only_holds")]
     )
     terms, revisions = _Highest(restarts), _Highest(restarts)
     statuses = {operation.id: status for operation, _, status in run.answered("Maintenance/Status")}
@@ -393,7 +391,7 @@ def _alarms(run: Run, tally: Tally) -> None:
             response: Any = operation.response
             told.append((operation, call.request, set(map(_alarm, response.get("alarms", ())))))
     asked_for = {alarm for alarm, presence in raised.items() if presence.given}
-    broken = any(each.get("kind") == "machine" and each.get("name") not in HOLDING for each in run.faults)
+    broken = any(each.get("kind") == "machine" and not each.get("only_holds") for each in run.faults)
     for operation, request, alarms in told:
         for member, kind in sorted(alarms - asked_for):
             if kind == "CORRUPT" and not broken:

@@ -56,7 +56,7 @@ class AlteredArena(Arena):
     """The clusters of a target behind relays."""
 
     def __init__(self, spec: str, folder: Path, alter: Alter) -> None:
-        super().__init__(spec, folder, "embedded")
+        super().__init__(spec, folder)
         self._alter = alter
         self._relays: dict[str, tuple[Relay, str]] = {}
 
@@ -86,11 +86,7 @@ class Stage:
 
     def arena(self, alter: Alter | None = None) -> Arena:
         folder = self._folder / f"arena-{len(self._arenas)}"
-        made = (
-            Arena("reference", folder, "embedded")
-            if alter is None
-            else AlteredArena("reference", folder, alter)
-        )
+        made = Arena("reference", folder) if alter is None else AlteredArena("reference", folder, alter)
         self._arenas.append(made)
         return made
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import re
 import resource
 from pathlib import Path
@@ -12,6 +11,7 @@ import pytest
 from gauntlet.harness.faults import FaultContext, known_faults
 from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.harness.tools.spawn import spawn
+from support import until
 
 
 @pytest.mark.skipif(resource.getrlimit(resource.RLIMIT_NOFILE)[1] < 4096, reason="ulimit -Hn is below 4096")
@@ -24,13 +24,11 @@ def test_a_crowd_comes_and_goes(run: Any, tmp_path: Path) -> None:
             alone = member.open_files()
             crowd = known_faults()["crowd"]("f1", {"members": ["m1"], "clients": 1200}, FaultContext(target))
             await crowd.start()
-            while member.open_files() < 1200:  # noqa: ASYNC110 - `run` has a deadline
-                await asyncio.sleep(0.05)
+            await until(lambda: member.open_files() >= 1200, "the crowd")
             assert await crowd.took_effect()
             assert await member.is_healthy(30.0)
             await crowd.heal()
-            while member.open_files() > 2 * alone:  # noqa: ASYNC110
-                await asyncio.sleep(0.05)
+            await until(lambda: member.open_files() <= 2 * alone, "the end of the crowd")
             assert not await crowd.took_effect()
 
     run(main())

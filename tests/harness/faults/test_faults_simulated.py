@@ -45,6 +45,7 @@ def test_every_fault_takes_effect_and_is_healed(kind: str, lines: Any, carried_o
         assert (record["name"], record["about"]) == (fault.name(), fault.about())
         stood_still = record["name"] in ("pause", "stale-leader") or record["params"].get("by") == "pause"
         assert bool(record["paused"]) == stood_still
+        assert record["only_holds"] == fault.only_holds
         assert "m" in record["words"]
         assert len(record["words"]) < 60
 

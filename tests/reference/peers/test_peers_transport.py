@@ -25,7 +25,7 @@ from gauntlet.reference.server.peers.codec import snapshot_head
 from gauntlet.reference.server.peers.identity import Identity
 from gauntlet.reference.server.peers.links import Links
 from gauntlet.reference.server.peers.transport import PeerTransport
-from support import DEADLINE, pass_time, run_with_clock
+from support import pass_time, run_with_clock
 
 A, B, CLUSTER = 0xA1, 0xB2, 0xC3
 ALL = {"message in", "message out", "msgapp in", "msgapp out"}
@@ -810,8 +810,9 @@ def test_probes_measure_the_round_trip(pair: Any, until: Any, monkeypatch: pytes
     monkeypatch.setattr(pipeline, "PROBE_SECONDS", 0.02)
 
     async def go() -> None:
+        began = time.monotonic()
         async with pair() as (a, _):
             await until(lambda: a.transport.peers()[B].round_trip is not None)
-            assert 0 < a.transport.peers()[B].round_trip < DEADLINE
+            assert 0 < a.transport.peers()[B].round_trip < time.monotonic() - began
 
     asyncio.run(go())

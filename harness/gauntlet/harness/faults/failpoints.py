@@ -122,6 +122,7 @@ class SleepAt(Fault):
     """Members wait at some failpoints, so that what is a moment apart otherwise can overtake."""
 
     kind = "process"
+    only_holds = True
     needs = FAILPOINTS
     whom = "one all"
     first = True

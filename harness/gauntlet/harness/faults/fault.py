@@ -111,6 +111,8 @@ class Fault(ABC):
     """The size of the smallest cluster that it applies to."""
     takes_down: ClassVar[bool] = False
     """Whether its members stop serving while it lasts."""
+    only_holds: ClassVar[bool] = False
+    """Whether it leaves its members their processes and files. Then it excuses nothing that they forget."""
     heals_after: ClassVar[str] = ""
     """A kind of faults that it outlasts within a phase, because it cannot heal under them."""
     first: ClassVar[bool] = False

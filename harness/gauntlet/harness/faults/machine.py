@@ -194,6 +194,7 @@ class SlowDisk(Fault):
     """One member's disk takes long for every write."""
 
     kind = "machine"
+    only_holds = True
     needs = DISK
 
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
@@ -231,6 +232,7 @@ class StalledDisk(ProcessFault):
     """
 
     kind = "machine"
+    only_holds = True
     needs = TRACED
     whom = "one"
     seconds = (3.0, 8.0)
@@ -263,6 +265,7 @@ class UnreadLog(Fault):
     """Nobody reads what one member prints: it waits with the next line until somebody does."""
 
     kind = "machine"
+    only_holds = True
     needs = TRACED
     least_members = 2
 
@@ -308,6 +311,7 @@ class Clock(Fault):
     """One member's clock jumps, and runs slow for a while; then it jumps back."""
 
     kind = "machine"
+    only_holds = True
     needs = CLOCK
 
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
@@ -365,6 +369,7 @@ class Crowd(Fault):
     """
 
     kind = "machine"
+    only_holds = True
     needs = OPEN_FILES
     seconds = (1.5, 4.0)
 

@@ -105,6 +105,7 @@ class Kill(ProcessFault):
 class Pause(ProcessFault):
     """Members stand still (SIGSTOP) for a while, then go on; their sockets still accept."""
 
+    only_holds = True
     seconds = (0.2, 4.0)  # an election takes one to two
 
     async def take_down(self, name: str) -> None:

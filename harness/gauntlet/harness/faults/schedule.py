@@ -151,6 +151,7 @@ class Schedule:
                 "end_ns": start if "refused" in evidence else clock.ns(),
                 "targets": fault.links or fault.members,
                 "paused": fault.paused,
+                "only_holds": fault.only_holds,
                 "params": dict(fault.params),
                 "evidence": {**evidence, "proof": "; ".join(fault.proof)},
             }

@@ -50,10 +50,10 @@ from gauntlet.harness.targets.base import (
 )
 from gauntlet.harness.targets.clock import Clock, can_set_clock
 from gauntlet.harness.targets.data import Flipped, data_of, flip_bit, remove_data, shorten_data
-from gauntlet.harness.targets.dialer import open_files
 from gauntlet.harness.targets.disk import Disk, can_trace
 from gauntlet.harness.targets.failpoints import PANIC, VARIABLE, Failpoints
 from gauntlet.harness.targets.links import CLIENT, PEER, Links
+from gauntlet.harness.targets.proc import open_files, process_state
 from gauntlet.harness.targets.programs import (
     MemberPlan,
     Program,
@@ -530,13 +530,3 @@ async def _until_state(pid: int, state: str, timeout: float) -> None:
         if loop.time() > deadline:
             raise TargetError(f"process {pid} is in state {now}, not {state}, after {timeout:.0f} s")
         await asyncio.sleep(0.002)
-
-
-def process_state(pid: int) -> str | None:
-    """The letter /proc gives: R, S, T (stopped), Z ...; None when there is no such process."""
-    try:
-        stat = Path(f"/proc/{pid}/stat").read_text(encoding="utf-8", errors="replace")
-    except OSError:
-        return None
-    # The program's name stands in parentheses and may hold anything.
-    return stat.rpartition(")")[2].split()[0]

@@ -10,10 +10,12 @@ from __future__ import annotations
 import os
 import socket
 import struct
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from itertools import zip_longest
 from pathlib import Path
+
+from gauntlet.harness.targets.proc import descriptors, sessions
 
 _NETLINK_SOCK_DIAG = 4
 _SOCK_DIAG_BY_FAMILY = 20
@@ -49,8 +51,8 @@ class DialerLookup:
         if pid := _holder(names, wanted):
             return names[pid]
         # A member that is started by a wrapper dials from a child; members lead sessions of their own.
-        names = {pid: name for pid in _processes() if (name := names.get(_session(pid)))}
-        return names.get(_holder(names, wanted))
+        children = {pid: names[leader] for pid, leader in sessions().items() if leader in names}
+        return children.get(_holder(children, wanted))
 
     def inode(self, local: Address, remote: Address) -> int | None:
         if self._netlink is not None:
@@ -121,32 +123,9 @@ def _hex(address: Address) -> str:
 def _holder(pids: Iterable[int], wanted: str) -> int:
     """Or 0. The connection was opened just now, so its number is likely among the last. The processes are
     looked at in turn: one of them may hold thousands."""
-    for turn in zip_longest(*map(_newest_first, pids)):
+    for turn in zip_longest(*map(descriptors, pids)):
         for pid, path in filter(None, turn):
             with suppress(OSError):
                 if os.readlink(path) == wanted:
                     return int(pid)
     return 0
-
-
-def _newest_first(pid: int) -> Iterator[tuple[int, str]]:
-    """Its descriptors."""
-    with suppress(OSError):
-        for name in reversed(os.listdir(f"/proc/{pid}/fd")):
-            yield pid, f"/proc/{pid}/fd/{name}"
-
-
-def open_files(leader: int) -> int:
-    """Of a process and all others of its session."""
-    return sum(1 for pid in _processes() if _session(pid) == leader for _ in _newest_first(pid))
-
-
-def _processes() -> Iterable[int]:
-    return [int(name) for name in os.listdir("/proc") if name.isdigit()]
-
-
-def _session(pid: int) -> int:
-    try:
-        return os.getsid(pid)
-    except OSError:
-        return 0

@@ -1,0 +1,39 @@
+"""What Linux says of processes. One that has ended meanwhile has nothing."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+
+def sessions() -> dict[int, int]:
+    """Every process, with the leader of its session."""
+    found = {}
+    for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
+        with suppress(OSError):
+            found[pid] = os.getsid(pid)
+    return found
+
+
+def descriptors(pid: int) -> Iterator[tuple[int, str]]:
+    """The process with the path of each of its open files, the newest first."""
+    with suppress(OSError):
+        for name in reversed(os.listdir(f"/proc/{pid}/fd")):
+            yield pid, f"/proc/{pid}/fd/{name}"
+
+
+def open_files(leader: int) -> int:
+    """Of a process and all others of its session."""
+    return sum(1 for pid, led_by in sessions().items() if led_by == leader for _ in descriptors(pid))
+
+
+def process_state(pid: int) -> str | None:
+    """The letter /proc gives: R, S, T (stopped), Z ...; None when there is no such process."""
+    try:
+        stat = Path(f"/proc/{pid}/stat").read_text(encoding="utf-8", errors="replace")
+    except OSError:
+        return None
+    # The program's name stands in parentheses and may hold anything.
+    return stat.rpartition(")")[2].split()[0]
