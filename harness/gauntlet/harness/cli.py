@@ -20,7 +20,7 @@ import click
 from click.core import ParameterSource
 from gauntlet.harness import completion
 from gauntlet.harness.bench.plan import BenchPlan
-from gauntlet.harness.cli_command import Group, option
+from gauntlet.harness.cli_command import Group, OneOf, option
 from gauntlet.harness.cli_ctl import ctl
 from gauntlet.harness.cli_errors import fail, in_a_line
 from gauntlet.harness.cli_utl import utl
@@ -310,7 +310,7 @@ def runs(folder: Path, as_json: bool) -> int:
 )
 @option(
     "--ci",
-    type=click.Choice(["github", "gitlab"]),
+    type=OneOf("CI", "github", "gitlab"),
     help="Which job to write. When not given: gitlab if there is a .gitlab-ci.yml, else github.",
 )
 @option(
@@ -770,7 +770,7 @@ def ui(**values: Any) -> int:
 
 
 @main.command("completion")
-@click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
+@click.argument("shell", type=OneOf("shell", "bash", "zsh", "fish"))
 def complete(shell: str) -> int:
     """Print what teaches a shell our commands, options and names.
 

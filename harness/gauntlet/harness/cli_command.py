@@ -19,6 +19,17 @@ class Option(click.Option):
         self.group = group
 
 
+class OneOf(click.Choice[str]):
+    """A word of a few; `what` they are."""
+
+    def __init__(self, what: str, *words: str) -> None:
+        super().__init__(words)
+        self._what = what
+
+    def get_invalid_choice_message(self, value: Any, ctx: click.Context | None) -> str:
+        return unknown(self._what, str(value), self.choices)
+
+
 class Command(click.Command):
     """Help whose options stand in groups, and whose sentences are whole."""
 

@@ -15,8 +15,8 @@
     def test_no_seed_finds_anything(gauntlet_campaign):    # clusters in simulated time, one a core
         gauntlet_campaign.check()
 
-The mark takes every field of a plan (plan.py). What it says counts, then the command line (--gauntlet-target,
---gauntlet-workload, --gauntlet-seed, --gauntlet-toxiproxy), then the ini options of the same names.
+The mark takes every field of a plan (plan.py). What it says counts, then the command line (--gauntlet-target
+and the others of `OPTIONS`), then the ini options of the same names.
 
 Every run adds its seed, directory, verdict and repeating command to the test's properties: they go into
 JUnit's file, and from the workers of pytest-xdist to the summary. `tmp_path_retention_policy` holds for the
@@ -30,6 +30,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Generator, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -43,11 +44,16 @@ if TYPE_CHECKING:
 OPTIONS = {
     "target": ("TARGET", "reference, simulated, etcd:VERSION, etcd:/path/to/etcd or endpoints:HOST:PORT,..."),
     "workload": ("NAME", "what clients do in tests that do not say it; mixed when not given"),
+    "faults": ("NAMES", "faults, or groups of them, in tests that do not say it; all when not given"),
+    "nodes": ("N", "members of the cluster in tests that do not say it; 3 when not given"),
+    "duration": ("SECONDS", "how long the load lasts in tests that do not say it; 10 when not given"),
+    "rate": ("N", "steps a second at most in tests that do not say it; less suits a small or busy machine"),
     "suite": ("NAME", "of gauntlet.workloads.suites: smoke (2 minutes, the default), standard (15) or long"),
     "seed": ("N", "seed of every run; drawn when not given"),
     "toxiproxy": ("SERVER", "auto, real, embedded or http://HOST:PORT"),
     "out": ("DIR", "keep run directories here, not in the test's tmp_path, with a page that links them"),
 }
+NUMBERS = {"nodes": int, "duration": float, "rate": float, "seed": int}
 COLOURS = {"valid": "green", "invalid": "red", "unknown": "yellow"}
 
 _PASSED: pytest.StashKey[bool] = pytest.StashKey()
@@ -56,7 +62,7 @@ _PASSED: pytest.StashKey[bool] = pytest.StashKey()
 def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("gauntlet", "clusters under faults")
     for name, (metavar, text) in OPTIONS.items():
-        group.addoption(f"--gauntlet-{name}", metavar=metavar, help=text, type=int if name == "seed" else str)
+        group.addoption(f"--gauntlet-{name}", metavar=metavar, help=text, type=NUMBERS.get(name, str))
         parser.addini(f"gauntlet_{name}", help=f"default of --gauntlet-{name}")
 
 
@@ -271,10 +277,11 @@ def _settings(request: pytest.FixtureRequest, keep_data: bool = True) -> Setting
     from gauntlet.harness.testing import Settings
 
     given: dict[str, Any] = {"keep_data": keep_data}
-    for name in ("target", "workload", "seed", "toxiproxy"):
-        value = _option(request.config, name)
-        if value is not None:
-            given[name] = int(value) if name == "seed" and str(value).isdigit() else value
+    for name in OPTIONS.keys() - {"suite", "out"}:
+        if (value := _option(request.config, name)) is not None:
+            given[name] = value
+            with suppress(ValueError):  # the plan says what is wrong with it
+                given[name] = NUMBERS.get(name, str)(value)
     for mark in reversed(list(request.node.iter_markers("gauntlet"))):  # the closest one comes last
         given |= mark.kwargs
     return Settings.of(given)

@@ -23,7 +23,7 @@ from gauntlet.harness import cli
         ("--random 10", "give --against as well"),
         ("--random 0 --against reference", "--random"),
         ("--random 10 --against endpoints:127.0.0.1:1", "give a target that we start"),
-        ("--toxiproxy nonsense", "--toxiproxy takes auto, real, embedded"),
+        ("--toxiproxy nonsense", "there are: auto, real, embedded"),
     ],
 )
 def test_bad_input_is_one_clear_line(arguments: str, words: str, capsys: pytest.CaptureFixture[str]) -> None:

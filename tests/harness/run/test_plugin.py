@@ -331,6 +331,19 @@ def test_the_test_rules_then_the_command_line_then_the_file(
     pytester.runpytest_inprocess(*OPTIONS, *options).assert_outcomes(passed=1)
 
 
+def test_the_load_can_be_set_for_all_tests(pytester: pytest.Pytester, fakes: list[Any]) -> None:
+    pytester.makeini("[pytest]\ngauntlet_faults = none\ngauntlet_duration = 0.5\ngauntlet_rate = 77\n")
+    make(
+        pytester,
+        "target='fake:a', workload='register'",
+        "plan = gauntlet_run.directory.read_plan()\n"
+        "assert [plan[each] for each in ('faults', 'duration', 'rate', 'nodes')] == ['none', 0.5, 77, 2]",
+    )
+    pytester.runpytest_inprocess(*OPTIONS, "--gauntlet-nodes=2").assert_outcomes(passed=1)
+    refused = pytester.runpytest_inprocess(*OPTIONS, "-o", "gauntlet_rate=fast")
+    refused.stdout.fnmatch_lines(["*rate is 'fast'*"])
+
+
 @pytest.mark.parametrize(
     ("policy", "passes", "stays"),
     [("all", True, True), ("failed", True, False), ("failed", False, True), ("none", False, False)],

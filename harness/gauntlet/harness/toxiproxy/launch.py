@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from gauntlet.harness.errors import unknown
 from gauntlet.harness.tools.cache import ToolError
 from gauntlet.harness.tools.find import find_toxiproxy
 from gauntlet.harness.tools.ports import PortPool
@@ -21,6 +22,8 @@ from gauntlet.harness.tools.spawn import Child, spawn, tail
 from gauntlet.harness.toxiproxy.adapter import Toxiproxy, ToxiproxyError, ToxiproxyUnreachable
 
 _LOOPBACK = ("127.0.0.1", "localhost", "::1")
+
+OURS = ("auto", "real", "embedded")  # servers that we start
 
 
 class ToxiproxySpecError(ToolError):
@@ -59,12 +62,14 @@ class ToxiproxyServer:
 
 def check_spec(spec: str) -> str:
     """The spec itself when it is one, so that a wrong one is refused before anything starts."""
-    if spec in ("auto", "real", "embedded"):
+    if spec in OURS:
         if spec == "real" and find_toxiproxy() is None:
             raise ToxiproxySpecError(
                 "there is no toxiproxy-server on PATH or in the cache; run `gauntlet tools install toxiproxy`"
             )
         return spec
+    if spec.isalpha():
+        raise ToxiproxySpecError(unknown("--toxiproxy", spec, (*OURS, "http://HOST:PORT")))
     _address(spec)
     return spec
 
@@ -72,7 +77,7 @@ def check_spec(spec: str) -> str:
 async def start_toxiproxy(spec: str, log: Path, timeout: float = 60.0) -> ToxiproxyServer:
     """A server that answers its API; seconds."""
     check_spec(spec)
-    if spec not in ("auto", "real", "embedded"):
+    if spec not in OURS:
         host, port = _address(spec)
         return ToxiproxyServer("external", host, port, await _version(host, port, timeout, None, log), log)
     program = None if spec == "embedded" else find_toxiproxy()
