@@ -643,6 +643,7 @@ def _watch(create: Fields) -> Request:
         create.get("prev_kv", False),
         create.get("progress_notify", False),
         create.get("fragment", False),
+        create.get("start_revision", 0) < 0,
     )
 
 

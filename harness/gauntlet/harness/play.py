@@ -46,6 +46,9 @@ from gauntlet.workloads.workload import Place, Settings, Workload
 CONNECT_SECONDS = 20.0
 ROOT = "root"  # the user, its role and its password, on clusters of ours
 HEALTHY_SECONDS = 30.0  # until every member serves after faults
+FOR_EACH_MEMBER = (
+    10.0  # the same in a larger cluster: one that starts may wait for each of the others in turn
+)
 SECOND_CHANCE = 5.0  # the same where the schedule has waited in vain
 WATCH_SECONDS = 3.0  # until a member lets the store be read, so that it can be watched
 DRAIN_SECONDS = 5.0  # until every member has told of the last change
@@ -83,7 +86,7 @@ class Play:
             "hashes": None,
         }
         self._loading = True
-        self._patience = HEALTHY_SECONDS  # at the end
+        self._patience = max(HEALTHY_SECONDS, FOR_EACH_MEMBER * plan.nodes)
         self._of_workload: list[Client] = []  # not the harness's own, nor the administrator's
         self._probes: list[Client] = []
 
@@ -244,7 +247,7 @@ class Play:
         """A schedule that breaks off leaves everything healed and takes something from the run's worth; a
         Toxiproxy that does not obey is a failed run."""
         writer = LineWriter(self.directory.faults_file)
-        schedule = Schedule(self.faults, context, writer, HEALTHY_SECONDS)
+        schedule = Schedule(self.faults, context, writer, self._patience)
         self.view.active = lambda: schedule.active
         try:
             await schedule.run(self.clock)

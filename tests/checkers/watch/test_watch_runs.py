@@ -127,6 +127,26 @@ def test_what_is_lost_is_not_taken_for_late(start: int, label: str) -> None:
 
 
 @pytest.mark.parametrize(
+    ("member", "at", "beside"), [("m1", 0.3, True), ("m2", 0.3, False), ("m1", 0.9, False)]
+)
+def test_what_is_lost_beside_a_negative_start_is_told_apart(member: str, at: float, beside: bool) -> None:
+    other = watcher({"key": "b", "start_revision": -1}, (0.01, answer(2, created=True)))
+    run = run_of(
+        call("KV/Put", 0.1, {"key": "a", "value": "1"}, answer(2)),
+        call("KV/Put", 0.6, {"key": "a", "value": "2"}, answer(3)),
+        [{**line, "member": member, "at_ns": line["at_ns"] + int(at * 1e9)} for line in other],
+        watcher(
+            {"key": "a", "start_revision": 1},
+            (0.4, answer(2, created=True)),
+            (0.7, answer(3, events=[{"kv": kv("a", "2", 3, 2, 2)}])),
+        ),
+    )
+    (label,) = by_name("watch")(run).details["labels"]
+    assert label.startswith("lost watch event")
+    assert label.endswith("negative revision") == beside
+
+
+@pytest.mark.parametrize(
     ("cancelled", "label"),
     [(0.25, "missing previous value while it was cancelled"), (0.9, "missing previous value at first")],
 )

@@ -210,6 +210,9 @@ def _without_the_right(inner: bool) -> Shows:
     return shows
 
 
+ENDED_EARLY: Final = ("lease ended early", "key gone before its lease")
+ENDED_AFTER_A_PAUSE: Final = tuple(f"{label} after a leader's pause" for label in ENDED_EARLY)
+
 KNOWN_BUGS: Final = (
     KnownBug(
         "CVE-2026-33343",
@@ -263,7 +266,7 @@ KNOWN_BUGS: Final = (
         "etcd#20693",
         "a watch from a negative revision ends as compacted, or keeps others from their events",
         {"3.4": (0, None), "3.5": (0, 23), "3.6": (0, 5)},
-        _label("needless compaction notice"),
+        _label("needless compaction notice", "lost watch event beside a watch from a negative revision"),
     ),
     KnownBug(
         "etcd#20757",
@@ -315,8 +318,14 @@ KNOWN_BUGS: Final = (
         "etcd#15247",
         "a leader that stood still revokes leases that its successor has renewed",
         {"3.4": (0, 30), "3.5": (0, 12)},
-        _label("lease ended early", "key gone before its lease"),
+        _label(*ENDED_EARLY, *ENDED_AFTER_A_PAUSE),
         faults=("stalled-disk", "pause"),
+    ),
+    KnownBug(
+        "revoked by a deposed leader",
+        "a leader that wakes up trusts itself after one tick, and revokes leases that its successor renewed",
+        {"3.4": (31, None), **NEWEST, "3.5": (13, None)},
+        _label(*ENDED_AFTER_A_PAUSE),
     ),
     KnownBug(
         "renewed by a deposed leader",

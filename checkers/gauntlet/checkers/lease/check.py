@@ -69,7 +69,12 @@ def timelines(
     bounds: Bounds,
 ) -> tuple[Evidence, dict[int, Timeline]]:
     """What is known of each lease, by id."""
-    bounds = replace(bounds, leaps=tuple(_leap(each) for each in faults if each.get("name") == "clock"))
+    leaps = tuple(_leap(each) for each in faults if each.get("name") == "clock")
+    pauses = ((each["start_ns"], each["end_ns"]) for each in faults if each.get("paused"))
+    naps = tuple(
+        (start, end) for start, end in pauses if any(start < at < end for at in leader_changes or ())
+    )
+    bounds = replace(bounds, leaps=leaps, naps=naps)
     changes = [{"start_ns": at - bounds.noticed, "end_ns": at} for at in leader_changes or ()]
     windows = Windows([*faults, *changes])
     evidence = gather(operations, windows, bounds, _asleep(faults))

@@ -150,6 +150,11 @@ class Timeline:
             end += self.bounds.settle + longest
         return end + self.bounds.late
 
+    def too_soon(self, label: str, call: int, back: int) -> str:
+        """The label of a lease that was gone by then; another where a deposed leader had just woken up."""
+        woke = any(start < back and call < end + self.bounds.settle for start, end in self.bounds.naps)
+        return f"{label} after a leader's pause" if woke else label
+
     def too_long(self, label: str, until: int) -> str:
         """What to call a life that is longer than the renewals give it. A change of members renews nothing;
         where one came in time, that may be the bug."""
@@ -218,7 +223,7 @@ def _lives(line: Timeline, observations: Iterable[Observation], tally: Tally) ->
     wrong = []
     for gone, renewal in _renewed(line, observations):
         if gone.back < line.earliest_end(renewal):
-            _too_early(line, renewal, gone, "lease ended early", tally)
+            _too_early(line, renewal, gone, line.too_soon("lease ended early", gone.call, gone.back), tally)
             wrong.append(gone)
     return wrong
 
@@ -431,7 +436,8 @@ class Keys:
             f"The key {key!r} was gone for {words(operation)}, although nobody had deleted or "
             f"overwritten it since {words(put.operation)} and lease {put.lease:x} lived, by {words(proof)}."
         )
-        self.tally.accuse("keys_stay", "key gone before its lease", text, put.operation, operation, proof)
+        label = line.too_soon("key gone before its lease", call, back)
+        self.tally.accuse("keys_stay", label, text, put.operation, operation, proof)
 
 
 class _Touches:

@@ -42,7 +42,8 @@ def judge_watchers(
     tally = Tally(GUARANTEES, known)
     for guarantee, why in (not_proven or {}).items():
         tally.doubt(guarantee, why)
-    circumstances = Circumstances(compactions, effects is not None and complete)
+    from_negative = [watcher for watcher in watchers if watcher.request.from_negative]
+    circumstances = Circumstances(compactions, effects is not None and complete, from_negative)
     events = 0
     with gc_paused():
         log = EventLog(effects, watchers, complete, last, guessed)

@@ -26,6 +26,8 @@ from gauntlet.checkers.watch.event_log import Disagreement, EventLog, same
 from gauntlet.checkers.watch.records import Delivery, Event, KeyValue, Watcher
 from gauntlet.checkers.watch.single_watcher import Circumstances, agrees, report, told
 
+SAME_MOMENT = 1_000_000_000  # ns
+
 _Place = tuple[int, str]
 _place = itemgetter(0, 1)
 
@@ -203,6 +205,8 @@ class _Comparison:
         else:
             first = before is None and bool(self.watcher.request.start_revision)
             guarantee = "resumable" if first else "reliable"
+            if first and passing is not None and self._beside_a_negative_start(passing):
+                label += " beside a watch from a negative revision"
             how = "" if before is None else f"; it had been sent an earlier one {told(before)}"
             how += "" if passing is None else f" and went on with a later one {told(passing)}"
         report(
@@ -225,6 +229,14 @@ class _Comparison:
     def _starts_at_a_compaction(self, revision: int) -> bool:
         return revision == self.watcher.request.start_revision and any(
             compaction.revision == revision for compaction in self.circumstances.compactions or ()
+        )
+
+    def _beside_a_negative_start(self, passing: Delivery) -> bool:
+        """Those who begin in the past at the same moment catch up together."""
+        return any(
+            other.member == self.watcher.member
+            and self.watcher.call_ns - SAME_MOMENT <= other.call_ns <= passing.at_ns
+            for other in self.circumstances.from_negative
         )
 
     def _compacted(self, revision: int, passing: Delivery) -> bool:

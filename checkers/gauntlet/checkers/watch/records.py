@@ -62,6 +62,7 @@ class Request:
     prev_kv: bool = False
     progress_notify: bool = False
     fragment: bool = False
+    from_negative: bool = False  # it asked for such a revision, which counts as none
 
     def covers(self, key: str) -> bool:
         if not self.range_end:

@@ -52,6 +52,7 @@ class Circumstances:
 
     compactions: Sequence[Compaction] | None = None
     history: bool = False  # does a whole history do rule 11
+    from_negative: Sequence[Watcher] = ()  # all that asked for such a revision
 
 
 def report(
