@@ -3,7 +3,7 @@ two leaders in one term.
 
 A member that somebody kills says nothing of the kind, and neither does one that is stopped. One that was
 told to end at a failpoint says that. One that joins may ask a member that is behind and knows nothing of it
-yet: then it ends, and is started again. One whose disk fails has to say so, and to end.
+yet, or nobody answers: then it ends, and is started again. One whose disk fails has to say so, and to end.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ def findings(member: str, lines: Iterable[str]) -> Iterator[Finding]:
     """One for each bad line that begins a story of its own: a stack's other lines belong to it."""
     reading = _without_refusals(lines)
     for line in reading:
-        if not _BAD.search(line) or TURNED_AWAY in line or PANIC in line:
+        if not _BAD.search(line) or TURNED_AWAY.search(line) or PANIC in line:
             continue
         said, frames = _of_a_logged_traceback(line) or _of_a_crash(line, reading)
         if _DISK_FAILED.search(line) or _DISK_FAILED.search(said):

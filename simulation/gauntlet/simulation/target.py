@@ -76,7 +76,7 @@ class SimulatedMember(Member):
 
     @property
     def turned_away(self) -> bool:
-        return TURNED_AWAY in (self.process.ended or "")
+        return bool(TURNED_AWAY.search(self.process.ended or ""))
 
     @property
     def pid(self) -> int | None:

@@ -292,6 +292,8 @@ def test_who_joins_too_early_is_no_finding() -> None:
     fatal = '{"level":"fatal","msg":"discovery failed","error":"%s"}\n'
     early = fatal % "error validating peerURLs {ClusterID:1}: member count is unequal"
     assert not list(findings("m4", [early]))
+    assert not list(findings("m4", [fatal % "incompatible with current running cluster"]))
+    assert not list(findings("m4", [fatal % "cannot fetch cluster info from peer urls: could not retrieve"]))
     assert len(list(findings("m4", [fatal % "no such host"]))) == 1
 
 

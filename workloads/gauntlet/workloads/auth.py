@@ -160,6 +160,14 @@ class Auth(Workload):
             )
         )
 
+    @step(1)
+    async def keep_a_secret(self) -> None:
+        """A key that no role is ever permitted, on a lease that everybody knows."""
+        self.only(root=True)
+        if not self.swarm.share("secrets", (0.0, 1.0, 1.0)):
+            self.pick()
+        await self.etcd.put(f"{self.prefix}-secret", self.fresh(), lease=self.pick(*self.leases))
+
     @step(0.1)
     async def switch_off_and_on(self) -> None:
         """Meanwhile everybody may do everything. Afterwards no token of before counts, and all rights do."""

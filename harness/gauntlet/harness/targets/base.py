@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import json
 import re
 from abc import ABC, abstractmethod
@@ -43,7 +44,10 @@ DIRECT_DIAL_SECONDS = 10.0  # past the links no fault swallows a dial, and a bus
 
 # Lines of ours in a member's log. Between them it may refuse its files as loudly as it likes.
 DAMAGED, MENDED = "gauntlet: a bit of this member's files is flipped", "gauntlet: that fault is over"
-TURNED_AWAY = "error validating peerURLs"  # how a newcomer ends whose list of members is not the cluster's
+# How a newcomer ends whose list of members is not the cluster's, or who gets no list or version from it.
+TURNED_AWAY = re.compile(
+    "error validating peerURLs|cannot fetch cluster info|incompatible with current running cluster"
+)
 
 
 class StatusClient(Protocol):
@@ -149,8 +153,8 @@ class Member:
 
     @property
     def turned_away(self) -> bool:
-        """Has it ended because the cluster that it was to `join` has other members by now, or has not heard
-        of it yet? That is what etcd does, and no death of its own."""
+        """Has it ended because the cluster that it was to `join` has other members by now, has not heard
+        of it yet, or did not answer? That is what etcd does, and no death of its own."""
         return False
 
     def state(self, pid: int) -> str | None:

@@ -125,7 +125,7 @@ class LocalMember(Member):
 
     @property
     def turned_away(self) -> bool:
-        return self.pid is None and any(TURNED_AWAY in line for line in self.log_tail())
+        return self.pid is None and any(map(TURNED_AWAY.search, self.log_tail()))
 
     @property
     def program(self) -> str:
