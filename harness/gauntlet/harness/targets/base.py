@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import re
 import json
 import re
 from abc import ABC, abstractmethod
