@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from pathlib import Path
@@ -13,6 +14,8 @@ import support
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.base import POWER
+from gauntlet.harness.targets.trace import Files
+from gauntlet.harness.targets.unsynced import File
 
 Run = Callable[[Coroutine[Any, Any, None]], None]
 
@@ -38,8 +41,9 @@ async def missing(target: Target) -> int:
     off = True
     await writer
     await member.restart()
+    deadline = time.monotonic() + support.DEADLINE  # etcd never serves with a log that is behind its database
     while not await member.is_healthy():
-        if member.pid is None:
+        if member.pid is None or time.monotonic() > deadline:
             return len(acknowledged)
         await asyncio.sleep(0.05)
     async with target.connect(member.direct, 10.0) as client:
@@ -75,3 +79,10 @@ def test_only_what_was_not_synced_is_lost(tmp_path: Path, run: Run, program: str
             assert (lost == 0) == synced, lost
 
     run(main())
+
+
+def test_a_write_that_strace_tells_again_as_the_process_dies_is_not_done_twice() -> None:
+    files = Files({Path("/f"): File()}, {3: 0}, {})
+    write = r'write(3<\x2f\x66>, "\x61\x62", 2'
+    files.follow(f"11 {write}) = 2\n12 {write} <unfinished ...>\n13 {write}) = ?\n")
+    assert files.files[Path("/f")].read() == b"ab"

@@ -15,7 +15,7 @@ from gauntlet.harness.targets.unsynced import File
 CALLS: Final = "openat,lseek,write,pwrite64,writev,pwritev,pwritev2,fsync,fdatasync,ftruncate,fallocate"
 OPTIONS: Final = ("-f", "-qq", "-y", "-xx", "-s", "100000000", "-e", "signal=none", "-e", f"trace={CALLS}")
 
-_CALL: Final = re.compile(r"(\w+)\((.*)\) += (-?\d+|\?)(?:<((?:\\x..)*)>)?")
+_CALL: Final = re.compile(r"(\w+)\((.*)\) += (-?\d+)(?:<((?:\\x..)*)>)?")
 _FILE: Final = re.compile(r"(\d+)<((?:\\x..)*)>")
 _DATA: Final = re.compile(r'"((?:\\x..)*)"')
 
@@ -51,8 +51,8 @@ class Files:
         return cls({path: File(path.read_bytes()) for path in there}, positions, inodes)
 
     def follow(self, record: str) -> None:
-        """record: what strace wrote with OPTIONS until the process ended. A call that never ended may have
-        been done."""
+        """record: what strace wrote with OPTIONS until the process ended. A call that never ended is left
+        out, as if it was lost: of a process that dies, strace may tell one call again for other threads."""
         begun: dict[str, _Begun] = {}
         for line in record.splitlines():
             thread, _, said = line.partition(" ")
@@ -65,8 +65,6 @@ class Files:
                 self._call(first.text + said.partition(" resumed>")[2], first.changes)
             else:
                 self._call(said, None)
-        for each in begun.values():
-            self._call(f"{each.text}) = ?", each.changes)
 
     def lose_power(self, record: str, random: Random) -> Counter[str]:
         """Writes what is left of them after what `record` tells (see `follow`). Gives what became of those
@@ -94,8 +92,6 @@ class Files:
         if call is None or call[3].startswith("-"):
             return
         name, arguments, result, opened = call.groups()
-        if result == "?" and "write" not in name:  # the process ended in it
-            return
         where = _FILE.match(f"{result}<{opened}>" if name == "openat" else arguments)
         file = self.files.get(Path(_bytes(where[2]).decode())) if where else None
         if where is None or file is None:
@@ -115,8 +111,7 @@ class Files:
             if words[1] == "0":
                 file.resize(max(file.size, int(words[2]) + int(words[3])))
         else:
-            data = b"".join(map(_bytes, _DATA.findall(arguments)))
-            data = data if result == "?" else data[: int(result)]
+            data = b"".join(map(_bytes, _DATA.findall(arguments)))[: int(result)]
             if name in ("write", "writev"):
                 at = self.positions.get(number, 0)
                 self.positions[number] = at + len(data)
