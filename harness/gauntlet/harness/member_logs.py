@@ -78,6 +78,8 @@ def findings(member: str, lines: Iterable[str]) -> Iterator[Finding]:
         frames = [each for each in frames if not each.startswith(_CATCHERS)][:_FRAMES]
         where = f" (in {' < '.join(frames)})" if frames else ""
         label = re.sub(r"0x[0-9a-f]+|-?\d+", "N", said)[:120]
+        if frames and "runtime error: " in said:  # the same words for ever so many mistakes
+            label = f"in {' < '.join(frames[:3])}: {label}"
         yield Finding("logs", label, f"{member} said: {said[:400]}{where}", part=member)
 
 

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 from gauntlet.harness.aftermath import Hashes
+from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.judge import check_hashes, check_members, judge, summarize_faults
 from gauntlet.harness.member_logs import check_logs, findings
 from gauntlet.harness.rundir import RunDirectory, RunDirectoryError
@@ -286,6 +287,16 @@ def test_a_member_may_refuse_damaged_files() -> None:
     assert not list(findings("m3", [DAMAGED, refusal, MENDED]))
     assert list(findings("m3", [DAMAGED, MENDED, refusal]))
     assert list(findings("m3", [DAMAGED, "Traceback (most recent call last):\n", MENDED]))
+
+
+def test_runtime_errors_in_different_places_are_different_findings() -> None:
+    def slug(function: str) -> str:
+        crash = ["panic: runtime error: invalid memory address or nil pointer dereference\n"]
+        frames = [f"go.etcd.io/etcd/backend.(*SomethingWithAVeryLongName).{each}(0x1)\n" for each in "AB"]
+        (found,) = findings("m1", [*crash, *frames, f"go.etcd.io/etcd/mvcc.{function}(0x2)\n"])
+        return Symptom("logs", found.label).slug
+
+    assert slug("put") == slug("put") != slug("hash")
 
 
 def test_who_joins_too_early_is_no_finding() -> None:

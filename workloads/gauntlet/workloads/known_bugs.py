@@ -418,6 +418,12 @@ KNOWN_BUGS: Final = (
         _log(r"IsLocalMemberLearner"),
     ),
     KnownBug(
+        "users read during a snapshot",
+        "with authentication on, a member panics when it looks up a user while it installs a snapshot",
+        {"3.7": (0, None)},
+        _log(r"nil pointer.*UnsafeRange < schema\.unsafeGet(User|Role)"),
+    ),
+    KnownBug(
         "update of a removed member",
         "a member panics at its start, over the update of a member that was removed since",
         {"3.6": (0, 0)},

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
@@ -10,7 +11,9 @@ from gauntlet.workloads.client import Client
 from gauntlet.workloads.workload import REST, Workload, step
 
 ROUND = 50  # revisions; members are asked for their hash at one that is a multiple
+EDGE_SECONDS = 0.4  # in which a watch catches up
 HELD_SECONDS = 1.0
+PRESSES = 8  # between two questions how far it is
 PRESSED_SECONDS = 8.0
 PRESSING = (  # what works on the database as a whole
     ("Maintenance/Defragment", pb.DefragmentRequest()),
@@ -47,10 +50,17 @@ class Maintenance(Workload):
         common = max(1, self.revision // ROUND * ROUND)
         await etcd.call("Maintenance/HashKV", pb.HashKVRequest(revision=common))
 
-    @step(0.5)
+    @step(1)
     async def compact(self) -> None:
+        """Then the edge is looked at: the oldest revision that is left can be read, and watched from."""
         etcd = await self.a_member()
-        await etcd.compact(self.revision - self.pick(0, 10, 200), physical=self.often("physical"))
+        oldest = self.revision - self.pick(0, 10, 200)
+        await etcd.compact(oldest, physical=self.often("physical"))
+        etcd, keys = await self.a_member(), (f"{self.settings.prefix}/", f"{self.settings.prefix}0")
+        await etcd.range(*keys, revision=oldest)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(EDGE_SECONDS):
+                await etcd.watch(*keys, start_revision=oldest)
 
     @step(0.5)
     async def defragment(self) -> None:
@@ -83,7 +93,8 @@ class Maintenance(Workload):
             try:
                 if (await self.asked(etcd)).header.revision >= wanted:
                     return
-                await etcd.call(rpc, request)
+                for _ in range(PRESSES):
+                    await etcd.call(rpc, request)
             except RpcError:
                 await asyncio.sleep(REST)
 

@@ -10,6 +10,7 @@ import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final
+from zlib import crc32
 
 from gauntlet.harness import member_logs
 from porcupine.search import Verdict
@@ -54,7 +55,8 @@ class Symptom:
     def slug(self) -> str:
         """For the name of a folder."""
         words = (self.label,) if self.known else (self.check, self.promise, self.label, self.call)
-        return re.sub(r"[^\w.]+", "-", " ".join(filter(None, words))).strip("-.").lower()[:80]
+        whole = re.sub(r"[^\w.]+", "-", " ".join(filter(None, words))).strip("-.").lower()
+        return whole if len(whole) <= 80 else f"{whole[:71]}-{crc32(whole.encode()):08x}"
 
 
 def alike(text: str) -> str:
