@@ -102,3 +102,10 @@ def test_calls_that_probes_give_up_do_not_count(probes: set[int], verdict: Verdi
     run = run_of(call("KV/Put", 0, {"key": "a"}, answer(2), client=1), *given_up)
     run.notes[LOAD] = Load("register", {1}, answered=True, probes=probes)
     assert by_name("stats")(run).verdict is verdict
+
+
+@pytest.mark.parametrize(("hurried", "verdict"), [(True, Verdict.VALID), (False, Verdict.UNKNOWN)])
+def test_calls_that_were_given_no_time_do_not_count(hurried: bool, verdict: Verdict) -> None:
+    given_up = [{**call("KV/Range", at, {"key": "a"}, None), "hurried": hurried} for at in range(1, 6)]
+    run = run_of(call("KV/Put", 0, {"key": "a"}, answer(2)), *given_up)
+    assert by_name("stats")(run).verdict is verdict

@@ -98,6 +98,10 @@ def test_rights_that_nobody_asked_for_are_two_bugs() -> None:
         ("panic: nil pointer (in v3rpc.(*maintenanceServer).Alarm < v3rpc.Server)", "alarm action"),
         ("failed to write to a bucket: key too large (in backend.unsafePut)", "name above"),
         ("panic: nil pointer (in lease.(*lessor).Grant)", ""),
+        (
+            "nil pointer dereference (in backend.(*baseReadTx).UnsafeRange < schema.unsafeGetUser)",
+            "users read",
+        ),
     ],
 )
 def test_panics_are_told_apart_by_where_they_began(said: str, reference: str) -> None:

@@ -135,7 +135,8 @@ def check_stats(run: Run) -> CheckResult:
     history = [each for each in run.history if each.client not in probes]
     for operation in history:
         end = operation.return_time_ns if operation.return_time_ns is not None else operation.call_time_ns
-        (inside if windows.touches(operation.call_time_ns, end) else outside).append(operation)
+        if operation.is_ok or not operation.tags.get("hurried"):
+            (inside if windows.touches(operation.call_time_ns, end) else outside).append(operation)
         name = _name(operation)
         counts[name][operation.outcome] += 1
         if operation.is_ok:

@@ -120,3 +120,7 @@ def test_a_write_that_only_left_another_version_is_not_blamed_for_its_branch() -
     assert judge_one("etcd", run_of(everything, whole, txn)).details["labels"] == {
         "write left wrong numbers": 1
     }
+
+
+def test_keys_with_control_characters_can_be_read() -> None:
+    assert call_words(c.Put(b"a\0", b"1")).startswith(r"put(a\x00, ")

@@ -10,7 +10,7 @@ from typing import Any, Final
 from gauntlet.api.errors import LEASE_NOT_FOUND, NO_SPACE, Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
-from gauntlet.workloads.client import PATHS, Client, Stream
+from gauntlet.workloads.client import PATHS, Client, Stream, reads_only
 from gauntlet.workloads.membership import changing_members
 from gauntlet.workloads.requests import Requests, World, topics_in
 from gauntlet.workloads.workload import Swarm, Workload, beside, step, together
@@ -170,6 +170,10 @@ class Api(Workload):
             await (self.etcd if etcd.by_gateway else etcd).collect(rpc, request, timeout=self.a_deadline())
             return
         deadline = self.a_deadline()
+        if deadline is not None and reads_only(rpc, request):
+            for seconds in HURRIED * 3:  # it changes nothing, so it can be given up at every step of its way
+                with contextlib.suppress(RpcError):
+                    await etcd.call(rpc, request, timeout=seconds)
         try:
             answer = await etcd.call(rpc, request, timeout=deadline)
         except RpcError as error:

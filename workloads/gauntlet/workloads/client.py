@@ -32,6 +32,7 @@ from gauntlet.api.messages.plain import plain
 from google.protobuf.message import Message
 
 ALL: Final = b"\0"  # as a range's end: every key from the start on
+HURRY: Final = 0.01  # seconds; who gives a call less does not count on an answer
 
 READS: Final = frozenset(
     {
@@ -138,6 +139,8 @@ class Client:
             line["user"], line["token"] = self.user, self._token_id
         if self.by_gateway:
             line["gateway"] = True
+        if timeout is not None and timeout < HURRY:
+            line["hurried"] = True
         try:
             answer = await self._connection.call(
                 PATHS[rpc], request, timeout=self.timeout if timeout is None else timeout

@@ -420,8 +420,8 @@ KNOWN_BUGS: Final = (
     KnownBug(
         "users read during a snapshot",
         "with authentication on, a member panics when it looks up a user while it installs a snapshot",
-        {"3.7": (0, None)},
-        _log(r"nil pointer.*UnsafeRange < schema\.unsafeGet(User|Role)"),
+        NEWEST,
+        _log(r"nil pointer.*UnsafeRange < (schema\.unsafeGet|auth\.get)(User|Role)"),
     ),
     KnownBug(
         "update of a removed member",

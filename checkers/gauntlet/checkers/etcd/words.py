@@ -50,6 +50,8 @@ def text(value: bytes | None) -> str:
         words = value.decode()
     except UnicodeDecodeError:
         words = value.hex()
+    if not words.isprintable():  # a terminal would swallow it, and an editor take the report for binary
+        words = repr(words)[1:-1]
     return words if len(words) <= LONG else f"{words[: LONG // 2]}... ({len(value)} bytes)"
 
 

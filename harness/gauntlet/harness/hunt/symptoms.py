@@ -19,7 +19,7 @@ KNOWN: Final = "known bug"
 START: Final = "start"
 FINDINGS: Final = "findings"  # in results.json of a run that is shown: the explanations, by `Symptom.bare`
 NOT_AGAIN: Final = "a member did not serve again after the faults"
-_NUMBERS: Final = re.compile(r"[0-9a-f]{6,}|\d+")
+_NUMBERS: Final = re.compile(r"(?=[a-f]*\d)[0-9a-f]{6,}|\d+")
 
 
 @dataclass(frozen=True, slots=True)
