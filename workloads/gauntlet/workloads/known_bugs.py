@@ -364,6 +364,12 @@ KNOWN_BUGS: Final = (
         _unsorted_limit,
     ),
     KnownBug(
+        "etcd#14110",
+        "a member panics when a txn that only reads is given up while it is carried out",
+        {"3.5": (0, 4)},
+        _log(r"unexpected error during txn.*doSerialize"),
+    ),
+    KnownBug(
         "etcd#22376",
         "a value is lost that a txn put after a delete to the end, when its revision is compacted",
         NEWEST,
