@@ -205,10 +205,10 @@ class _Comparison:
         else:
             first = before is None and bool(self.watcher.request.start_revision)
             guarantee = "resumable" if first else "reliable"
-            if first and passing is not None and self._beside_a_negative_start(passing):
-                label += " beside a watch from a negative revision"
             how = "" if before is None else f"; it had been sent an earlier one {told(before)}"
             how += "" if passing is None else f" and went on with a later one {told(passing)}"
+        if label == "lost watch event" and before is None and self._beside_a_negative_start(passing):
+            label += " beside a watch from a negative revision"
         report(
             self.tally, guarantee, label, f"{lost}{how}.", self.watcher, *evidence, revision=revision, due=due
         )
@@ -231,9 +231,9 @@ class _Comparison:
             compaction.revision == revision for compaction in self.circumstances.compactions or ()
         )
 
-    def _beside_a_negative_start(self, passing: Delivery) -> bool:
-        """Those who begin in the past at the same moment catch up together."""
-        return any(
+    def _beside_a_negative_start(self, passing: Delivery | None) -> bool:
+        """Those who begin in the past at the same moment catch up together. It may be one itself."""
+        return passing is not None and any(
             other.member == self.watcher.member
             and self.watcher.call_ns - SAME_MOMENT <= other.call_ns <= passing.at_ns
             for other in self.circumstances.from_negative
