@@ -196,9 +196,10 @@ async def campaign(folder: Path, kills: int, seed: int) -> None:
                 check(key, *pairs.get(name, (0, 0)))
         found.add((await client.hash_kv(revision)).hash)
     assert len(found) == 1, f"the members differ: {found}"
-    async with asyncio.timeout(START):
-        while len({(await client.hash_kv()).header.revision for client in clients}) > 1:  # noqa: ASYNC110
-            await asyncio.sleep(PAUSE)
+    async with asyncio.timeout(START):  # each question is a round trip, which is pause enough
+        revisions: set[int] = set()
+        while len(revisions) != 1:
+            revisions = {(await client.hash_kv()).header.revision for client in clients}
     for client in clients:
         await client.close()
     for member in cluster:

@@ -46,9 +46,7 @@ from gauntlet.workloads.workload import Place, Settings, Workload
 CONNECT_SECONDS = 20.0
 ROOT = "root"  # the user, its role and its password, on clusters of ours
 HEALTHY_SECONDS = 30.0  # until every member serves after faults
-FOR_EACH_MEMBER = (
-    10.0  # the same in a larger cluster: one that starts may wait for each of the others in turn
-)
+FOR_EACH_MEMBER = 10.0  # the same in a larger cluster: one that starts may wait for each other in turn
 SECOND_CHANCE = 5.0  # the same where the schedule has waited in vain
 WATCH_SECONDS = 3.0  # until a member lets the store be read, so that it can be watched
 DRAIN_SECONDS = 5.0  # until every member has told of the last change

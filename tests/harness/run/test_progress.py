@@ -67,7 +67,8 @@ def test_a_line_now_and_then_says_what_is_waited_for(
     starting.waiting = lambda: ["m2", "m3"]
     plain.begin(starting)
     plain.phase(starting)
-    until(plain.console.file, r"starting reference for [1-9]\d* s; waiting for m2, m3\n")  # type: ignore[arg-type]
+    assert isinstance(plain.console.file, io.StringIO)
+    until(plain.console.file, r"starting reference for [1-9]\d* s; waiting for m2, m3\n")
 
 
 @pytest.mark.parametrize("width", [60, 80, 120])
