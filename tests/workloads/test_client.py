@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 from unittest.mock import AsyncMock, Mock
 
@@ -17,6 +18,7 @@ from support import until
 Make = Callable[..., Any]
 DEFINITE = RpcError(Code.FAILED_PRECONDITION, "no", definite=True)
 INDEFINITE = RpcError(Code.UNAVAILABLE, "gone")
+LATE = RpcError(Code.DEADLINE_EXCEEDED, "too late")
 WRITE, READ = put("k", "v"), get("k")
 
 
@@ -61,6 +63,17 @@ def test_a_call_that_is_cut_off_is_written_down(make_client: Make, rpc: str, out
 
     asyncio.run(cut())
     assert [line["outcome"] for line in history.lines] == [outcome]
+
+
+@pytest.mark.parametrize(("errors", "calls"), [([LATE], 2), ([LATE] * 9, 4), ([LATE, INDEFINITE], 2)])
+def test_who_insists_asks_again_only_after_a_deadline(
+    make_client: Make, errors: list[RpcError], calls: int
+) -> None:
+    answers = iter([*errors, pb.PutResponse()])
+    etcd, _, history = make_client(lambda _path, _request: next(answers))
+    with suppress(RpcError):
+        asyncio.run(etcd.insist("KV/Put", pb.PutRequest(key=b"k")))
+    assert len(history.lines) == calls
 
 
 def test_every_message_of_a_stream_is_a_line(make_client: Make) -> None:

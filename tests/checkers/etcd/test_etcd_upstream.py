@@ -35,9 +35,9 @@ PATHS = {
 
 
 def known_bug(finding: Finding, operations: Sequence[Operation]) -> str | None:
-    """Two of etcd's: it takes txns that change a key twice, and cuts a range with a limit before it sorts it,
-    where no order is given."""
-    if finding.label == "txn changed a key twice":
+    """Three of etcd's: it takes txns that change a key twice, tells no lease with keys_only, and cuts a range
+    with a limit before it sorts it, where no order is given."""
+    if finding.label in ("txn changed a key twice", "range gave a wrong lease in keys_only"):
         return finding.label
     return "cut before the sort" if any("sort_target='key'" not in repr(e.call) for e in operations) else None
 

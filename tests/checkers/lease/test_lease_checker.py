@@ -374,6 +374,17 @@ def test_near_a_fault_a_keep_alive_after_the_end_proves_nothing() -> None:
     assert not broken(judged([grant(0), revoke(1), keep(2), put(3, error=GONE)], faults=[fault]))
 
 
+@pytest.mark.parametrize("fault", [{"kind": "client"}, {"kind": "machine", "name": "stalled-database"}])
+def test_a_fault_that_unseats_no_leader_excuses_no_keep_alive_after_the_end(fault: dict[str, str]) -> None:
+    during = {**fault, "start_ns": 0, "end_ns": 3 * SECOND}
+    assert broken(judged([grant(0), revoke(1), keep(2)], faults=[during])) == ["final"]
+
+
+@pytest.mark.parametrize(("leaders", "found"), [([0], ["final"]), ([0, SECOND], [])])
+def test_only_a_second_leader_can_have_left_a_stale_one(leaders: list[int], found: list[str]) -> None:
+    assert broken(judge_leases(operations(grant(0), revoke(1), keep(2)), leader_changes=leaders)) == found
+
+
 def test_the_lock_and_election_services_write_the_keys_that_they_are_named() -> None:
     unlock = call("Lock/Unlock", 1, {"key": "k"}, answer(3))
     assert not broken(judged([grant(0), put(0.2), unlock, absent(2)]))

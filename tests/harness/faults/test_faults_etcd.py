@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
+from contextlib import AsyncExitStack
 from pathlib import Path
 from random import Random
 from typing import Any
 
 import pytest
 import support
+from gauntlet.api.errors import RpcError
 from gauntlet.harness.faults import FaultPlan, Phase, PlannedFault, known_faults
 from gauntlet.harness.targets import TargetOptions, create_target
+from gauntlet.harness.targets.disk import can_trace
 from gauntlet.harness.tools import cache
 from gauntlet.harness.tools.find import find_toxiproxy
 
@@ -52,6 +55,35 @@ def test_every_fault_takes_effect(
     run(main())
     assert [record["name"] for record in lines.lines] == [fault.name() for fault in possible]
     assert [record for record in lines.lines if not record["evidence"]["took_effect"]] == []
+
+
+@pytest.mark.skipif(not can_trace(), reason="strace is not here, or may not trace processes")
+def test_a_leader_whose_database_stalls_goes_on_leading(run: Run, tmp_path: Path) -> None:
+    """With all of its disk stalled, the others could only write in a new term."""
+    target = create_target(f"etcd:{support.etcd()}", TargetOptions(directory=tmp_path, proxied=False))
+
+    async def main() -> None:
+        async with target, AsyncExitStack() as stack:
+            clients = {
+                name: await stack.enter_async_context(target.connect(address, 30.0))
+                for name, address in target.direct_endpoints.items()
+            }
+            told = {name: await client.status() for name, client in clients.items()}
+            leader, follower, _ = sorted(
+                told, key=lambda name: told[name].leader != told[name].header.member_id
+            )
+            member = target.members[leader]
+            assert await member.stall_database(600_000)
+            await clients[follower].put(b"key", b"something to sync")
+            await support.until(lambda: member.disk_counts().held, "a sync that waits")
+            written = await clients[follower].put(b"key", b"meanwhile")
+            assert written.header.raft_term == told[leader].raftTerm
+            with pytest.raises(RpcError):
+                await clients[leader].get(b"key", timeout=0.5)
+            await member.mend_disk()
+            assert (await clients[leader].get(b"key")).kvs[0].value == b"meanwhile"
+
+    run(main())
 
 
 @pytest.mark.parametrize(("old", "new"), [("3.6", "3.7"), ("3.6", "reference"), ("3.7", "reference")])

@@ -81,4 +81,7 @@ def test_a_write_that_is_refused_as_the_disk_is_mended_is_no_death(
 def test_which_faults_leave_members_their_processes_and_files() -> None:
     """They excuse neither a corrupt store nor a term that goes back."""
     holding = {name for name, kind in known_faults().items() if kind.only_holds}
-    assert holding == {"pause", "sleep-at", "stalled-disk", "slow-disk", "unread-log", "clock", "crowd"}
+    assert holding == {
+        *("pause", "sleep-at", "stalled-disk", "stalled-database", "slow-disk"),
+        *("unread-log", "clock", "crowd"),
+    }

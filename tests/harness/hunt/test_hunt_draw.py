@@ -52,9 +52,9 @@ def test_no_workload_waits_long_for_its_turn() -> None:
         assert {*taken(plan.workload, plan.clients, plan.seed)} == {*find(plan.workload)}
 
 
-def test_every_severe_fault_really_comes_within_twelve_seeds() -> None:
-    for first in (0, 12, 6000):
-        plans = [drawn(seed, "reference", {}, []) for seed in range(first, first + 12)]
+def test_every_severe_fault_really_comes_within_thirteen_seeds() -> None:
+    for first in (0, 13, 6500):
+        plans = [drawn(seed, "reference", {}, []) for seed in range(first, first + 13)]
         targets, schedules = zip(*(prepare(plan, Path()) for plan in plans), strict=True)
         coming = {each.fault.name() for schedule in schedules for each in schedule.faults}
         assert coming >= {name for name in SEVERE if known_faults()[name].needs in targets[0].capabilities}

@@ -4,6 +4,7 @@ not; and the search for the fewest requests."""
 from __future__ import annotations
 
 import asyncio
+import json
 import subprocess
 import sys
 from collections.abc import Iterator, Sequence
@@ -18,10 +19,11 @@ from gauntlet.api.messages import mvccpb
 from gauntlet.api.messages.plain import plain
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.findings import Finding
-from gauntlet.harness.hunt.replay import Sent, Shown, fewest
+from gauntlet.harness.hunt.replay import Sent, Shown, fewest, requests
 from gauntlet.harness.hunt.script import script
 from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.plan import Plan
+from gauntlet.harness.rundir import RunDirectory
 
 PUT = Sent("KV/Put", pb.PutRequest(key=b"a\xff", value=b"1", lease=7))
 READ = Sent("KV/Range", pb.RangeRequest(key=b"a\xff", keys_only=True, limit=3))
@@ -83,3 +85,14 @@ def test_the_fewest_and_simplest_requests_are_left() -> None:
     assert found is not None
     assert [plain(each.request) for each in found[0]] == [{"lease": 7}, {"keys_only": True}]
     assert asyncio.run(fewest(noise, shows)) is None
+
+
+def test_requests_are_sent_again_without_authentication(tmp_path: Path) -> None:
+    """Whoever sends them again has no token."""
+    directory = RunDirectory(tmp_path)
+    lines = (
+        {"id": number, "rpc": rpc, "request": {}, "call_ns": number, "outcome": "ok"}
+        for number, rpc in enumerate(("Auth/AuthEnable", "KV/Put"))
+    )
+    directory.history_file.write_text("".join(f"{json.dumps(line)}\n" for line in lines))
+    assert [each.rpc for each in requests(directory, None)] == ["KV/Put"]

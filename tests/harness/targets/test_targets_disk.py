@@ -104,6 +104,19 @@ def test_a_process_waits_while_something_is_held(held: str, tmp_path: Path) -> N
     asyncio.run(main())
 
 
+@pytest.mark.parametrize("named", ["db", "log"])
+def test_only_the_syncs_of_the_file_that_is_named_are_delayed(named: str, tmp_path: Path) -> None:
+    async def main() -> None:
+        async with writing(tmp_path) as (disk, child, log):
+            await says(log, "ok")
+            await disk.delay_syncs(child.pid, tmp_path / "data" / named, 10)
+            for _ in range(3):
+                await says(log, "ok")
+            assert (disk.counts().held > 0) == (named == "db")
+
+    asyncio.run(main())
+
+
 # Appends numbers to one file and syncs each; to the other it writes the same, and never syncs.
 WRITER = """
 import os, sys

@@ -98,6 +98,7 @@ class Api(Workload):
             many = [b"f%d" % number for number in range(30)]
             world.keys = [*few, *many][: self.random.choice((3, 6, 12, 42))]
         self.world: World = world
+        self.needs_auth = self.place.ours and bool(self.swarm.share("api with users", (0.0, 0.0, 1.0)))
         self.draws = Requests(world, self.swarm, self.random)
         often = {area: self.swarm.share(f"often {area}", (1.0, 1.0, 1.0, 12.0, 50.0)) for area in AREAS}
         self.rpcs = {
@@ -188,6 +189,8 @@ class Api(Workload):
             return  # the member serves: no need to rest
         self.learn(rpc, request, answer)
         await self.lower(etcd, rpc, request)
+        if rpc == "KV/Compact" and request.revision > 0:  # what it has left of that revision
+            await etcd.range(self.world.begin, self.world.end, revision=request.revision)
 
     async def lower(self, etcd: Client, rpc: str, request: Any) -> None:
         """While an alarm is on, and it may be, writes are refused, and the member calls itself ill."""
@@ -219,6 +222,8 @@ class Api(Workload):
         if rpc.startswith("KV/"):
             topics["revision"] = answer.header.revision
             world.revision = max(world.revision, answer.header.revision)
+        if _changes(answer) > 1:
+            world.eventful.append(answer.header.revision)
         if rpc == "KV/Compact":
             world.compacted = max(world.compacted, request.revision)
         elif rpc == "Lease/LeaseGrant" and answer.ID:
@@ -253,3 +258,13 @@ class Api(Workload):
         finally:
             self.stream = None
             await stream.close()
+
+
+def _changes(answer: Any) -> int:
+    """How many puts and deletes of a key it tells of."""
+    if isinstance(answer, pb.TxnResponse):
+        kinds = ((each, each.WhichOneof("response")) for each in answer.responses)
+        return sum(_changes(getattr(each, kind)) for each, kind in kinds if kind)
+    return (
+        answer.deleted if isinstance(answer, pb.DeleteRangeResponse) else isinstance(answer, pb.PutResponse)
+    )

@@ -25,7 +25,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
-from gauntlet.api.errors import AUTH_NOT_ENABLED, RpcError
+from gauntlet.api.errors import AUTH_NOT_ENABLED, Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
 from gauntlet.api.messages.plain import plain
@@ -33,6 +33,7 @@ from google.protobuf.message import Message
 
 ALL: Final = b"\0"  # as a range's end: every key from the start on
 HURRY: Final = 0.01  # seconds; who gives a call less does not count on an answer
+ATTEMPTS: Final = 4  # of one who insists
 
 READS: Final = frozenset(
     {
@@ -164,6 +165,16 @@ class Client:
             history.write(line)
             self._changed += line["outcome"] != "failed" and not reads_only(rpc, request)
         return answer
+
+    async def insist(self, rpc: str, request: Message) -> Any:
+        """The same, and a few times more while it is not answered in time. Each is a call of its own."""
+        for _ in range(ATTEMPTS - 1):
+            try:
+                return await self.call(rpc, request)
+            except RpcError as error:
+                if error.code is not Code.DEADLINE_EXCEEDED:
+                    raise
+        return await self.call(rpc, request)
 
     async def open(self, rpc: str, *requests: Message, timeout: float | None = None) -> Stream:
         """A streaming call by its name, `Watch/Watch`, with its first requests. timeout: seconds for all of

@@ -176,7 +176,7 @@ def _by_gateway(*labels: str) -> Shows:
     )
 
 
-LAG: Final = 2_000_000_000  # ns by which a leader that serves may be behind in carrying entries out
+LAG: Final = 10_000_000_000  # ns by which a leader may be behind in carrying entries out: its database stalls
 
 
 def _soon_after(operations: Sequence[Operation], first: tuple[type, ...], asked: tuple[type, ...]) -> bool:

@@ -84,6 +84,18 @@ class Lease(Workload):
         await self.use_at_once(lease)
         self.held[:] = [each for each in self.held if each != lease]
 
+    @step(4)
+    async def come_and_go(self) -> None:
+        """A session for one piece of work: its keep-alives are still under way when it is closed."""
+        if not self.often("short sessions"):
+            self.pick()
+        lease = await self.etcd.grant(60)
+        await self.use_at_once(lease)
+        await self.etcd.put(self.a_key(), self.fresh(), lease=lease)
+        await asyncio.sleep(self.pick(0.0, 0.03, 0.1))
+        await self.etcd.revoke(lease)
+        await self.use_at_once(lease)
+
     @step(2)
     async def ask(self) -> None:
         lease = self.pick(*self.held, *self.sessions.values())

@@ -7,11 +7,12 @@ from contextlib import suppress
 
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.workloads.client import Client
-from gauntlet.workloads.workload import REST, Workload, step
+from gauntlet.workloads.client import ALL, Client
+from gauntlet.workloads.workload import REST, Workload, beside, step, together
 
 ROUND = 50  # revisions; members are asked for their hash at one that is a multiple
 EDGE_SECONDS = 0.4  # in which a watch catches up
+CATCH_UP_SECONDS = 0.15  # members look after watches that are behind ten times a second
 HELD_SECONDS = 1.0
 PRESSES = 8  # between two questions how far it is
 PRESSED_SECONDS = 8.0
@@ -30,7 +31,8 @@ class Maintenance(Workload):
 
     async def begin(self) -> None:
         self.clients = [self.place.connect(member) for member in self.place.members]
-        self.revision = 1
+        self.watchers = [self.place.connect(member) for member in self.place.members]
+        self.revision = self.oldest = 1
 
     async def a_member(self) -> Client:
         """One after a while: these calls are few."""
@@ -52,15 +54,35 @@ class Maintenance(Workload):
 
     @step(1)
     async def compact(self) -> None:
-        """Then the edge is looked at: the oldest revision that is left can be read, and watched from."""
+        """Then the edge is looked at: the oldest revision that is left can be read, and watched from. In some
+        runs the history is left to grow."""
+        if not self.swarm.share("compact", (0.0, 1.0, 1.0, 1.0)):
+            self.pick()
         etcd = await self.a_member()
         oldest = self.revision - self.pick(0, 10, 200)
         await etcd.compact(oldest, physical=self.often("physical"))
-        etcd, keys = await self.a_member(), (f"{self.settings.prefix}/", f"{self.settings.prefix}0")
-        await etcd.range(*keys, revision=oldest)
+        etcd = await self.a_member()
+        await etcd.range(ALL, ALL, revision=oldest)
         with suppress(TimeoutError):
             async with asyncio.timeout(EDGE_SECONDS):
-                await etcd.watch(*keys, start_revision=oldest)
+                await etcd.watch(ALL, ALL, start_revision=oldest, fragment=True)
+
+    @beside
+    async def catch_up(self, _etcd: Client) -> None:
+        """In some runs a key is watched from the oldest revision again and again, so that members go through
+        all their history while other things happen to it. Nobody writes the key: that costs us nothing."""
+        if not self.swarm.share("go through the history", (0.0, 1.0)):
+            await asyncio.Event().wait()
+
+        def note(answer: pb.WatchResponse) -> None:
+            self.oldest = max(self.oldest, answer.compact_revision)
+
+        with suppress(TimeoutError):
+            async with asyncio.timeout(CATCH_UP_SECONDS):
+                key = f"{self.prefix}/quiet"
+                await together(
+                    etcd.watch(key, start_revision=self.oldest, seen=note) for etcd in self.watchers
+                )
 
     @step(0.5)
     async def defragment(self) -> None:
@@ -70,7 +92,7 @@ class Maintenance(Workload):
     async def hold_back(self) -> None:
         """A member that is defragmented carries nothing out, so again and again it falls behind the others,
         as long as they write. That comes by itself to followers, and hardly ever to the leader."""
-        if not self.swarm.share("hold the leader back", (0.0, 1.0)):
+        if not self.swarm.share("hold the leader back", (0.0, 1.0, 1.0)):
             self.pick()
         now = asyncio.get_running_loop().time
         etcd, until = await self.the_leader(), now() + HELD_SECONDS

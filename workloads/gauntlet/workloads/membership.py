@@ -15,7 +15,7 @@ from gauntlet.workloads.workload import Spare, Swarm, Workload, step
 def at_once(swarm: Swarm) -> bool:
     """Does this run change members at any time? Else that waits until all have been connected for five
     seconds, which under faults is hardly ever."""
-    return bool(swarm.share("members change at once", (0.0, 1.0)))
+    return bool(swarm.share("members change at once", (0.0, 1.0, 1.0)))
 
 
 def changing_members(swarm: Swarm) -> Sequence[str]:
@@ -60,8 +60,10 @@ class Membership(Workload):
         member = there.get(spare.peer_url)
         if member is None:
             await self.add(spare)
+        elif joining and not spare.running and self.in_vain():
+            await self.remove(spare, member.ID)
         elif member.isLearner and (self.one_in(2) if spare.running else self.often("promote too early")):
-            await self.etcd.call("Cluster/MemberPromote", pb.MemberPromoteRequest(ID=member.ID))
+            await self.promote(member.ID)
         elif joining and not spare.running:
             await self.start(spare, members)
         elif self.one_in(3):
@@ -87,13 +89,21 @@ class Membership(Workload):
         """A voter takes a small cluster its quorum until it has started."""
         learner = len(self.place.members) < 3 or at_once(self.swarm) or self.often("learner")
         request = pb.MemberAddRequest(peerURLs=[spare.peer_url], isLearner=learner)
-        added = await self.etcd.call("Cluster/MemberAdd", request)
+        added = await self.pick(*self.everywhere).call("Cluster/MemberAdd", request)
         members = added.members
-        if learner and self.often("promote too early"):
-            early = pb.MemberPromoteRequest(ID=added.member.ID)
-            await self.pick(self.etcd, self.elsewhere).call("Cluster/MemberPromote", early)
-        if not self.often("start it later"):
+        in_vain = learner and self.in_vain()
+        if in_vain or (learner and self.often("promote too early")):
+            await self.promote(added.member.ID)
+        if not (in_vain or self.often("start it later")):
             await self.start(spare, members)
+
+    def in_vain(self) -> bool:
+        """Is a member that was added left unstarted? That takes no time, so in some runs very many are."""
+        return self.random.random() < self.swarm.share("add in vain", (0.0, 0.98))
+
+    async def promote(self, number: int) -> None:
+        """Through any member: it is the leader who knows how far a learner is."""
+        await self.pick(*self.everywhere).insist("Cluster/MemberPromote", pb.MemberPromoteRequest(ID=number))
 
     async def start(self, spare: Spare, members: Iterable[Any]) -> None:
         """It is written down: before that, the member cannot have caught up."""
@@ -105,7 +115,7 @@ class Membership(Workload):
         if len(self.place.members) > 2 and self.often("die first"):
             await spare.leave()
         await self.etcd.call("Cluster/MemberRemove", pb.MemberRemoveRequest(ID=number))
-        if self.often("end by itself"):  # others may ask it meanwhile
+        if spare.running and self.often("end by itself"):  # others may ask it meanwhile
             await asyncio.sleep(1.0)
         await spare.leave()
 

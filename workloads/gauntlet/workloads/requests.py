@@ -39,6 +39,7 @@ class World:
     keys: list[bytes] = field(default_factory=list)
     revision: int = 1
     compacted: int = 0
+    eventful: list[int] = field(default_factory=list)  # revisions with more than one change
     leases: list[int] = field(default_factory=list)
     members: list[int] = field(default_factory=list)
     addresses: dict[int, str] = field(default_factory=dict)  # where the first members reach each other
@@ -290,6 +291,7 @@ KINDS: Final[dict[str, tuple[Class, ...]]] = {
         Class("recent", 30, Requests.recent_revision),
         Class("any", 15, lambda draws: draws.random.randint(1, max(1, draws.world.revision))),
         Class("of this client's last call", 20, lambda draws: draws.topics.get("revision", 0)),
+        Class("a recent one with several changes", 25, lambda draws: draws.of(draws.world.eventful[-3:])),
         Class("in the future", 12, Requests.future_revision),
         Class(
             "around the compaction", 15, lambda draws: draws.world.compacted + draws.random.choice((-1, 0, 1))

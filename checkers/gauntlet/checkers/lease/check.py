@@ -77,7 +77,8 @@ def timelines(
     bounds = replace(bounds, leaps=leaps, naps=naps)
     changes = [{"start_ns": at - bounds.noticed, "end_ns": at} for at in leader_changes or ()]
     windows = Windows([*faults, *changes])
-    evidence = gather(operations, windows, bounds, _asleep(faults))
+    unsettled = Windows([*filter(_may_unseat, faults), *changes[1:]])  # the first leader deposed nobody
+    evidence = gather(operations, unsettled, bounds, _asleep(faults))
     members = Windows(
         [
             {"start_ns": each.call_time_ns, "end_ns": each.return_time_ns or each.call_time_ns}
@@ -90,6 +91,11 @@ def timelines(
         number: Timeline(lease, windows, bounds, known, members) for number, lease in evidence.leases.items()
     }
     return evidence, lines
+
+
+def _may_unseat(fault: Mapping[str, Any]) -> bool:
+    """Can it leave a leader believing that it still is one? Not where members hear each other all along."""
+    return fault.get("kind") != "client" and fault.get("name") != "stalled-database"
 
 
 def _asleep(faults: Sequence[Mapping[str, Any]]) -> dict[str, Windows]:

@@ -5,7 +5,8 @@ return. An operation of unknown outcome may still do so until `linger` after the
 
 Answers about leases come from the leader's memory, not from the log: a leader that was cut off may answer
 from the past. So `firm` says of each observation whether it can be relied upon: revocations, puts and reads
-went through the log or a quorum; keep-alives and time-to-live answers count when no fault was near.
+went through the log or a quorum; keep-alives and time-to-live answers count when no fault was near that can
+unseat a leader.
 """
 
 from __future__ import annotations

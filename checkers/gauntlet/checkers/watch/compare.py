@@ -207,8 +207,9 @@ class _Comparison:
             guarantee = "resumable" if first else "reliable"
             how = "" if before is None else f"; it had been sent an earlier one {told(before)}"
             how += "" if passing is None else f" and went on with a later one {told(passing)}"
-        if label == "lost watch event" and before is None and self._beside_a_negative_start(passing):
-            label += " beside a watch from a negative revision"
+        unexplained = label in ("lost watch event", "silent skip over a compaction")
+        if unexplained and before is None and self._beside_a_negative_start(passing):
+            label = "lost watch event beside a watch from a negative revision"
         report(
             self.tally, guarantee, label, f"{lost}{how}.", self.watcher, *evidence, revision=revision, due=due
         )

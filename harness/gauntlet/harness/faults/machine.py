@@ -245,9 +245,12 @@ class StalledDisk(ProcessFault):
     async def take_down(self, name: str) -> None:
         member = self.target.members[name]
         self._before = member.disk_counts().held
-        await member.stall_disk()
+        await self.stall(member)
         with suppress(RpcError):  # gives it something to sync, whatever the clients do
             await self.context.connect(name).put(STALLED_KEY, self.id)
+
+    async def stall(self, member: Member) -> None:
+        await member.stall_disk()
 
     async def bring_back(self, name: str) -> None:
         await self.target.members[name].mend_disk()
@@ -259,6 +262,27 @@ class StalledDisk(ProcessFault):
 
     def words(self) -> str:
         return f"disk of {self.who} stalled"
+
+
+class StalledDatabase(StalledDisk):
+    """One member's database stalls in every sync, while its log is written as always.
+
+    So it is where the two have disks of their own. The member is late in carrying entries out, but it votes
+    and replicates: a leader stays one, and its followers answer for what it knows nothing of yet.
+    """
+
+    seconds = (2.0, 6.0)
+
+    @classmethod
+    def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
+        return {**super().draw(random, members), "sync_ms": random.choice((100, 100, 300, 2000))}
+
+    async def stall(self, member: Member) -> None:
+        if not await member.stall_database(int(self.params["sync_ms"])):
+            raise Refused(f"{member.name} has no database where etcd has it")
+
+    def words(self) -> str:
+        return f"database of {self.who} stalling for {self.params['sync_ms']} ms"
 
 
 class UnreadLog(Fault):

@@ -22,7 +22,8 @@ BUILT_IN: tuple[type[Fault], ...] = (
     *(failpoints.CrashAt, failpoints.CrashInRecovery, failpoints.SleepAt),
     recovery.SnapshotRecovery,
     *(machine.Power, machine.FailingDisk, machine.SlowDisk, machine.StalledDisk),
-    *(machine.BitFlip, machine.LostDisk, machine.Clock, machine.UnreadLog, machine.Crowd),
+    *(machine.StalledDatabase, machine.BitFlip, machine.LostDisk, machine.Clock),
+    *(machine.UnreadLog, machine.Crowd),
 )
 
 # What --faults takes beside names, and the kinds of faults in it.

@@ -36,7 +36,10 @@ MORE_CARDS: Final = {"api": 8, MIXED: 6, "auth": 3, "membership": 2, "lease": 2}
 CARDS: Final = {each.name(): 1 for each in BUILT_IN} | MORE_CARDS
 
 # These change who leads, or what a member knows, where most others make it slow. Runs with faults have one.
-SEVERE: Final = ("kill", "power", "pause", "stalled-disk", "isolate", "stale-candidate", "stale-leader")
+SEVERE: Final = (
+    *("kill", "power", "pause", "stalled-disk", "stalled-database"),
+    *("isolate", "stale-candidate", "stale-leader"),
+)
 CALM: Final = 5  # runs without faults, for each round of those
 DURATIONS: Final = (10.0, 15.0, 20.0, 25.0, 35.0)  # of runs with faults
 
@@ -59,6 +62,7 @@ SETTINGS: Final = (
     ("--watch-progress-notify-interval=100ms", "--watch-progress-notify-interval=1s"),
     ("--compact-hash-check-time=1s",),
     ("--corrupt-check-time=1s",),
+    ("--warning-apply-duration=1us", "--warning-apply-duration=1ms"),  # else only slow requests are described
 )
 # Experimental features: gates since 3.6, and flags before. A member that knows both refuses to be told both.
 GATES: Final = {

@@ -78,6 +78,8 @@ def requests(directory: RunDirectory, until_ns: int | None) -> list[Sent]:
         if "rpc" not in line or "request" not in line or (until_ns is not None and at > until_ns):
             continue
         rpc, request = line["rpc"], line["request"]
+        if rpc == "Auth/AuthEnable" and line["outcome"] == "ok":
+            continue  # nobody logs in here
         if rpc == "Lease/LeaseGrant" and line["outcome"] == "ok":
             request = {**request, "ID": line["response"]["ID"]}
         times[at, line["id"]] = Sent(rpc, filled(INFO[rpc].request, request), line.get("stream"))

@@ -247,6 +247,10 @@ class Member:
         """No sync returns until `mend_disk`."""
         raise self._no_machine()
 
+    async def stall_database(self, ms: int) -> bool:
+        """Every sync of its database waits so long, until `mend_disk`. False where it has none."""
+        raise self._no_machine()
+
     async def hold_log(self, held: bool) -> None:
         """Nobody takes what the member prints while it is held; it waits with the first line."""
         raise self._no_machine()

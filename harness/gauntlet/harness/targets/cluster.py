@@ -49,7 +49,7 @@ from gauntlet.harness.targets.base import (
     TargetOptions,
 )
 from gauntlet.harness.targets.clock import Clock, can_set_clock
-from gauntlet.harness.targets.data import Flipped, data_of, flip_bit, remove_data, shorten_data
+from gauntlet.harness.targets.data import DATABASE, Flipped, data_of, flip_bit, remove_data, shorten_data
 from gauntlet.harness.targets.disk import Disk, can_trace
 from gauntlet.harness.targets.failpoints import PANIC, VARIABLE, Failpoints
 from gauntlet.harness.targets.links import CLIENT, PEER, Links
@@ -258,6 +258,13 @@ class LocalMember(Member):
 
     async def stall_disk(self) -> None:
         await self._disk.stall(self._living().pid)
+
+    async def stall_database(self, ms: int) -> bool:
+        database = self.plan.data / DATABASE
+        if not database.exists():
+            return False
+        await self._disk.delay_syncs(self._living().pid, database, ms)
+        return True
 
     async def hold_log(self, held: bool) -> None:
         assert self.log is not None

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from random import Random
 
+DATABASE = "member/snap/db"  # in a data directory
 _LENGTH = struct.Struct("<Q")  # before each record of a log; the highest byte counts padding, to 8 bytes
 
 
@@ -61,7 +62,7 @@ def flip_bit(data: Path, random: Random) -> Flipped | None:
     }
     places |= {snapshot: range(snapshot.stat().st_size) for snapshot in data.glob("member/snap/*.snap")}
     meta = [page + byte for page in (0, mmap.PAGESIZE) for byte in range(16, 80)]
-    places |= dict.fromkeys(data.glob("member/snap/db"), meta)
+    places |= dict.fromkeys(data.glob(DATABASE), meta)
     if not places:
         return None
     file = random.choice(sorted(places))

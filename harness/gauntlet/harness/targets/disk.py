@@ -63,14 +63,18 @@ class Disk:
         """No sync returns until `undisturbed` is called."""
         await self._hold(pid, self._files(), "fsync,fdatasync")
 
+    async def delay_syncs(self, pid: int, file: Path, ms: int) -> None:
+        """Of this file alone."""
+        await self._hold(pid, [file], "fsync,fdatasync", ms * 1000)
+
     async def hold_log(self, pid: int, log: Path) -> None:
         """What the process prints into this file is taken when `not_slow` is called: until then it waits."""
         await self._hold(pid, [log], "write,writev")
         self._slow = True
 
-    async def _hold(self, pid: int, files: Sequence[Path], calls: str) -> None:
+    async def _hold(self, pid: int, files: Sequence[Path], calls: str, us: int = _HELD) -> None:
         options = "-f", "-qq", "-A", "-o", str(self._held), "-e", f"trace={calls}"
-        await self._attach(pid, files, *options, "-e", f"inject={calls}:delay_enter={_HELD}")
+        await self._attach(pid, files, *options, "-e", f"inject={calls}:delay_enter={us}")
 
     async def not_slow(self) -> None:
         """Whatever else is wrong with it stays."""
