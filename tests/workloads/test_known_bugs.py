@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
 import pytest
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.guarantees import Finding
-from gauntlet.harness.known import known_to
-from gauntlet.harness.plan import Plan
+from gauntlet.harness.known import avoided, known_to
+from gauntlet.harness.plan import Plan, PlanError
+from gauntlet.harness.run import prepare
 from gauntlet.workloads.client import delete, get, put, txn
 from gauntlet.workloads.known_bugs import affecting, meets, recognise
 from porcupine.history import Operation
@@ -114,6 +116,19 @@ def test_our_node_is_excused_for_nothing() -> None:
     for target in ("reference", "simulated"):
         assert known_to(Plan(target=target), {"m1": "3.7.4"}) == []
     assert known_to(Plan(target="etcd:3.7.4"), {"m1": "3.7.4"})
+
+
+def test_a_strict_run_avoids_only_the_bugs_that_it_is_told() -> None:
+    def sends(**asked: Any) -> list[bool]:
+        meet = meets(avoided(Plan(target="etcd:3.7.4", **asked), {}))
+        update, role = pb.MemberUpdateRequest(ID=1), pb.AuthRoleAddRequest(name="n" * 40_000)
+        return [not meet("Cluster/MemberUpdate", update, ""), not meet("Auth/RoleAdd", role, "")]
+
+    assert sends() == [False, False]
+    assert sends(strict=True) == [True, True]
+    assert sends(strict=True, avoid=("etcd#9173",)) == [False, True]
+    with pytest.raises(PlanError, match="'etcd#9173'"):
+        prepare(Plan(avoid=("9173",)), Path())
 
 
 def test_a_leader_that_is_behind_excuses_only_its_own_answers_and_not_for_long() -> None:

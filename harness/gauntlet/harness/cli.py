@@ -201,6 +201,12 @@ def _defaults_of_the_project(context: click.Context, _param: click.Parameter, ig
     is_flag=True,
     help="Count known bugs of this version too, and send the requests that meet them.",
 )
+@load(
+    "--avoid",
+    metavar="BUG",
+    multiple=True,
+    help="With --strict, still leave out the requests by which this known bug ends a cluster. Repeatable.",
+)
 @faulty(
     "--faults",
     metavar="NAMES",

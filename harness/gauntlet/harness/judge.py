@@ -22,7 +22,7 @@ from gauntlet.checkers.history import Run, read
 from gauntlet.checkers.registry import judge as judge_history
 from gauntlet.checkers.stats import LOAD, Load
 from gauntlet.checkers.verdict import EXIT_CODES, CheckResult, first_explanation, overall
-from gauntlet.harness.known import known_to
+from gauntlet.harness.known import avoided, known_to
 from gauntlet.harness.member_logs import check_logs
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.rundir import INTERRUPTED, RunDirectory, RunDirectoryError
@@ -146,9 +146,11 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
     stored = directory.read_plan()
     plan = Plan.from_json(stored)
     if not (plan.strict if strict is None else strict):
-        bugs = known_to(plan, (stored.get("versions") or {}).get("members") or {})
-        # What looks like a bug whose requests were never sent is another one.
-        possible = (bug for bug in bugs if plan.strict or bug.asks is None)
+        versions = (stored.get("versions") or {}).get("members") or {}
+        unasked = avoided(
+            plan, versions
+        )  # what looks like a bug whose requests were never sent is another one
+        possible = (bug for bug in known_to(plan, versions) if bug not in unasked)
         had = ("pause" if each.get("paused") else str(each.get("name")) for each in run.faults)
         run.known = recognise(possible, had)
     run.leader_changes = directory.leader_changes()

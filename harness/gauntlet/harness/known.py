@@ -18,3 +18,9 @@ def known_to(plan: Plan, versions: Mapping[str, str]) -> list[KnownBug]:
         return []
     named = re.findall(r"\d+\.\d+\.\d+", target) if target.startswith("etcd:") else ()
     return affecting({*versions.values(), *named})
+
+
+def avoided(plan: Plan, versions: Mapping[str, str]) -> list[KnownBug]:
+    """Those of them whose requests the run does not send."""
+    spoiling = (bug for bug in known_to(plan, versions) if bug.asks is not None)
+    return [bug for bug in spoiling if not plan.strict or bug.reference in plan.avoid]

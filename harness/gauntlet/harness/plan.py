@@ -61,6 +61,7 @@ class Plan:
     prefix: str = "/gauntlet"  # of every key
     checks: tuple[str, ...] = ()  # that judge the run beside those of its workload
     strict: bool = False  # known bugs of the version count as well, and requests that meet them are sent
+    avoid: tuple[str, ...] = ()  # known bugs whose requests are not sent even so
     keep_data: bool = False  # of members, after a valid run too; changes nothing of what the run does
     only: str = ""  # the faults of the schedule that are carried out, as `f1,f4`; empty: all of them
     until: float = 0.0  # seconds after which the load ends before its time; 0: it does not
@@ -103,7 +104,7 @@ class Plan:
             )
 
     def to_json(self) -> dict[str, Any]:
-        lists = {name: list(getattr(self, name)) for name in ("flags", "env", "checks")}
+        lists = {name: list(getattr(self, name)) for name in ("flags", "env", "checks", "avoid")}
         return {**dataclasses.asdict(self), **lists}
 
     @classmethod

@@ -26,7 +26,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.aftermath import HASH_SECONDS, READ_ATTEMPTS, compare_hashes, final_reads
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.faults import FaultContext, FaultPlan, LeaderObserver, Schedule
-from gauntlet.harness.known import known_to
+from gauntlet.harness.known import avoided
 from gauntlet.harness.machine import machine
 from gauntlet.harness.observer import LOAD, Observer, Stop, Stopped, View
 from gauntlet.harness.plan import SIMULATED, NotPossible, Plan
@@ -354,7 +354,7 @@ class _Clients:
         self._plan = plan
         self._target = target
         self._recorder = recorder
-        self._avoid = meets(() if plan.strict else known_to(plan, target.versions))
+        self._avoid = meets(avoided(plan, target.versions))
         self._user = (target.user, "") if target.user else None  # whom every client begins as
         self._open: list[tuple[Client, EtcdClient | None]] = []
 

@@ -41,6 +41,7 @@ from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.data import remove_data
 from gauntlet.harness.versions import versions
 from gauntlet.workloads.client import PATHS
+from gauntlet.workloads.known_bugs import SPOILING
 from gauntlet.workloads.registry import UnknownWorkload, checks, find, taken
 from gauntlet.workloads.workload import Swarm
 from porcupine.search import Verdict
@@ -146,6 +147,9 @@ def prepare(plan: Plan, members: Path) -> tuple[Target, FaultPlan]:
     for call in filter(None, plan.calls.split(",")):
         if call not in PATHS:
             raise PlanError(unknown("call", call, PATHS))
+    for bug in plan.avoid:
+        if bug not in SPOILING:
+            raise PlanError(f"--avoid takes one of these, not {bug!r}: {', '.join(map(repr, SPOILING))}")
     target = create_target(plan.target, target_options(plan, members))
     faults = planned_faults(plan, target)
     if faults.refused and not faults.phases:

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
+from pathlib import Path
 from typing import Any
 
 import pytest
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.findings import Findings
+from gauntlet.harness.hunt.search import Search
 from gauntlet.harness.hunt.symptoms import KNOWN, NOT_AGAIN, Symptom, symptoms
+from gauntlet.harness.hunt.workers import Workers
 from gauntlet.harness.plan import Plan
 from porcupine.search import Verdict
 
@@ -117,3 +121,27 @@ def test_runs_that_failed_say_nothing_of_the_cluster() -> None:
     findings.add(run(STALE))
     with pytest.raises(AssertionError, match="gauntlet run"):
         findings.check()
+
+
+def test_requests_are_avoided_once_all_their_bugs_are_found() -> None:
+    findings = Findings()
+    findings.add(run(HARMLESS, SPOILING, Symptom(KNOWN, "etcd#9173")))
+    assert {*findings.spoilers} == {"etcd#9173"}
+    findings.add(run(Symptom(KNOWN, "etcd#22376"), Symptom(KNOWN, "etcd#16380")))
+    assert {*findings.spoilers} == {"etcd#9173", "etcd#22376", "etcd#16380", "etcd#22395"}
+
+
+def test_later_runs_of_a_hunt_avoid_what_has_ended_an_earlier_one() -> None:
+    carried_out = []
+
+    class Ending(Workers):
+        async def attempt(self, plan: Plan, place: Path) -> Outcome:
+            carried_out.append(plan.avoid)
+            return Outcome(plan, symptoms=(Symptom(KNOWN, "etcd#9173"),))
+
+    async def main() -> None:
+        async with Ending(1) as workers:
+            await Search(workers, print).seek(iter([Plan(strict=True)] * 2), lambda: True)
+
+    asyncio.run(main())
+    assert carried_out == [(), ("etcd#9173",)]

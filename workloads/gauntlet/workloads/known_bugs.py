@@ -372,7 +372,7 @@ KNOWN_BUGS: Final = (
     KnownBug(
         "etcd#22376",
         "a value is lost that a txn put after a delete to the end, when its revision is compacted",
-        NEWEST,
+        {**NEWEST, "3.5": (16, None)},
         _log(r"range failed to find revision pair"),
         _changes_a_key_twice,
     ),
@@ -495,6 +495,9 @@ KNOWN_BUGS: Final = (
         lambda rpc, request: rpc == "KV/Compact" and not request.revision,
     ),
 )
+
+SPOILING: Final = tuple(bug.reference for bug in KNOWN_BUGS if bug.asks is not None)
+"""Those that end or spoil a cluster, by requests that can be left out."""
 
 
 def affecting(versions: Iterable[str]) -> list[KnownBug]:

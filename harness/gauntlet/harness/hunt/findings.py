@@ -19,11 +19,10 @@ from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.member_logs import NAME as LOGS
 from gauntlet.harness.plan import SIMULATED
-from gauntlet.workloads.known_bugs import KNOWN_BUGS
+from gauntlet.workloads.known_bugs import KNOWN_BUGS, SPOILING
 from porcupine.search import Verdict
 
 _TITLES = {bug.reference: bug.title for bug in KNOWN_BUGS}
-SPOILING = frozenset(bug.reference for bug in KNOWN_BUGS if bug.asks is not None)
 
 FREQUENT = 3  # runs of a finding, after which it is known what comes with it
 NAMED = 5
@@ -92,6 +91,14 @@ class Findings:
     def proves_little(self) -> bool:
         """Whether most runs were undecided."""
         return 2 * len(self.undecided) > self.runs
+
+    @property
+    def spoilers(self) -> tuple[str, ...]:
+        """Known bugs that have been found, and would only keep further runs from finding others. Not those
+        whose requests may still show another one."""
+        met = {each.label for each in self.found if each.known}
+        wanted = {bug.asks for bug in KNOWN_BUGS if bug.reference not in met}
+        return tuple(bug.reference for bug in KNOWN_BUGS if bug.asks is not None and bug.asks not in wanted)
 
     def check(self) -> None:
         """AssertionError with every finding or failure of the harness, and the command that repeats it; also

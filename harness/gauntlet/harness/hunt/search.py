@@ -38,11 +38,12 @@ class Search:
         self.findings = Findings() if directory is None else directory.findings()
 
     async def seek(self, plans: Iterator[Plan], more: Callable[[], bool]) -> None:
-        """One plan after the other, side by side, while there is one and `more` says so."""
+        """One plan after the other, side by side, while there is one and `more` says so. What is known to end
+        clusters is avoided once it has been met."""
 
         async def one_after_the_other() -> None:
             while more() and (plan := next(plans, None)) is not None:
-                await self._look(plan)
+                await self._look(replace(plan, avoid=self.findings.spoilers) if plan.strict else plan)
 
         await _together(*(one_after_the_other() for _ in range(self.workers.size)))
 
