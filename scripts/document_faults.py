@@ -26,7 +26,7 @@ TARGETS = {
     "reference": "reference",
     "etcd:VERSION": "etcd:3.7.4",
     "docker:IMAGE": "docker:image",
-    "command:...": "command:program {port} {data}",
+    "command:... {flags}": "command:program {flags}",
     "endpoints:...": "endpoints:a:1,b:1,c:1,d:1,e:1",
     "simulated": "simulated",
 }

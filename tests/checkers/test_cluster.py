@@ -7,7 +7,7 @@ from hashlib import sha256
 from typing import Any
 
 import pytest
-from gauntlet.checkers.cluster import check_cluster
+from gauntlet.checkers.cluster import NOT_READY, check_cluster
 from gauntlet.checkers.history import Run
 from history_lines import SECOND, Line, answer, call, kv, message, run_of, stream, watcher
 from porcupine.search import Verdict
@@ -297,3 +297,10 @@ def test_only_a_fault_that_touches_files_excuses_a_corrupt_store(excused: bool) 
     run = run_of(WRONG["member calls its store corrupt"])
     run.faults = [{"kind": "machine", "only_holds": not excused, "start_ns": 0, "end_ns": SECOND}]
     assert (check_cluster(run).verdict is not Verdict.INVALID) == excused
+
+
+def test_a_promotion_that_was_refused_makes_no_voter_of_one_that_never_started() -> None:
+    error = {"code": "FAILED_PRECONDITION", "message": f"etcdserver: {NOT_READY} with leader"}
+    refused = {**call("Cluster/MemberPromote", 1, {"ID": 2}, outcome="unknown"), "error": error}
+    result = check_cluster(run_of(ADDED, refused, members("MemberList", 2, ONE, VOTER)))
+    assert [*result.details["labels"]] == ["learner became a voter by itself"]

@@ -198,6 +198,21 @@ def test_a_watch_that_is_refused_for_its_token_goes_on_with_a_new_one(make_clien
     assert [path.rsplit("/", 1)[1] for path, _ in connection.asked[:4]] == ["Authenticate", "Watch"] * 2
 
 
+def test_any_stream_that_is_refused_for_its_token_is_followed_by_a_login(make_client: Make) -> None:
+    refusal = pb.WatchResponse(canceled=True, cancel_reason="etcdserver: invalid auth token")
+    etcd, connection, _ = make_client(
+        lambda path, _: refusal if "Watch" in path else pb.AuthenticateResponse()
+    )
+
+    async def look() -> None:
+        await etcd.login("ann", "secret")
+        await (await etcd.open("Watch/Watch", pb.WatchRequest())).receive()
+        await etcd.open("Watch/Watch", pb.WatchRequest())
+
+    asyncio.run(look())
+    assert [path.rsplit("/", 1)[1] for path, _ in connection.asked] == ["Authenticate", "Watch"] * 2
+
+
 def test_a_login_that_failed_is_tried_again_before_the_next_call(make_client: Make) -> None:
     """Else every later call would be nobody's."""
     gone = RpcError(Code.UNAVAILABLE, "gone")

@@ -144,6 +144,9 @@ def test_a_leader_that_is_behind_excuses_only_its_own_answers_and_not_for_long()
     back = Finding("final", "lease came back", "")
     assert new(back, [revoked, renewed]) == "etcd#14758"
     assert new(back, [revoked, much_later]) is old(early, [granted, much_later]) is None
+    later = Operation(1, c.KeepAlive(7), 5 * 10**9)
+    assert new(back, [revoked, later]) is None
+    assert recognise(affecting(["3.7.4"]), ["stalled-database"])(back, [revoked, later]) == "etcd#14758"
 
 
 def test_a_bug_that_needs_a_fault_excuses_no_run_without_it() -> None:

@@ -166,3 +166,17 @@ def test_packages_offer_workloads_and_faults_under_a_name(tmp_path: Path) -> Non
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     assert "axe 1" in done.stdout
+
+
+@pytest.mark.parametrize("name", ["api", "membership"])
+def test_no_seed_turns_authentication_on_where_nobody_asked_for_it(name: str, make_client: Any) -> None:
+    """In somebody's cluster it would lock them out, and a store without users could not be run at all."""
+
+    def ever(**cluster: Any) -> bool:
+        (kind,), etcd = find(name), make_client()[0]
+        places = (Place(0, ["m1"], lambda _member: etcd, **cluster) for _ in range(20))
+        return any(kind(etcd, Settings(seed, 1), place).needs_auth for seed, place in enumerate(places))
+
+    assert ever(ours=True)
+    assert not ever(ours=False)
+    assert not ever(ours=True, whole=False)

@@ -60,6 +60,7 @@ GUARANTEES: Final = (
     *("snapshots", "service"),
 )
 PROCESS: Final = "process"  # the object of an operation that starts a member; its key is the peer URL
+NOT_READY: Final = "can only promote a learner member which is in sync"
 OF_LINKS: Final = ("network", "client")  # faults that leave the members running
 WAITING: Final = frozenset({"Lock/Lock", "Election/Campaign"})  # for others, as long as it takes
 GIVEN_UP: Final = frozenset({"DEADLINE_EXCEEDED", "UNAVAILABLE", "CANCELLED"})
@@ -226,9 +227,6 @@ def _learners(run: Run, tally: Tally) -> None:
     shown: dict[int, Operation] = {}  # learner -> who was told of it first
     promoted: dict[int, int] = {}  # member -> when its promotion was first asked for
     asked = _of_cluster(run.history)
-    for operation, call in asked:
-        if call.rpc == "Cluster/MemberPromote" and (operation.is_ok or operation.is_unknown):
-            promoted.setdefault(call.request.get("ID", 0), operation.call_time_ns)
     answered = [(operation, call) for operation, call in asked if operation.is_ok]
     started: set[int] = set()
     listed: dict[int, int] = {}  # member -> when somebody last asked who was then told of it
@@ -238,6 +236,12 @@ def _learners(run: Run, tally: Tally) -> None:
             listed[member.get("ID", 0)] = max(listed.get(member.get("ID", 0), 0), operation.call_time_ns)
             if member.get("clientURLs"):
                 started.add(member.get("ID", 0))
+    for operation, call in asked:
+        number = call.request.get("ID", 0)
+        # A follower asks the leader again and again, so of one that serves an earlier try may yet succeed.
+        refused = number not in started and NOT_READY in str(operation.tags.get("error"))
+        if call.rpc == "Cluster/MemberPromote" and (operation.is_ok or operation.is_unknown) and not refused:
+            promoted.setdefault(number, operation.call_time_ns)
     for operation, call in sorted(answered, key=lambda pair: _returned(pair[0])):
         response = operation.response
         for member in response.get("members", ()):

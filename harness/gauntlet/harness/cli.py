@@ -32,7 +32,8 @@ from gauntlet.harness.rundir import RUNS
 
 TARGETS = (
     "reference, simulated, etcd:VERSION, etcd:/path/to/etcd, etcd:VERSION,VERSION,... (one for each member), "
-    "command:PROGRAM ... {port} ... {data}, proxy:TARGET or endpoints:HOST:PORT,... (docs/targets.md)"
+    "docker:IMAGE, command:PROGRAM ... {port} ... {data}, proxy:TARGET or endpoints:HOST:PORT,... "
+    "(docs/targets.md)"
 )
 TOXIPROXIES = "auto, real, embedded or http://HOST:PORT; with docker: an image."
 UNTIL = "End the load after so many of them; the faults stay as they are."
@@ -352,6 +353,9 @@ def init(**values: Any) -> int:
 @cluster("--nodes", metavar="N", type=int, help="Members of the cluster.")
 @cluster("--flag", "flags", metavar="FLAG", multiple=True, help="One more flag for members. Repeatable.")
 @cluster("--env", metavar="NAME=VALUE", multiple=True, help="One more variable for members. Repeatable.")
+@cluster("--tls", is_flag=True, help="Members and clients show certificates to each other.")
+@cluster("--auth", is_flag=True, help="Authentication is on, and clients log in as root.")
+@cluster("--credentials", metavar="FILE", help="For endpoints: cacert, cert, key, user and password as TOML.")
 @cluster("--failpoints", is_flag=True, help="Members have failpoints; faults that are drawn arm them.")
 @load("-w", "--workload", metavar="NAME", help="What clients do.", **_offered(completion.workloads))
 @load("--duration", metavar="SECONDS", type=float, help="How long the load of a run lasts.")

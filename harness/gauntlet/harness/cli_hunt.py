@@ -8,6 +8,7 @@ import os
 import secrets
 import sys
 from collections.abc import Collection, Iterator, Mapping
+from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -30,6 +31,7 @@ FOUND = 1
 EVERY = 10.0  # seconds between two lines of progress
 SECONDS = 600.0  # of hunting, when nobody says how long
 AFTERWARDS = 0.5  # how much more, at most, making findings small may take
+GRACE = 30.0  # seconds beyond that, for what has begun
 PER_CORE = 2  # runs at a time: clusters of processes wait for most of it
 
 
@@ -44,9 +46,11 @@ def hunt(
         until = directory.asked["seconds"] if seconds is None else directory.spent + seconds
     else:
         until = seconds or SECONDS
-        directory = _begin(out or _new(), until, given)
+        directory = _begin(out or _new(), until, given, jobs)
     try:
-        search, interrupted = asyncio.run(_go(directory, until, fail_fast, _workers(jobs, dask)))
+        search, interrupted = asyncio.run(
+            _go(directory, until, fail_fast, _workers(jobs or directory.asked.get("jobs"), dask))
+        )
     finally:
         directory.close()
     page = directory.write_index(search.findings)
@@ -80,11 +84,11 @@ def _new() -> Path:
     return RUNS / f"hunt-{datetime.now(UTC):%Y%m%dT%H%M%SZ}"
 
 
-def _begin(path: Path, seconds: float, given: Mapping[str, Any]) -> HuntDirectory:
+def _begin(path: Path, seconds: float, given: Mapping[str, Any], jobs: int | None) -> HuntDirectory:
     """Whatever is wrong with what was asked for shows here, before anything is written."""
     given = {"target": Plan().target, "first": secrets.randbelow(2**31), **given}
     settings = settable(given["target"], _say)
-    asked = {"given": given, "seconds": seconds, "settings": settings}
+    asked = {"given": given, "seconds": seconds, "jobs": jobs, "settings": settings}
     prepare(next(_plans(asked)), path)
     return HuntDirectory.create(path, asked)
 
@@ -111,10 +115,18 @@ async def _go(
         enough = findings.hopeless or (fail_fast and findings.new(search.strict))
         return directory.seconds < until and not enough
 
+    def left() -> float:
+        return until * (1 + AFTERWARDS) - directory.seconds
+
     async def work() -> None:
         async with workers:
             await search.seek(_plans(directory.asked, {each.plan.seed for each in directory.outcomes}), more)
-            await search.examine(lambda: directory.seconds < until * (1 + AFTERWARDS))
+            if search.unexamined and left() > 0:
+                _say(f"making {len(search.unexamined)} findings small, for {left():.0f} s at most")
+            # Runs that wait for their turn would go on long after the time is up.
+            with suppress(TimeoutError):
+                async with asyncio.timeout(max(left(), 0) + GRACE):
+                    await search.examine(left)
 
     def progress() -> None:
         _say(f"{directory.seconds:5.0f} s of {until:.0f}: {_counts(findings)}")
@@ -134,7 +146,7 @@ async def _go(
 
 def _counts(findings: Findings) -> str:
     known = sum(each.symptom.known for each in findings)
-    said = [f"{findings.runs} runs", f"{len(findings.found) - known} findings", f"{known} known bugs"]
+    said = [f"{findings.runs} runs", f"{len(findings.found) - known} new findings", f"{known} known bugs"]
     if findings.undecided:
         said.append(f"{len(findings.undecided)} runs prove nothing")
     if findings.failed:
@@ -157,6 +169,10 @@ def _show(search: Search, directory: HuntDirectory, page: Path) -> None:
     known = [f"{each.symptom} ({each.times})" for each in findings if each.symptom.known]
     if known and not search.strict:
         print(f"known bugs met: {', '.join(known)}")
+    if late := search.unexamined:
+        print(
+            f"{len(late)} findings are not made small: gauntlet hunt --out {near(directory.path)} --for 10m"
+        )
     print(f"all of it: {near(page)}")
 
 

@@ -5,8 +5,8 @@ Four kinds of evidence, each a check of its own:
 - members: one that ended by itself, or that never served again after all faults were healed. Neither breaks a
   promise of linearizability, but neither may pass: unknown at best;
 - hashes: HashKV of all members at one revision. Different hashes are different stores: invalid.
-- faults: a schedule that could not be carried out to its end is unknown. A fault that took no effect,
-  or that the target cannot do, changes no verdict; it is said.
+- faults: a schedule that could not be carried out to its end, or not at all, is unknown. A fault that took no
+  effect, or that the target cannot do, changes no verdict; it is said.
 """
 
 from __future__ import annotations
@@ -169,7 +169,8 @@ def _read(path: Path, read: Callable[[Iterable[str]], T]) -> T:
 
 
 def check_faults(faults: Mapping[str, Any], members: Mapping[str, Any]) -> CheckResult:
-    """Unknown when the schedule broke off: this is not the run that was asked for."""
+    """Unknown when the schedule broke off, or nothing of it was done: this is not the run that was asked
+    for."""
     broke_off = members.get("faults_broke_off")
     if broke_off:
         summary = f"the schedule of faults broke off: {broke_off}"
@@ -178,7 +179,10 @@ def check_faults(faults: Mapping[str, Any], members: Mapping[str, Any]) -> Check
         f"{faults['took_effect']} of {faults['total']} faults took effect" if faults["total"] else "none"
     )
     if refused := {each["name"]: each["reason"] for each in faults.get("refused", ())}:
-        summary += f"; refused: {', '.join(f'{name} ({why})' for name, why in refused.items())}"
+        named = ", ".join(f"{name} ({why})" for name, why in refused.items())
+        if not faults["total"]:
+            return CheckResult("faults", Verdict.UNKNOWN, f"every fault was refused: {named}", dict(faults))
+        summary += f"; refused: {named}"
     if faults.get("left_out"):
         by_reason: dict[str, list[str]] = {}
         for name, why in faults["left_out"].items():

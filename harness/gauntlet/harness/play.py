@@ -188,6 +188,7 @@ class Play:
                 *(etcd.number, members, connect, shared[kind], list(self.target.spares.values())),
                 gateway=None if self.target.gateway is None else by_gateway,
                 ours=self.target.can(PROCESS),
+                whole=self.target.whole,
             )
             found.append(kind(etcd, settings, place))
         return found

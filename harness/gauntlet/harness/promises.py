@@ -33,14 +33,16 @@ _QUOTED: Final = {
     ("lease", "ends"): "will be expired by the wall clock time to live (TTL)",
     **{(name, ""): _STRICT for name in ("txn", "set", "counter", "queue", "hashes")},
 }
+_OF_LOGS: Final = {"logs": "no member panics, whatever it is asked", "one_leader": "a term has one leader"}
 
 
 def promised(check: str, promise: str) -> Promise:
     """promise: empty for a check that knows only one."""
     quoted = _QUOTED.get((check, promise))
+    ours = _OF_LOGS.get(promise) or meaning(check, promise) or meaning("", check)
     if quoted is not None:
-        return Promise(f'"{quoted}"', _PAGE)
-    return Promise(meaning(check, promise) or meaning("", check) or "the cluster serves", OURS)
+        return Promise(f'{ours}; in etcd\'s words, "{quoted}"' if ours else f'"{quoted}"', _PAGE)
+    return Promise(ours or "the cluster serves", OURS)
 
 
 def meaning(check: str, promise: str) -> str:

@@ -149,7 +149,8 @@ def prepare(plan: Plan, members: Path) -> tuple[Target, FaultPlan]:
             raise PlanError(unknown("call", call, PATHS))
     for bug in plan.avoid:
         if bug not in SPOILING:
-            raise PlanError(f"--avoid takes one of these, not {bug!r}: {', '.join(map(repr, SPOILING))}")
+            names = ", ".join(map(repr, SPOILING))
+            raise PlanError(f"--avoid {bug!r}: known bugs that end clusters by a request are {names}")
     target = create_target(plan.target, target_options(plan, members))
     faults = planned_faults(plan, target)
     if faults.refused and not faults.phases:

@@ -73,7 +73,7 @@ async def _campaign(
         telling.cancel()
         if shrink and findings.found:
             say("making the findings small, which takes some dozen runs each")
-            await search.examine(lambda: True)
+            await search.examine()
     return findings
 
 

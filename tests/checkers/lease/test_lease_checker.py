@@ -336,7 +336,9 @@ def test_a_renewal_by_a_member_that_stood_still_is_told_apart(
     assert list(judged(lines, faults=[pause]).details["labels"]) == labels
 
 
-@pytest.mark.parametrize(("elected", "gone_at", "named"), [(2, 5.2, True), (0.5, 5.2, False), (2, 14, False)])
+@pytest.mark.parametrize(
+    ("elected", "gone_at", "named"), [(2, 5.2, True), (0.5, 5.2, False), (2, 3, False), (2, 14, False)]
+)
 def test_an_end_as_a_deposed_leader_wakes_is_told_apart(elected: float, gone_at: float, named: bool) -> None:
     pause = {"name": "pause", "paused": ["m2"], "start_ns": SECOND, "end_ns": 5 * SECOND}
     lines = operations(grant(0), *(keep(at) for at in range(2, int(gone_at), 2)), revoke(gone_at, error=GONE))

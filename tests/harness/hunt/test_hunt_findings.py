@@ -131,6 +131,14 @@ def test_requests_are_avoided_once_all_their_bugs_are_found() -> None:
     assert {*findings.spoilers} == {"etcd#9173", "etcd#22376", "etcd#16380", "etcd#22395"}
 
 
+def test_a_bug_that_never_shows_is_not_waited_for_for_ever() -> None:
+    findings = Findings()
+    for _ in range(10):
+        assert not findings.spoilers
+        findings.add(run(SPOILING))
+    assert "etcd#22395" in findings.spoilers
+
+
 def test_later_runs_of_a_hunt_avoid_what_has_ended_an_earlier_one() -> None:
     carried_out = []
 

@@ -98,6 +98,28 @@ def test_a_target(name: str, tmp_path: Path, run: Run, request: pytest.FixtureRe
     run(main())
 
 
+@pytest.mark.chaos
+def test_somebodys_cluster(tmp_path: Path, run: Run) -> None:
+    """The same, as far as it goes without members of ours."""
+
+    async def main() -> None:
+        async with create_target("reference", TargetOptions(tmp_path / "own", proxied=False)) as own:
+            spec = f"endpoints:{','.join(own.direct_endpoints.values())}"
+            async with create_target(
+                spec, TargetOptions(tmp_path / "foreign", toxiproxy="embedded")
+            ) as target:
+                assert list(target.members) == target.member_names == ["m1", "m2", "m3"]
+                assert target.versions == own.versions
+                assert not target.capabilities & {PEER_NETWORK, PROCESS}
+                await every_member_serves(target, b"at first")
+                await links_break_and_heal(target)
+                with pytest.raises(TargetError):
+                    await target.members["m1"].kill()
+                await every_member_serves(target, b"at last")
+
+    run(main())
+
+
 async def every_member_serves(target: Target, value: bytes) -> None:
     """What is written through one is read through all, at both addresses."""
     async with target.connect(target.endpoints["m1"], 10.0) as client:
@@ -116,11 +138,12 @@ async def links_break_and_heal(target: Target) -> None:
         while not await m2.is_healthy(1.0):  # noqa: ASYNC110 - an election may be under way
             await asyncio.sleep(0.05)
     await links.release("f1")
-    await links.block("f2", [link for link in links.all(PEER) if "m2" in (link.dialer, link.target)])
-    async with target.connect(m2.direct, 1.0) as client:
-        with pytest.raises(RpcError):  # it can ask no other
-            await client.put(b"k", b"alone")
-    await links.release("f2")
+    if target.can(PEER_NETWORK):
+        await links.block("f2", [link for link in links.all(PEER) if "m2" in (link.dialer, link.target)])
+        async with target.connect(m2.direct, 1.0) as client:
+            with pytest.raises(RpcError):  # it can ask no other
+                await client.put(b"k", b"alone")
+        await links.release("f2")
     await target.wait_healthy(30.0)
     assert await links.unclean() == []
 

@@ -98,7 +98,7 @@ class Api(Workload):
             many = [b"f%d" % number for number in range(30)]
             world.keys = [*few, *many][: self.random.choice((3, 6, 12, 42))]
         self.world: World = world
-        self.needs_auth = self.place.ours and bool(self.swarm.share("api with users", (0.0, 0.0, 1.0)))
+        self.needs_auth = self.with_users()
         self.draws = Requests(world, self.swarm, self.random)
         often = {area: self.swarm.share(f"often {area}", (1.0, 1.0, 1.0, 12.0, 50.0)) for area in AREAS}
         self.rpcs = {

@@ -124,7 +124,7 @@ class Client:
         """A unary call by its name, `KV/Put`."""
         if not self._may(rpc) or self._avoid(rpc, request, self.user):
             raise Avoided
-        await self._log_in_again()
+        await self.keep_logged_in()
         history = self._history
         line: dict[str, Any] = {
             "id": history.number(),
@@ -181,7 +181,7 @@ class Client:
         it."""
         if not self._may(rpc):
             raise Avoided
-        await self._log_in_again()
+        await self.keep_logged_in()
         stream = Stream(self, rpc, self._history)
         await stream.start(self._connection, requests, timeout)
         return stream
@@ -329,12 +329,6 @@ class Client:
         wanted = {"key": data(key), "range_end": data(range_end), **fields}
         revision = start_revision
 
-        def told(answer: pb.WatchResponse) -> None:
-            if answer.canceled and self.user and answer.cancel_reason.endswith(tuple(OLD_TOKEN)):
-                self._token_refused = True
-            if seen is not None:
-                seen(answer)
-
         while True:
             request = pb.WatchCreateRequest(start_revision=revision, **wanted)
             try:
@@ -343,7 +337,7 @@ class Client:
                 await asyncio.sleep(AGAIN)
                 continue
             try:
-                revision = await _follow(stream, revision, told)
+                revision = await _follow(stream, revision, seen or (lambda _answer: None))
             finally:
                 await stream.close()
             await asyncio.sleep(AGAIN)
@@ -367,7 +361,8 @@ class Client:
         """The next call begins with the login of this user."""
         self.user, self._password, self._token_refused = name, password, True
 
-    async def _log_in_again(self) -> None:
+    async def keep_logged_in(self) -> None:
+        """Logs in if it has no token that members take. Every call begins with this."""
         if self._token_refused:
             name, password = self.user, self._password
             try:
@@ -379,11 +374,15 @@ class Client:
                 # It goes on without a token, until it is asked for one.
                 self._token_refused, self._token_id = False, 0
 
+    def refused(self, why: str) -> None:
+        """A stream was told no. If that was for its token, the next call begins with a login."""
+        self._token_refused |= bool(self.user and why) and why.endswith(tuple(OLD_TOKEN))
+
     async def log_in_again(self) -> None:
         """For a new token, where it is anybody."""
         if self.user:
             self._token_refused = True
-            await self._log_in_again()
+            await self.keep_logged_in()
 
     def logout(self) -> None:
         """Forgets the user and the token, so that later calls are anonymous."""
@@ -477,6 +476,7 @@ class Stream:
         else:
             self._write("response", plain(answer))
             self._client.answered += 1
+            self._client.refused(getattr(answer, "cancel_reason", ""))
         return answer
 
     async def close(self) -> None:
@@ -490,6 +490,7 @@ class Stream:
 
     def _end(self, error: RpcError) -> None:
         self._broken = None
+        self._client.refused(error.message)
         self._write("ended", {"code": error.code.name, "message": error.message})
 
     def _write(self, kind: str, value: object) -> None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final
 
 from gauntlet.api.messages import etcdserverpb as pb
@@ -36,6 +37,8 @@ class KnownBug:
     """Do only those meet it who may not do everything?"""
     faults: tuple[str, ...] = ()
     """Where it needs one of these: a run without them has met another bug."""
+    stalled: Shows | None = None
+    """What shows it in a run in which a database has stalled, where that is more."""
 
     def affects(self, version: str) -> bool:
         found = re.match(r"(\d+\.\d+)\.(\d+)", version)
@@ -176,26 +179,29 @@ def _by_gateway(*labels: str) -> Shows:
     )
 
 
-LAG: Final = 10_000_000_000  # ns by which a leader may be behind in carrying entries out: its database stalls
+LAG: Final = 2_000_000_000  # ns by which a leader that serves may be behind in carrying entries out
+STALLED_LAG: Final = 10_000_000_000  # the same where its database stalls
 
 
-def _soon_after(operations: Sequence[Operation], first: tuple[type, ...], asked: tuple[type, ...]) -> bool:
+def _soon_after(
+    operations: Sequence[Operation], first: tuple[type, ...], asked: tuple[type, ...], lag: int
+) -> bool:
     """Was the second of them asked while a leader may not have carried out the first?"""
     if len(operations) != 2 or not (
         isinstance(operations[0].call, first) and isinstance(operations[1].call, asked)
     ):
         return False
-    return operations[1].call_time_ns - (operations[0].return_time_ns or 0) < LAG
+    return operations[1].call_time_ns - (operations[0].return_time_ns or 0) < lag
 
 
-def _renewed_too_late(finding: Finding, operations: Sequence[Operation]) -> bool:
-    return finding.label == "lease came back" and _soon_after(operations, (object,), (c.KeepAlive,))
+def _renewed_too_late(finding: Finding, operations: Sequence[Operation], lag: int = LAG) -> bool:
+    return finding.label == "lease came back" and _soon_after(operations, (object,), (c.KeepAlive,), lag)
 
 
-def _before_the_leader_knew(finding: Finding, operations: Sequence[Operation]) -> bool:
+def _before_the_leader_knew(finding: Finding, operations: Sequence[Operation], lag: int = LAG) -> bool:
     """It answered of a lease without the grant or the end that another member had told of."""
     first = {"lease came back": (object,), "lease ended early": (c.Grant,)}.get(finding.label, ())
-    return _soon_after(operations, first, (c.KeepAlive, c.TimeToLive))
+    return _soon_after(operations, first, (c.KeepAlive, c.TimeToLive), lag)
 
 
 def _without_the_right(inner: bool) -> Shows:
@@ -313,6 +319,7 @@ KNOWN_BUGS: Final = (
         "a leader that is behind says that a lease is gone which another member has just granted",
         {"3.4": (0, 19), "3.5": (0, 2)},
         _before_the_leader_knew,
+        stalled=partial(_before_the_leader_knew, lag=STALLED_LAG),
     ),
     KnownBug(
         "etcd#15247",
@@ -350,6 +357,7 @@ KNOWN_BUGS: Final = (
         "a lease whose end the leader has not carried out yet can be renewed, after others were told of it",
         {"3.7": (0, None)},
         _renewed_too_late,
+        stalled=partial(_renewed_too_late, lag=STALLED_LAG),
     ),
     KnownBug(
         "etcd#22209",
@@ -432,7 +440,7 @@ KNOWN_BUGS: Final = (
     KnownBug(
         "update of a removed member",
         "a member panics at its start, over the update of a member that was removed since",
-        {"3.6": (0, 0)},
+        {"3.5": (0, 16), "3.6": (0, 0)},  # 3.5.36 has a guard; the releases between were not looked at
         _log(r"UpdateRaftAttributes"),
     ),
     KnownBug(
@@ -523,9 +531,13 @@ def recognise(
     """Gives the reference of the bug that a finding shows, for `Run.known`. faults: those of the run; any
     that made a member stand still is called `pause`."""
     had = set(faults)
-    there = [bug for bug in bugs if not bug.faults or had.intersection(bug.faults)]
+    there = [
+        (bug.reference, bug.stalled if bug.stalled and "stalled-database" in had else bug.shows)
+        for bug in bugs
+        if not bug.faults or had.intersection(bug.faults)
+    ]
 
     def name(finding: Finding, operations: Sequence[Operation]) -> str | None:
-        return next((bug.reference for bug in there if bug.shows(finding, operations)), None)
+        return next((reference for reference, shows in there if shows(finding, operations)), None)
 
     return name

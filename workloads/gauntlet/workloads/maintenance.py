@@ -77,6 +77,8 @@ class Maintenance(Workload):
         def note(answer: pb.WatchResponse) -> None:
             self.oldest = max(self.oldest, answer.compact_revision)
 
+        with suppress(RpcError):  # a login can take longer than a watch is given
+            await together(etcd.keep_logged_in() for etcd in self.watchers)
         with suppress(TimeoutError):
             async with asyncio.timeout(CATCH_UP_SECONDS):
                 key = f"{self.prefix}/quiet"

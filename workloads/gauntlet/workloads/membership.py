@@ -34,7 +34,7 @@ class Membership(Workload):
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
-        self.needs_auth = bool(self.swarm.share("membership with users", (0.0, 0.0, 1.0)))
+        self.needs_auth = self.with_users()
 
     @classmethod
     def flags(cls, swarm: Swarm) -> Sequence[str]:

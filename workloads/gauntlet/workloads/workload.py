@@ -99,7 +99,7 @@ class Spare(Protocol):
 class Place:
     """Where one client stands. `connect` gives another client, of any member or spare, and `gateway` one that
     speaks JSON, where there is such a door; `shared` is one dictionary for all clients of the workload.
-    `ours`: was the cluster started for this run?"""
+    `ours`: was the cluster started for this run? `whole`: has it all of etcd's API?"""
 
     number: int
     members: Sequence[str]
@@ -108,6 +108,7 @@ class Place:
     spares: Sequence[Spare] = ()
     gateway: Callable[[str], Client] | None = None
     ours: bool = False
+    whole: bool = True
 
 
 class Swarm:
@@ -240,6 +241,11 @@ class Workload:
     def one_in(self, number: float) -> bool:
         """True with a probability of 1 / `number`."""
         return self.random.random() * number < 1
+
+    def with_users(self) -> bool:
+        """For `needs_auth`: true in a third of the runs, where the cluster is ours and can have any."""
+        drawn = self.swarm.share(f"{self.name()} with users", (0.0, 0.0, 1.0))
+        return bool(drawn) and self.place.ours and self.place.whole
 
     def often(self, what: str) -> bool:
         """True as often as this run does `what`: in one run never, in another mostly."""

@@ -16,6 +16,7 @@ A fault of your own is a subclass of Fault (fault.py): `--faults module:Class`, 
 `gauntlet.faults`.
 """
 
+from gauntlet.harness.faults.command import Command
 from gauntlet.harness.faults.fault import Fault, FaultContext, Refused
 from gauntlet.harness.faults.leader import LeaderObserver
 from gauntlet.harness.faults.plan import FaultPlan, Phase, PlannedFault, make_plan
@@ -23,6 +24,7 @@ from gauntlet.harness.faults.registry import FaultSpecError, known_faults, parse
 from gauntlet.harness.faults.schedule import Schedule
 
 __all__ = [
+    "Command",
     "Fault",
     "FaultContext",
     "FaultPlan",

@@ -28,6 +28,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from gauntlet.harness.targets.base import (
     CLOCK,
+    COMMANDS,
     DISK,
     FAILPOINTS,
     FILES,
@@ -48,6 +49,7 @@ LEADER_SECONDS: Final = 3.0  # until somebody leads
 _MEANS: Final = {
     PROGRAMS: "programs to go on with: --target etcd:3.6.17,3.6.17,3.6.17,3.7.4",
     FAILPOINTS: "--failpoints, on members that are processes",
+    COMMANDS: "somebody's cluster: --target endpoints:HOST:PORT,...",
     DISK: "strace, and the right to use it on processes of ours",
     CLOCK: "members that are processes on Linux, x86-64",
     FILES: "members that are processes and take etcd's flags",

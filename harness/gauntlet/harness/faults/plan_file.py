@@ -9,6 +9,11 @@ seconds = 4
 start = 0.5                  # seconds into the phase; 0 where it is not said
 members = ["leader"]         # this and the rest as `gauntlet faults --json` has it; drawn where not said
 latency_ms = 100
+
+[[phase.fault]]
+name = "stop"                # any name, for commands of one's own (command.py)
+do = "ssh {host} systemctl stop etcd"
+undo = "ssh {host} systemctl start etcd"
 """
 
 from __future__ import annotations
@@ -20,6 +25,7 @@ from random import Random
 from typing import Any
 
 from gauntlet.harness.errors import unknown
+from gauntlet.harness.faults.command import Command
 from gauntlet.harness.faults.fault import LEADER, Fault
 from gauntlet.harness.faults.plan import FaultPlan, Phase, PlannedFault
 from gauntlet.harness.faults.registry import FaultSpecError, parse_faults
@@ -58,7 +64,10 @@ def _fault(
 ) -> PlannedFault:
     if not isinstance(table.get("name"), str):
         raise FaultSpecError("a fault has no name")
-    [*kinds] = parse_faults(table["name"])
+    own = table.keys() & {"do", "undo"}
+    if own and not (table.get("do") and table.get("undo")):
+        raise FaultSpecError(f"{table['name']} needs both commands, do and undo")
+    kinds = [Command.called(table["name"])] if own else parse_faults(table["name"])
     if len(kinds) != 1:
         raise FaultSpecError(f"{table['name']} is not one fault")
     kind = kinds[0]

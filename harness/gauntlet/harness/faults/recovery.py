@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 MOST_ENTRIES: Final = 20_000  # that a log may hold: to write more takes too long
 AWAY_SECONDS: Final = 30.0  # until enough is written
 BACK_SECONDS: Final = 20.0  # until the member has caught up
-WRITERS: Final = 10
+WRITERS: Final = (10, 40)  # the least and the most: one for every hundred entries
 KEYS: Final = "/gauntlet/missed"
 
 
@@ -123,7 +123,9 @@ class SnapshotRecovery(Fault):
 
     async def _write(self, others: Sequence[Member], entries: int) -> int:
         """Until so many entries have been committed, or too long; gives how many."""
-        clients = [self.context.connect(others[number % len(others)].name) for number in range(WRITERS)]
+        least, most = WRITERS
+        numbers = range(min(max(least, entries // 100), most))
+        clients = [self.context.connect(others[number % len(others)].name) for number in numbers]
         writers = [asyncio.create_task(self._put(client, entries)) for client in clients]
         try:
             await asyncio.wait(writers, timeout=AWAY_SECONDS)

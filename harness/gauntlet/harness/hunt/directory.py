@@ -29,6 +29,8 @@ from gauntlet.harness.plan import Plan
 from gauntlet.harness.report.html import table, text
 from gauntlet.harness.report.index import link, write_index
 from gauntlet.harness.rundir import LineWriter, write_lines
+from gauntlet.harness.runs import RunSummary
+from porcupine.search import Verdict
 
 HUNT: Final = "hunt.json"
 FINDING: Final = "finding.json"
@@ -107,7 +109,7 @@ class HuntDirectory:
 
     def write_index(self, findings: Findings) -> Path:
         """The page of the whole hunt."""
-        runs = [each.summary for each in self.outcomes if each.summary is not None]
+        runs = [_counted(each, each.summary) for each in self.outcomes if each.summary is not None]
         rows = [
             (
                 f'<a href="{link(self.path, self.folder(each) / REPORT)}">{text(each.title)}</a>',
@@ -149,3 +151,11 @@ class HuntDirectory:
         if outcome.directory is None:
             return outcome
         return replace(outcome, directory=self._runs / outcome.directory.name)
+
+
+def _counted(outcome: Outcome, summary: RunSummary) -> RunSummary:
+    """A hunt excuses every known bug, to learn its name. A strict run is invalid by them all the same."""
+    known = [str(each) for each in outcome.symptoms if each.known]
+    if not (outcome.plan.strict and known) or outcome.verdict is Verdict.INVALID:
+        return summary
+    return replace(summary, state=Verdict.INVALID.value, about=", ".join(known))

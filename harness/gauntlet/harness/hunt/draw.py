@@ -47,7 +47,7 @@ DURATIONS: Final = (10.0, 15.0, 20.0, 25.0, 35.0)  # of runs with faults
 # has another name there.
 SETTINGS: Final = (
     ("--snapshot-count=10", "--snapshot-count=100", "--snapshot-count=1000"),
-    ("--snapshot-catchup-entries=1", "--snapshot-catchup-entries=10", "--snapshot-catchup-entries=100"),
+    tuple(f"--snapshot-catchup-entries={entries}" for entries in (1, 10, 100, 5000)),
     ("--heartbeat-interval=20", "--heartbeat-interval=50"),
     ("--election-timeout=500", "--election-timeout=2000"),
     ("--initial-election-tick-advance=false",),

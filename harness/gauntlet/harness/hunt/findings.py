@@ -25,6 +25,7 @@ from porcupine.search import Verdict
 _TITLES = {bug.reference: bug.title for bug in KNOWN_BUGS}
 
 FREQUENT = 3  # runs of a finding, after which it is known what comes with it
+ENOUGH = 10  # runs that requests have spoiled, while one of their bugs did not show
 NAMED = 5
 FAILING = 4  # runs without any that could be carried out, after which one gives up
 
@@ -95,9 +96,10 @@ class Findings:
     @property
     def spoilers(self) -> tuple[str, ...]:
         """Known bugs that have been found, and would only keep further runs from finding others. Not those
-        whose requests may still show another one."""
-        met = {each.label for each in self.found if each.known}
+        whose requests may still show another one, unless they have failed to often enough."""
+        met = {each.symptom.label: each.times for each in self if each.symptom.known}
         wanted = {bug.asks for bug in KNOWN_BUGS if bug.reference not in met}
+        wanted -= {bug.asks for bug in KNOWN_BUGS if met.get(bug.reference, 0) >= ENOUGH}
         return tuple(bug.reference for bug in KNOWN_BUGS if bug.asks is not None and bug.asks not in wanted)
 
     def check(self) -> None:

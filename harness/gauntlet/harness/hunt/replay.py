@@ -72,13 +72,13 @@ class Shown:
 
 def requests(directory: RunDirectory, until_ns: int | None) -> list[Sent]:
     """All that clients sent in a run, in order, up to a moment. A lease keeps the id that it was given."""
-    times = {}
+    times, has_root = {}, False
     for line in read_lines(directory.history_file):
         at = line.get("call_ns", line.get("at_ns", 0))
         if "rpc" not in line or "request" not in line or (until_ns is not None and at > until_ns):
             continue
         rpc, request = line["rpc"], line["request"]
-        if rpc == "Auth/AuthEnable" and line["outcome"] == "ok":
+        if rpc == "Auth/AuthEnable" and (has_root := has_root or line["outcome"] == "ok"):
             continue  # nobody logs in here
         if rpc == "Lease/LeaseGrant" and line["outcome"] == "ok":
             request = {**request, "ID": line["response"]["ID"]}
@@ -225,10 +225,12 @@ async def _read(stream: Stream) -> None:
 Shows = Callable[[Sequence[Sent]], Awaitable[Shown | None]]
 
 
-async def fewest(sent: Sequence[Sent], shows: Shows) -> tuple[Sequence[Sent], Shown] | None:
-    """The fewest and simplest requests that a while of trying comes upon; None when not even all of them, one
-    after the other, show it."""
-    until, found = time.monotonic() + MOST_SECONDS, None
+async def fewest(
+    sent: Sequence[Sent], shows: Shows, seconds: float = MOST_SECONDS
+) -> tuple[Sequence[Sent], Shown] | None:
+    """The fewest and simplest requests that so many seconds of trying come upon; None when not even all of
+    them, one after the other, show it."""
+    until, found = time.monotonic() + min(seconds, MOST_SECONDS), None
     for size in (*(each for each in LAST if each < len(sent)), len(sent)):
         found = await shows(sent[-size:])
         if found is not None:

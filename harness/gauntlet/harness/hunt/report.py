@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
@@ -12,13 +12,17 @@ from gauntlet.harness.hunt.findings import Finding
 from gauntlet.harness.hunt.script import SCRIPT
 from gauntlet.harness.hunt.symptoms import FINDINGS, Symptom, evidence
 from gauntlet.harness.judge import judge, read_run
+from gauntlet.harness.member_logs import NAME as LOGS
 from gauntlet.harness.plan import SIMULATED, Plan
 from gauntlet.harness.promises import promised
 from gauntlet.harness.report import write_report as write_page
 from gauntlet.harness.rundir import RunDirectory, write_lines
 from gauntlet.harness.versions import gauntlet_version
+from porcupine.history import Operation
 
 REPORT: Final = "report.md"
+LAST_CALLS: Final = 15  # that are told of a member that ended
+ISSUES: Final = "https://github.com/etcd-io/etcd/issues/"
 
 
 def write_report(finding: Finding, folder: Path) -> None:
@@ -59,9 +63,32 @@ def _told(directory: RunDirectory, results: Mapping[str, Any]) -> dict[str, Any]
         if before is None or len(about.get("operations") or ()) > len(before.get("operations") or ()):
             found[symptom.bare] = about
     run = read_run(directory)
+    died = next(iter(directory.read_members().get("died") or ()), None)
     for about in found.values():
+        if about["check"] == LOGS and about.get("part"):
+            about["headline"] = f"{about['label']}: {about['part']} said it"
+            about["operations"] = _last_calls(run.history, about["part"], died["at_ns"]) if died else []
         tell(about, run)
     return found
+
+
+def _last_calls(history: Sequence[Operation], member: str, found_dead_ns: int) -> list[int]:
+    """Of all clients, before the first one noticed that the member was gone."""
+    its = [each for each in history if each.tags.get("member") == member]
+    alive = max(
+        (each.call_time_ns for each in its if each.is_ok and each.call_time_ns < found_dead_ns), default=0
+    )
+    lost = (each.return_time_ns or 0 for each in its if _broke(each))
+    gone = min((at for at in lost if at > alive), default=found_dead_ns)
+    before = sorted(
+        (each for each in history if each.call_time_ns < gone), key=lambda each: each.call_time_ns
+    )
+    return [each.id for each in before[-LAST_CALLS:]]
+
+
+def _broke(operation: Operation) -> bool:
+    error: Any = operation.tags.get("error") or {}
+    return bool(error.get("code") == "UNAVAILABLE")
 
 
 def markdown(
@@ -76,9 +103,12 @@ def markdown(
     yield ""
     yield f"{_cluster(plan, versions)}. Found by Gauntlet {gauntlet_version()}."
     if finding.symptom.known:
-        yield f"Known as {finding.title}."
+        _, of_etcd, number = finding.symptom.label.partition("etcd#")
+        yield f"Known as {finding.title}{f' ({ISSUES}{number})' if of_etcd else ''}."
     yield from ("", f"**Promised:** {promise.words} ({promise.source})")
     yield from ("", f"**What happened:** {about['text']}", "")
+    if about["check"] == LOGS and about.get("story"):
+        yield from ("These calls were the last before it ended; one of them may be the cause.", "")
     yield from (f"    {line}".rstrip() for line in rest[1:] if line != about["text"])
     yield from ("", "**How to see it:**", "")
     if script:

@@ -8,6 +8,7 @@ import shutil
 import sys
 import textwrap
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from itertools import zip_longest
 from pathlib import Path
 from typing import Any, Final
@@ -39,10 +40,10 @@ _KINDS: Final = {
 }
 
 
-def write_script(finding: Finding, folder: Path, tries: int) -> int:
+def write_script(finding: Finding, folder: Path, tries: int, seconds: float) -> int:
     """The script, in the folder, and how many of so many tries, each on a fresh member, it shows the finding
     in. 0: there is none, because requests alone do not show it, or nothing can be started that they could be
-    sent to."""
+    sent to. seconds: that it should take at most."""
     directory = finding.example.directory
     if directory is None:
         return 0
@@ -51,7 +52,7 @@ def write_script(finding: Finding, folder: Path, tries: int) -> int:
     members = folder / MEMBERS
     try:
         bench = Bench(finding.example.plan, members)
-        showed = asyncio.run(_write(finding, sent, str(about["check"]), bench, tries))
+        showed = asyncio.run(_write(finding, sent, str(about["check"]), bench, tries, seconds))
         if showed:
             (members / SCRIPT).replace(folder / SCRIPT)
         return showed
@@ -61,8 +62,11 @@ def write_script(finding: Finding, folder: Path, tries: int) -> int:
         shutil.rmtree(members, ignore_errors=True)
 
 
-async def _write(finding: Finding, sent: Sequence[Sent], check: str, bench: Bench, tries: int) -> int:
-    found = await fewest(sent, lambda each: bench.shows(each, finding.symptom, check)) if sent else None
+async def _write(
+    finding: Finding, sent: Sequence[Sent], check: str, bench: Bench, tries: int, seconds: float
+) -> int:
+    shows = partial(bench.shows, symptom=finding.symptom, check=check)
+    found = await fewest(sent, shows, seconds / 2) if sent else None
     if found is None or not _answered_wrongly(found[1]):
         return 0
     path = bench.folder / SCRIPT

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import shutil
 from collections.abc import Callable, Coroutine, Iterator
 from dataclasses import replace
@@ -57,23 +58,22 @@ class Search:
             self.say(f"seed {plan.seed} found {finding.symptom}")
             await self._write(finding)
 
-    async def examine(self, more: Callable[[], bool]) -> None:
-        """Makes every finding small that counts and was not looked at yet, while `more` says so."""
-        await _together(
-            *(
-                self._examine(finding, more)
-                for finding in self.findings
-                if not finding.tries and (self.strict or not finding.symptom.known)
-            )
-        )
+    async def examine(self, left: Callable[[], float] = lambda: math.inf) -> None:
+        """Makes every finding small that counts and was not looked at yet, while there are seconds left."""
+        await _together(*(self._examine(finding, left) for finding in self.unexamined))
 
-    async def _examine(self, finding: Finding, more: Callable[[], bool]) -> None:
+    @property
+    def unexamined(self) -> list[Finding]:
+        return [each for each in self.findings if not each.tries and (self.strict or not each.symptom.known)]
+
+    async def _examine(self, finding: Finding, left: Callable[[], float]) -> None:
         """A few requests that show it on a single member say more than any smaller run."""
         if self.directory is not None:
-            finding.showed = await self.workers.write_script(finding, self.directory.folder(finding), TRIES)
+            folder = self.directory.folder(finding)
+            finding.showed = await self.workers.write_script(finding, folder, TRIES, left)
             finding.tries = TRIES if finding.showed else 0
         if not finding.showed:
-            await self._make_small(finding, more)
+            await self._make_small(finding, lambda: left() > 0)
         if finding.tries:
             self.say(f"seed {finding.first.plan.seed}, made small: {finding}")
             await self._write(finding)

@@ -84,11 +84,17 @@ class Workers:
             with suppress(_Ended):
                 await self._do(LONGEST, write_report, finding, folder)
 
-    async def write_script(self, finding: Finding, folder: Path, tries: int) -> int:
-        """In how many tries it shows the finding; 0: there is none."""
+    async def write_script(
+        self, finding: Finding, folder: Path, tries: int, left: Callable[[], float]
+    ) -> int:
+        """In how many tries it shows the finding; 0: there is none, or none came in the seconds that are
+        left."""
         async with self._free:
+            seconds = min(left(), 2 * LONGEST)
+            if seconds <= 0:
+                return 0
             try:
-                return int(await self._do(2 * LONGEST, write_script, finding, folder, tries))
+                return int(await self._do(seconds, write_script, finding, folder, tries, seconds))
             except _Ended:
                 shutil.rmtree(folder / MEMBERS, ignore_errors=True)
                 return 0

@@ -36,6 +36,7 @@ FILES = "files"  # what a member that is down has on its disk can be changed
 CLOCK = "clock"
 TRACED = "traced"  # somebody can hold what members do by themselves
 OPEN_FILES = "open files"  # members have a limit of them, and it can be seen how many they hold
+COMMANDS = "commands"  # what becomes of its members is up to the commands of a user
 FAILPOINTS = "failpoints"  # members can end or wait at named places of their code
 
 FEW_FILES = 1024  # that a process may open under systemd and in most shells, until it asks for more

@@ -145,7 +145,7 @@ class LocalMember(Member):
         environment = {name: value for name, value in os.environ.items() if not name.startswith("ETCD_")}
         flags = as_spelled(options.flags_of(self.name), self.runs.release)
         if options.short_log:
-            settings, self.log_entries = short_log(options.seed, flags, self.runs.release)
+            settings, self.log_entries = short_log(options.seed, flags, self.runs.version)
             environment |= settings
         if self.plan.failpoint_port is not None:
             environment[VARIABLE] = f"{_HOST}:{self.plan.failpoint_port}"

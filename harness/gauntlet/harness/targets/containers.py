@@ -192,7 +192,7 @@ class ContainerCluster(Target):
         proxy_image = await self._in_thread(
             _image_of, self._proxy_image, "toxiproxy-server", self.options.say
         )
-        release = await self._in_thread(_release_of, image) if self.options.short_log else None
+        version = await self._in_thread(_version_of, image) if self.options.short_log else ""
         networks = dict(zip(names, await self._in_thread(self._make_networks, len(names)), strict=True))
 
         # Of every member: where clients come, past the link too, and where the others come, inside.
@@ -239,8 +239,8 @@ class ContainerCluster(Target):
                 token=networks[names[0]].name,
             )
             options = self.options
-            flags = as_spelled(options.flags_of(name), release)
-            settings, held = short_log(options.seed, flags, release) if options.short_log else ({}, None)
+            flags = as_spelled(options.flags_of(name), release(version))
+            settings, held = short_log(options.seed, flags, version) if options.short_log else ({}, None)
             environment = settings | options.env_of(name)
             container = await self._in_thread(
                 self._run,
@@ -343,12 +343,12 @@ def _image_of(spec: str, program: str, say: Callable[[str], None]) -> str:
     return tag
 
 
-def _release_of(image: str) -> tuple[int, int] | None:
+def _version_of(image: str) -> str:
     """Of the etcd in it, as that says itself."""
     from testcontainers.core.docker_client import DockerClient
 
     said = DockerClient().client.containers.run(image, ["--version"], entrypoint=["etcd"], remove=True)
-    return release(etcd_version_in(said.decode("utf-8", "replace")) or "")
+    return etcd_version_in(said.decode("utf-8", "replace")) or ""
 
 
 def _toxiproxy(spec: str) -> str:

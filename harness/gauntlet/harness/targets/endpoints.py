@@ -1,4 +1,5 @@
-"""Target `endpoints:HOST:PORT,...`: somebody's cluster. Only the clients' own links are ours to break.
+"""Target `endpoints:HOST:PORT,...`: somebody's cluster. Only the clients' own links are ours to break; the
+rest is for commands of the user's own (faults/command.py).
 
 Connections are encrypted where an address begins with `https://`, or where credentials.py finds certificates.
 """
@@ -11,7 +12,14 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from gauntlet.harness.credentials import Credentials
-from gauntlet.harness.targets.base import NETWORK, Target, TargetError, TargetOptions, TargetSpecError
+from gauntlet.harness.targets.base import (
+    COMMANDS,
+    NETWORK,
+    Target,
+    TargetError,
+    TargetOptions,
+    TargetSpecError,
+)
 from gauntlet.harness.targets.foreign import Foreign
 from gauntlet.harness.targets.links import CLIENT, Links
 from gauntlet.harness.tasks import shielded
@@ -64,7 +72,7 @@ class EndpointsTarget(Target):
 
     @property
     def capabilities(self) -> frozenset[str]:
-        return frozenset((NETWORK,))
+        return frozenset((NETWORK, COMMANDS))
 
     @property
     def member_names(self) -> list[str]:

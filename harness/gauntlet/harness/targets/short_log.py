@@ -8,18 +8,19 @@ from collections.abc import Sequence
 from random import Random
 
 _CHOICES = {"snapshot-count": (100, 300, 1000), "snapshot-catchup-entries": (1, 50, 500)}
+_FIXED = 5000  # entries for those who catch up, in an etcd that cannot be told another number
+_CAN_BE_TOLD = (3, 5, 14)
 
 
-def short_log(
-    seed: int, flags: Sequence[str], release: tuple[int, int] | None
-) -> tuple[dict[str, str], int | None]:
+def short_log(seed: int, flags: Sequence[str], version: str) -> tuple[dict[str, str], int | None]:
     """The environment of a member with these flags, which win; and how many entries it keeps at most, None
-    where a flag has no number.
+    where a flag has no number. version: of etcd, empty for any other program.
 
     The second setting was experimental before 3.6, which knows both names and refuses to have two. An etcd
     passes over variables that it does not know.
     """
-    experimental = "EXPERIMENTAL_" if release is not None and release < (3, 6) else ""
+    numbers = tuple(map(int, re.findall(r"\d+", version)[:3]))
+    experimental = "EXPERIMENTAL_" if numbers and numbers < (3, 6) else ""
     random = Random(f"{seed}:log")
     environment: dict[str, str] = {}
     kept: list[int | None] = []
@@ -29,6 +30,9 @@ def short_log(
         if given:
             number = given[-1].partition("=")[2]
             kept.append(int(number) if number.isdecimal() else None)
+            continue
+        if name == "snapshot-catchup-entries" and numbers and numbers < _CAN_BE_TOLD:
+            kept.append(_FIXED)
             continue
         kept.append(value)
         before = experimental if name == "snapshot-catchup-entries" else ""

@@ -1,0 +1,76 @@
+"""Commands of a user's own, as faults of a cluster that the harness only knows by its addresses."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+from gauntlet.harness.faults import FaultSpecError
+from gauntlet.harness.faults.plan_file import read_plan
+from gauntlet.harness.targets import TargetError, TargetOptions, create_target
+
+PLAN = "[[phase]]\nquiet = 0\n[[phase.fault]]\nname = 'mine'\nseconds = 0.1\n"
+
+
+@pytest.fixture
+def commanded(run: Any, lines: Any, carried_out: Any, tmp_path: Path) -> Any:
+    """Carries commands out on one member, whose process is PID, and gives the record of the fault."""
+
+    def carry_out(**commands: str) -> dict[str, Any]:
+        async def main() -> None:
+            async with create_target(
+                "reference", TargetOptions(tmp_path / "own", nodes=1, proxied=False)
+            ) as own:
+                member, file = own.members["m1"], tmp_path / "plan.toml"
+                told = "".join(f"{name} = '{line}'\n" for name, line in commands.items())
+                file.write_text(PLAN + told.replace("PID", str(member.pid)))
+                options = TargetOptions(tmp_path / "foreign", toxiproxy="embedded")
+                async with create_target(f"endpoints:{member.direct}", options) as target:
+                    await carried_out(read_plan(file, ["m1"], "1", target.capabilities), target, lines)
+
+        run(main())
+        record: dict[str, Any] = lines.lines[0]
+        return record
+
+    return carry_out
+
+
+def test_a_member_that_stops_serving_proves_the_effect(commanded: Any) -> None:
+    record = commanded(do="kill -STOP PID", undo="kill -CONT PID")
+    assert (record["name"], record["words"]) == ("mine", "mine on m1")
+    assert record["evidence"]["took_effect"]
+    assert record["served_ns"] >= record["end_ns"]
+
+
+@pytest.mark.parametrize(
+    ("proves", "took_effect"), [("test -e FILE", True), ("true", False), ("false", False)]
+)
+def test_a_proof_has_to_fail_before(commanded: Any, tmp_path: Path, proves: str, took_effect: bool) -> None:
+    file = f"{tmp_path}/{{member}}-{{host}}"
+    record = commanded(
+        do=f"touch {file}", undo=f"mv {file} {file}.undone", proves=proves.replace("FILE", file)
+    )
+    assert record["evidence"]["took_effect"] == took_effect
+    assert [each.name for each in tmp_path.glob("m1-*")] == ["m1-127.0.0.1.undone"]
+
+
+def test_a_command_that_fails_is_undone_and_ends_the_schedule(commanded: Any, tmp_path: Path) -> None:
+    with pytest.raises(TargetError, match="`do` of mine ended with 7 for m1: no such host"):
+        commanded(do="echo no such host; exit 7", undo=f"touch {tmp_path}/undone")
+    assert (tmp_path / "undone").exists()
+
+
+@pytest.mark.parametrize(
+    ("target", "told", "words"),
+    [
+        ("endpoints:a:1", "do = 'true'", "mine needs both commands"),
+        ("simulated", "do = 'true'\nundo = 'true'", "mine needs somebody's cluster"),
+    ],
+)
+def test_what_cannot_be_done_is_refused_before(tmp_path: Path, target: str, told: str, words: str) -> None:
+    (tmp_path / "plan.toml").write_text(PLAN + told)
+    with pytest.raises(FaultSpecError, match=words):
+        read_plan(
+            tmp_path / "plan.toml", ["m1"], "1", create_target(target, TargetOptions(tmp_path)).capabilities
+        )
