@@ -480,7 +480,7 @@ def _snapshots(run: Run, tally: Tally) -> None:
 def _service(run: Run, tally: Tally) -> None:
     """One lost answer is nothing; all of a kind are, while everything else is answered."""
     changes = [{"start_ns": at, "end_ns": at} for at in run.leader_changes or ()]
-    disturbed = Windows([*run.faults, *changes])
+    disturbed = Windows([*run.faults, *changes[1:]])  # the first leader was there before the run
     writes: dict[Any, list[Operation]] = {}
     kinds: dict[tuple[Any, str], list[Operation]] = {}
     for operation in run.history:

@@ -81,6 +81,9 @@ HURRIED: Final = (0.00005, 0.0002, 0.001, 0.005)
 AREAS: Final = ("KV/Compact", "Lease/", "Auth/", "Cluster/", "Maintenance/", "Lock/", "Election/")
 """Each comes often in some runs, and very often in a few; keys are always written and read."""
 
+ADMINISTRATION: Final = ("Auth/", "Cluster/", "Maintenance/")
+"""Who gets no answer to these asks again."""
+
 
 class Api(Workload):
     """Any request at all, with any values: drawn field by field from the description of etcd's API."""
@@ -176,7 +179,10 @@ class Api(Workload):
                 with contextlib.suppress(RpcError):
                     await etcd.call(rpc, request, timeout=seconds)
         try:
-            answer = await etcd.call(rpc, request, timeout=deadline)
+            patient = deadline is None and rpc.startswith(ADMINISTRATION)
+            answer = await (
+                etcd.insist(rpc, request) if patient else etcd.call(rpc, request, timeout=deadline)
+            )
         except RpcError as error:
             if error == NO_SPACE and self.one_in(10):
                 await self.make_room(etcd)

@@ -9,12 +9,13 @@ from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.workloads.client import ALL, Client
 from gauntlet.workloads.workload import REST, Workload, beside, step, together
+from google.protobuf.message import Message
 
 ROUND = 50  # revisions; members are asked for their hash at one that is a multiple
 EDGE_SECONDS = 0.4  # in which a watch catches up
 CATCH_UP_SECONDS = 0.15  # members look after watches that are behind ten times a second
 HELD_SECONDS = 1.0
-PRESSES = 8  # between two questions how far it is
+PILE = 5  # calls at once, between two questions how far the member is
 PRESSED_SECONDS = 8.0
 PRESSING = (  # what works on the database as a whole
     ("Maintenance/Defragment", pb.DefragmentRequest()),
@@ -32,6 +33,7 @@ class Maintenance(Workload):
     async def begin(self) -> None:
         self.clients = [self.place.connect(member) for member in self.place.members]
         self.watchers = [self.place.connect(member) for member in self.place.members]
+        self.piles: dict[str, list[Client]] = {}
         self.revision = self.oldest = 1
 
     async def a_member(self) -> Client:
@@ -101,7 +103,7 @@ class Maintenance(Workload):
         before = 0
         while before < self.revision and now() < until:
             before = self.revision
-            await etcd.call("Maintenance/Defragment", pb.DefragmentRequest())
+            await self.pile_up(etcd.member, "Maintenance/Defragment", pb.DefragmentRequest())
             await self.asked(etcd)
 
     @step(3)
@@ -117,10 +119,15 @@ class Maintenance(Workload):
             try:
                 if (await self.asked(etcd)).header.revision >= wanted:
                     return
-                for _ in range(PRESSES):
-                    await etcd.call(rpc, request)
+                await self.pile_up(etcd.member, rpc, request)
             except RpcError:
                 await asyncio.sleep(REST)
+
+    async def pile_up(self, member: str, rpc: str, request: Message) -> None:
+        """Several clients ask the same at once, so that the member has no gap between one and the next."""
+        if member not in self.piles:
+            self.piles[member] = [self.place.connect(member) for _ in range(PILE)]
+        await together(etcd.call(rpc, request) for etcd in self.piles[member])
 
     async def the_leader(self) -> Client:
         """Or any member, when none says that it leads."""
