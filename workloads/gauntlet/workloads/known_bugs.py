@@ -378,6 +378,12 @@ KNOWN_BUGS: Final = (
         _log(r"unexpected error during txn.*doSerialize"),
     ),
     KnownBug(
+        "etcd#14891",
+        "a member panics when it logs a txn as slow that only reads and was given up",
+        {"3.4": (0, 22), "3.5": (5, 6)},
+        _log(r"nil pointer.*warnOfExpensiveReadOnlyTxnRequest"),
+    ),
+    KnownBug(
         "etcd#22376",
         "a value is lost that a txn put after a delete to the end, when its revision is compacted",
         {**NEWEST, "3.5": (16, None)},
