@@ -151,6 +151,13 @@ def test_an_invalid_token_stays_invalid(later: int, verdict: Verdict) -> None:
     assert check_auth(run).verdict is verdict
 
 
+def test_a_token_that_was_refused_as_the_time_of_a_call_ran_out_may_be_taken_later() -> None:
+    early = of_ann(call("KV/Range", 1, {"key": "a"}, error="etcdserver: invalid auth token"))
+    run = run_of(READER, allow(0.5), {**early, "token": 1, "hurried": True}, {**READ, "token": 1})
+    run.direct = True
+    assert check_auth(run).verdict is Verdict.VALID
+
+
 @pytest.mark.parametrize(("reached", "which"), [(1, "a new key"), (2, "keys")])
 def test_a_key_is_new_to_a_member_that_may_not_have_had_it(reached: int, which: str) -> None:
     everything = {"key": "\0", "range_end": "\0", "start_revision": 2}

@@ -277,7 +277,8 @@ def _judge_watch(watcher: Watcher, rights: Rights, tally: Tally) -> None:
 
 
 def _tokens(run: Run, rights: Rights, tally: Tally) -> None:
-    """Rule 6. Under faults a member may give up waiting for the entry that made the token."""
+    """Rule 6. Under faults, or when the call's time is up, a member may give up waiting for the entry that
+    made the token."""
     faults = Windows(run.faults)
     refused: dict[tuple[Any, Any], Operation] = {}
     for operation in run.history:
@@ -286,7 +287,8 @@ def _tokens(run: Run, rights: Rights, tally: Tally) -> None:
         if not (shown[1] and run.direct and rights.enforced_by(shown[0], operation.call_time_ns, back)):
             continue
         if _was_refused(operation, INVALID_TOKEN):
-            if not faults.touches(operation.call_time_ns, operation.return_time_ns or 0):
+            disturbed = faults.touches(operation.call_time_ns, operation.return_time_ns or 0)
+            if not (disturbed or operation.tags.get("hurried")):
                 refused.setdefault(shown, operation)
         elif isinstance(operation.call, c.REQUESTS) and (operation.is_ok or _was_refused(operation)):
             tally.saw("tokens")

@@ -346,6 +346,13 @@ def test_an_end_as_a_deposed_leader_wakes_is_told_apart(elected: float, gone_at:
     assert label == "lease ended early" + named * " after a leader's pause"
 
 
+@pytest.mark.parametrize(("paused", "who"), [("m1", " by a member that stood still"), ("m2", "")])
+def test_a_time_to_live_by_a_member_that_stood_still_is_told_apart(paused: str, who: str) -> None:
+    pause = {"name": "pause", "paused": [paused], "start_ns": SECOND, "end_ns": 5 * SECOND}
+    lines = [grant(0), [{**line, "member": "m3"} for line in keep(4)], left(4.9, -1)]
+    assert list(judged(lines, faults=[pause]).details["labels"]) == [f"TTL too short{who}"]
+
+
 def test_a_change_of_members_is_named_where_a_lease_lives_too_long() -> None:
     update = call("Cluster/MemberUpdate", 3, {"ID": 1}, answer(0))
     too_long = "TTL too long"

@@ -336,9 +336,9 @@ KNOWN_BUGS: Final = (
     ),
     KnownBug(
         "renewed by a deposed leader",
-        "a leader that stood still renews leases until it learns of its successor, who ends them sooner",
+        "a leader that stood still renews leases, and tells their time, until it learns of its successor",
         {"3.4": (0, None), **NEWEST},
-        _label("lease renewed in vain after a pause"),
+        _label("lease renewed in vain after a pause", "TTL too short by a member that stood still"),
     ),
     KnownBug(
         "etcd#22140",
@@ -475,6 +475,13 @@ KNOWN_BUGS: Final = (
         "all members end when an alarm is raised of a kind that the API does not have",
         {"3.4": (0, None), "3.5": (0, None)},
         _log(r"unimplemented alarm activation"),
+        _unknown_alarm,
+    ),
+    KnownBug(
+        "alarm without a name in a downgrade",
+        "a downgrade ends members whose log holds an alarm of a kind that the API does not have",
+        {"3.6": (0, None), "3.7": (0, None)},
+        _log(r"could not visit EnumNumber"),
         _unknown_alarm,
     ),
     KnownBug(

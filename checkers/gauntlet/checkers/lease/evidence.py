@@ -81,6 +81,7 @@ class Lease:
     alive: list[Observation] = field(default_factory=list)
     gone: list[Observation] = field(default_factory=list)
     answers: list[Operation] = field(default_factory=list)  # of time-to-live, for a lease that is there
+    overslept: set[int] = field(default_factory=set)  # ids of those by a member that had just stood still
     keys: set[bytes] = field(default_factory=set)
 
     @property
@@ -171,6 +172,8 @@ def _lease_call(
     answer: Any = operation.response if operation.is_ok else None
     begin, back = operation.call_time_ns, back_of(operation, bounds)
     near = windows.touches(begin - bounds.settle, back)
+    slept = asleep.get(str(operation.tags.get("member")))
+    late = slept is not None and slept.touches(begin, back)
     match call:
         case c.Grant():
             number = answer.id if isinstance(answer, c.GrantAnswer) else call.id
@@ -185,8 +188,6 @@ def _lease_call(
             if answer is None:
                 lease.renewals.append(Renewal(operation, begin, back, None, False, False))
             elif isinstance(answer, c.KeepAliveAnswer) and answer.ttl > 0:
-                slept = asleep.get(str(operation.tags.get("member")))
-                late = slept is not None and slept.touches(begin, back)
                 lease.renewals.append(Renewal(operation, begin, back, answer.ttl, not late, False, late))
                 lease.alive.append(Observation(operation, begin, back, not near))
             else:
@@ -208,6 +209,8 @@ def _lease_call(
             if answer.granted_ttl or answer.ttl > 0:
                 lease.alive.append(Observation(operation, begin, back, not near))
                 lease.answers.append(operation)
+                if late:
+                    lease.overslept.add(operation.id)
             elif answer.ttl < 0:
                 lease.gone.append(Observation(operation, begin, back, not near))
 

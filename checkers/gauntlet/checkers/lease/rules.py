@@ -341,7 +341,8 @@ def _answer(line: Timeline, operation: Operation, tally: Tally) -> None:
         least = (line.earliest_end(kept) - back) // SECOND
         if answer.ttl < least:
             text = f"{about} leaves it less than {least} s, which {words(kept.operation)} gave it."
-            tally.accuse("ttl", "TTL too short", text, kept.operation, operation)
+            who = " by a member that stood still" if operation.id in line.lease.overslept else ""
+            tally.accuse("ttl", f"TTL too short{who}", text, kept.operation, operation)
     if not line.undisturbed(back) or not grants:
         return
     longest = granted if granted is not None and right else max(grants)
