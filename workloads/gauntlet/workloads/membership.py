@@ -15,7 +15,12 @@ from gauntlet.workloads.workload import Spare, Swarm, Workload, step
 def at_once(swarm: Swarm) -> bool:
     """Does this run change members at any time? Else that waits until all have been connected for five
     seconds, which under faults is hardly ever."""
-    return bool(swarm.share("members change at once", (0.0, 1.0, 1.0)))
+    return bool(swarm.share("members change at once", (0.0, 1.0)) or in_vain(swarm))
+
+
+def in_vain(swarm: Swarm) -> float:
+    """How many of the members that are added never start. That takes no time, so there are very many."""
+    return swarm.share("add in vain", (0.0, 0.98))
 
 
 def changing_members(swarm: Swarm) -> Sequence[str]:
@@ -60,7 +65,7 @@ class Membership(Workload):
         member = there.get(spare.peer_url)
         if member is None:
             await self.add(spare)
-        elif joining and not spare.running and self.in_vain():
+        elif joining and not spare.running and self.never_starts():
             await self.remove(spare, member.ID)
         elif member.isLearner and (self.one_in(2) if spare.running else self.often("promote too early")):
             await self.promote(member.ID)
@@ -91,15 +96,14 @@ class Membership(Workload):
         request = pb.MemberAddRequest(peerURLs=[spare.peer_url], isLearner=learner)
         added = await self.pick(*self.everywhere).call("Cluster/MemberAdd", request)
         members = added.members
-        in_vain = learner and self.in_vain()
-        if in_vain or (learner and self.often("promote too early")):
+        unstarted = learner and self.never_starts()
+        if unstarted or (learner and self.often("promote too early")):
             await self.promote(added.member.ID)
-        if not (in_vain or self.often("start it later")):
+        if not (unstarted or self.often("start it later")):
             await self.start(spare, members)
 
-    def in_vain(self) -> bool:
-        """Is a member that was added left unstarted? That takes no time, so in some runs very many are."""
-        return self.random.random() < self.swarm.share("add in vain", (0.0, 0.98))
+    def never_starts(self) -> bool:
+        return self.random.random() < in_vain(self.swarm)
 
     async def promote(self, number: int) -> None:
         """Through any member: it is the leader who knows how far a learner is."""

@@ -32,7 +32,7 @@ GROUPS: Final = ("all", "all", "peer,process", "machine", "power,kill", "power")
 
 SIZES: Final = (1, 1, 1, 3, 3, 3, 3, 3, 3, 5)  # of clusters; some faults need five members
 # How often a workload comes, where not once: these reach most of the API, or what no other does.
-MORE_CARDS: Final = {"api": 8, MIXED: 6, "auth": 3, "membership": 2, "lease": 2}
+MORE_CARDS: Final = {"api": 8, MIXED: 6, "auth": 3, "membership": 3, "lease": 2}
 CARDS: Final = {each.name(): 1 for each in BUILT_IN} | MORE_CARDS
 
 # These change who leads, or what a member knows, where most others make it slow. Runs with faults have one.
@@ -179,7 +179,7 @@ def _duration(random: Random, there: Target, faults: str, seed: int) -> float:
 
 
 def _flags(random: Random, settings: Sequence[Sequence[str]]) -> tuple[str, ...]:
-    share = random.choice((0.0, 0.0, 0.1, 0.4))
+    share = random.choice((0.0, 0.0, 0.15, 0.6))
     return tuple(random.choice(ways) for ways in settings if random.random() < share)
 
 
