@@ -274,7 +274,7 @@ def test_a_slow_member_is_accused_when_it_answers_others_all_the_same() -> None:
     writes = [line for line in puts(0, 4, 8, 12) if line["call_ns"] % SECOND < SECOND / 2.5]
     for answered, verdict in ((writes, Verdict.INVALID), (writes[:12], Verdict.VALID)):
         run = run_of(*calls, *answered)
-        run.direct, run.leader_changes = True, [SECOND // 2]
+        run.direct, run.leader_changes = True, [0, SECOND // 2]
         assert check_cluster(run).verdict is verdict
 
 
