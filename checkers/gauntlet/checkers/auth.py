@@ -34,7 +34,7 @@ from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.answers import may_delete
 from gauntlet.checkers.etcd.check import known_store
 from gauntlet.checkers.guarantees import Finding, Tally
-from gauntlet.checkers.history import Run
+from gauntlet.checkers.history import Run, error_of
 from gauntlet.checkers.presence import NEVER, Moment, Presence, moment
 from gauntlet.checkers.stats import Windows
 from gauntlet.checkers.story import describe
@@ -488,8 +488,7 @@ def _attaches(call: Any) -> bool:
 
 
 def _was_refused(operation: Operation, why: str = REFUSED) -> bool:
-    error: Any = operation.tags.get("error")
-    return not operation.is_ok and isinstance(error, Mapping) and why in str(error.get("message"))
+    return not operation.is_ok and why in str(error_of(operation).get("message"))
 
 
 def _may_have_happened(operation: Operation) -> bool:

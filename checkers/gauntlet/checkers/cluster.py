@@ -48,7 +48,7 @@ from gauntlet.checkers.etcd.check import known_store
 from gauntlet.checkers.etcd.known import EVERYTHING
 from gauntlet.checkers.etcd.words import operation_words
 from gauntlet.checkers.guarantees import Finding, Tally, seconds
-from gauntlet.checkers.history import Fields, Header, Run
+from gauntlet.checkers.history import Fields, Header, Run, error_of
 from gauntlet.checkers.presence import BEGINNING, NEVER, Moment, Presence, moment
 from gauntlet.checkers.stats import Windows
 from gauntlet.checkers.verdict import CheckResult
@@ -239,7 +239,7 @@ def _learners(run: Run, tally: Tally) -> None:
     for operation, call in asked:
         number = call.request.get("ID", 0)
         # A follower asks the leader again and again, so of one that serves an earlier try may yet succeed.
-        refused = number not in started and NOT_READY in str(operation.tags.get("error"))
+        refused = number not in started and NOT_READY in str(error_of(operation).get("message"))
         if call.rpc == "Cluster/MemberPromote" and (operation.is_ok or operation.is_unknown) and not refused:
             promoted.setdefault(number, operation.call_time_ns)
     for operation, call in sorted(answered, key=lambda pair: _returned(pair[0])):
@@ -518,18 +518,13 @@ def _service(run: Run, tally: Tally) -> None:
 
 
 def _given_up(operation: Operation) -> bool:
-    return _code(operation) in GIVEN_UP
-
-
-def _code(operation: Operation) -> Any:
-    error: Any = operation.tags.get("error") or {}
-    return error.get("code")
+    return error_of(operation).get("code") in GIVEN_UP
 
 
 def _gateway(kinds: Mapping[tuple[Any, str], Sequence[Operation]], tally: Tally) -> None:
     for (_, kind), operations in kinds.items():
         by_json = [each for each in operations if each.tags.get("gateway")]
-        unknown = [each for each in by_json if _code(each) == "UNIMPLEMENTED"]
+        unknown = [each for each in by_json if error_of(each).get("code") == "UNIMPLEMENTED"]
         tally.saw("service", len(by_json))
         if unknown and any(each.is_ok and not each.tags.get("gateway") for each in operations):
             text = f"{_who(unknown[0])} knew no {kind}, which the same member answers by gRPC"

@@ -219,6 +219,12 @@ def _tags(record: Fields) -> dict[str, Any]:
     return {name: record[name] for name in _TAGS if record.get(name) is not None}
 
 
+def error_of(operation: Operation) -> Fields:
+    """The `code` and the `message` with which it failed; empty if it did not."""
+    error = operation.tags.get("error")
+    return error if isinstance(error, Mapping) else {}
+
+
 def _span(request: Fields) -> tuple[bytes, bytes]:
     return c.data(request.get("key", "")), c.data(request.get("range_end", ""))
 

@@ -15,7 +15,7 @@ from itertools import pairwise
 from typing import Any, NamedTuple
 
 from gauntlet.checkers.etcd.calls import Other
-from gauntlet.checkers.history import Run
+from gauntlet.checkers.history import Run, error_of
 from gauntlet.checkers.verdict import CheckResult
 from porcupine.history import Operation, Outcome
 from porcupine.search import Verdict
@@ -113,8 +113,7 @@ ANSWERS = frozenset(
 
 
 def _served(operation: Operation) -> bool:
-    error = operation.tags.get("error")
-    return operation.is_ok or (isinstance(error, Mapping) and error.get("code") in ANSWERS)
+    return operation.is_ok or error_of(operation).get("code") in ANSWERS
 
 
 def _availability(operations: Sequence[Operation]) -> dict[str, Any]:
@@ -141,8 +140,7 @@ def check_stats(run: Run) -> CheckResult:
         counts[name][operation.outcome] += 1
         if operation.is_ok:
             latencies[name].append(end - operation.call_time_ns)
-        error = operation.tags.get("error")
-        if error is not None and isinstance(error, Mapping):
+        if error := error_of(operation):
             text = f"{error.get('code')}: {error.get('message')}"
             errors[text] = errors.get(text, 0) + 1
     clear, faulty = _availability(outside), _availability(inside)

@@ -147,9 +147,8 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
     plan = Plan.from_json(stored)
     if not (plan.strict if strict is None else strict):
         versions = (stored.get("versions") or {}).get("members") or {}
-        unasked = avoided(
-            plan, versions
-        )  # what looks like a bug whose requests were never sent is another one
+        # What looks like a bug whose requests were never sent is another one.
+        unasked = avoided(plan, versions)
         possible = (bug for bug in known_to(plan, versions) if bug not in unasked)
         had = ("pause" if each.get("paused") else str(each.get("name")) for each in run.faults)
         run.known = recognise(possible, had)

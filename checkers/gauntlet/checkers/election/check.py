@@ -18,14 +18,14 @@ The header of a Campaign's answer is that of its first txn, which says nothing o
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
 from gauntlet.checkers.etcd.expected import agrees
 from gauntlet.checkers.etcd.known import Known
 from gauntlet.checkers.guarantees import Tally
-from gauntlet.checkers.history import Run
+from gauntlet.checkers.history import Run, error_of
 from gauntlet.checkers.lock.holds import Context, Holders, fail, holder_at, recipes_in_context
 from gauntlet.checkers.lock.records import (
     Campaign,
@@ -231,8 +231,7 @@ def _leader(operation: Operation, known: Known, tally: Tally) -> None:
 def _refusal(operation: Operation, known: Known, tally: Tally) -> None:
     """Of a question for the leader, or of a leader's proclamation, while one key led all the time."""
     call: Any = operation.call
-    error = operation.tags.get("error")
-    said = str(error.get("message")) if isinstance(error, Mapping) else ""
+    said = str(error_of(operation).get("message", ""))
     seen = known.shown.before(operation.call_time_ns)
     last = known.shown.after(operation.return_time_ns or operation.call_time_ns)
     wrong = (isinstance(call, Leader) and NO_LEADER in said) or (

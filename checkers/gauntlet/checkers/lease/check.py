@@ -71,10 +71,8 @@ def timelines(
     """What is known of each lease, by id."""
     leaps = tuple(_leap(each) for each in faults if each.get("name") == "clock")
     pauses = ((each["start_ns"], each["end_ns"]) for each in faults if each.get("paused"))
-    naps = tuple(
-        (start, end) for start, end in pauses if any(start < at < end for at in leader_changes or ())
-    )
-    bounds = replace(bounds, leaps=leaps, naps=naps)
+    woken = tuple(end for start, end in pauses if any(start < at < end for at in leader_changes or ()))
+    bounds = replace(bounds, leaps=leaps, woken=woken)
     changes = [{"start_ns": at - bounds.noticed, "end_ns": at} for at in leader_changes or ()]
     windows = Windows([*faults, *changes])
     unsettled = Windows([*filter(_may_unseat, faults), *changes[1:]])  # the first leader deposed nobody

@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
+from gauntlet.checkers.history import error_of
 from gauntlet.checkers.story import in_words, tell
 from gauntlet.harness.hunt.findings import Finding
 from gauntlet.harness.hunt.script import SCRIPT
@@ -78,17 +79,12 @@ def _last_calls(history: Sequence[Operation], member: str, found_dead_ns: int) -
     alive = max(
         (each.call_time_ns for each in its if each.is_ok and each.call_time_ns < found_dead_ns), default=0
     )
-    lost = (each.return_time_ns or 0 for each in its if _broke(each))
+    lost = (each.return_time_ns or 0 for each in its if error_of(each).get("code") == "UNAVAILABLE")
     gone = min((at for at in lost if at > alive), default=found_dead_ns)
     before = sorted(
         (each for each in history if each.call_time_ns < gone), key=lambda each: each.call_time_ns
     )
     return [each.id for each in before[-LAST_CALLS:]]
-
-
-def _broke(operation: Operation) -> bool:
-    error: Any = operation.tags.get("error") or {}
-    return bool(error.get("code") == "UNAVAILABLE")
 
 
 def markdown(
