@@ -4,22 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import re
-from collections import defaultdict
 from pathlib import Path
 from random import Random
 from typing import Any
 
 import pytest
 from gauntlet.harness.faults import FaultPlan, Phase, PlannedFault, known_faults
-from gauntlet.harness.targets import Target, TargetOptions
-from gauntlet.harness.targets.links import PEER
-from gauntlet.harness.tasks import ended
+from gauntlet.harness.targets import TargetOptions
 from gauntlet.simulation.options import Options
 from gauntlet.simulation.target import SimulatedMember, SimulatedTarget
 
 MEMBERS = ["m1", "m2", "m3", "m4"]
-NAMES = re.compile(r"m\d|f\d+")
 SHORT_LOG = Options(snapshot_count=10, catch_up_entries=5)
 
 
@@ -53,62 +48,6 @@ def test_every_fault_takes_effect_and_is_healed(kind: str, lines: Any, carried_o
         assert record["only_holds"] == fault.only_holds
         assert "m" in record["words"]
         assert len(record["words"]) < 60
-
-
-async def observe(target: Target, seen: list[object]) -> None:
-    """What Toxiproxy, the members and an idle connection through each link show, whenever that changes, and
-    without who is hit."""
-    members = list(target.members.values())
-    pids, disks = [each.pid for each in members], [each.disk_counts() for each in members]
-    links = [*target.links.all(PEER), *map(target.links.client, target.members)]
-    idle = [await asyncio.open_connection(*link.listen) for link in links]
-    ends = [asyncio.create_task(reader.read()) for reader, _ in idle]
-    try:
-        while True:
-            states = [
-                (
-                    *(member.pid is None, member.pid != pid, member.paused),
-                    member.disk_counts().refused > disk.refused,
-                    member.disk_counts().slowed > disk.slowed,
-                )
-                for member, pid, disk in zip(members, pids, disks, strict=True)
-            ]
-            broken = [link.name for link, end in zip(links, ends, strict=True) if end.done()]
-            now = (
-                sorted(NAMES.sub("", each) for each in (*await target.links.unclean(), *broken)),
-                sorted(states),
-            )
-            if seen[-1:] != [now]:
-                seen.append(now)
-            await asyncio.sleep(0.02)
-    finally:
-        for _, writer in idle:
-            writer.close()
-        await asyncio.gather(*ends, return_exceptions=True)
-
-
-def test_on_three_members_no_fault_does_what_another_does(lines: Any, carried_out: Any) -> None:
-    cluster = SimulatedTarget("simulated", TargetOptions(directory=Path(), seed=1), SHORT_LOG, keep=False)
-    doing = defaultdict(set)
-
-    async def main() -> None:
-        async with cluster as target:
-            members = list(target.members)
-            for name, fault in known_faults().items():
-                if fault.refusal(target.capabilities, members) is None:
-                    seen: list[object] = []
-                    observer = asyncio.create_task(observe(target, seen))
-                    planned = PlannedFault("f1", fault, 0.0, 3.5, fault.draw(Random(name), members))
-                    await carried_out(FaultPlan((Phase(0.5, (planned,)),)), target, lines)
-                    await ended(observer)
-                    doing[str(seen)].add(name)
-
-    asyncio.run(main())
-    # These differ within a member, in its files or its clock, which is what each one's proof is about.
-    ending = {"kill", "restart", "power", "bit-flip", "lost-disk", "snapshot-recovery"}
-    alike = [names for names in doing.values() if len(names) > 1]
-    assert [names for names in alike if not (names <= ending or names == {"clock", "no-space"})] == []
-    assert len(doing) > 20
 
 
 def test_a_write_that_is_refused_as_the_disk_is_mended_is_no_death(

@@ -1,0 +1,327 @@
+"""On three members no fault does what another does, and nothing of it is left when it is healed.
+
+The onlookers are not told the fault, and do not read its proof. In simulated time they see into links and
+disks; what only happens to real processes they learn from the system.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections import defaultdict
+from collections.abc import Callable, Coroutine, Iterator, Mapping
+from contextlib import suppress
+from pathlib import Path
+from random import Random
+from typing import Any, NamedTuple
+
+import pytest
+import support
+from gauntlet.harness.faults import FaultPlan, Phase, PlannedFault, known_faults
+from gauntlet.harness.targets import Target, TargetOptions, create_target, http
+from gauntlet.harness.targets.base import FEW_FILES, Member
+from gauntlet.harness.targets.disk import can_trace
+from gauntlet.harness.targets.links import PEER
+from gauntlet.harness.targets.unsynced import File
+from gauntlet.harness.tasks import ended
+from gauntlet.harness.tools import cache
+from gauntlet.simulation.options import Options
+from gauntlet.simulation.target import SimulatedMember, SimulatedTarget
+
+Run = Callable[[Coroutine[Any, Any, None]], None]
+Case = tuple[Mapping[str, Any], set[str]]  # what the fault is told, and all that is to be seen of it
+
+MEMBERS = ["m1", "m2", "m3"]
+ONE = {"members": ["m3"]}
+POINT = "raftBeforeSave"
+STUCK_SECONDS = 1.5
+
+SIMULATED: dict[str, Case] = {
+    "kill": ({}, {"ended"}),
+    "restart": ({}, {"ended", "said goodbye"}),
+    "pause": ({}, {"stands still"}),
+    "power": ({"again": -1}, {"ended", "had writes that were not synced"}),
+    "failing-disk": ({}, {"ended", "writes refused"}),
+    "slow-disk": ({}, {"writes delayed"}),
+    "bit-flip": ({}, {"ended", "a bit turned over"}),
+    "lost-disk": ({}, {"ended", "another ID"}),
+    "snapshot-recovery": ({"by": "kill"}, {"ended", "received a snapshot"}),
+    "clock": ({}, {"tells another time"}),
+    "no-space": ({}, {"has an alarm"}),
+}
+REAL: dict[str, Case] = {
+    "kill": ({}, {"ended"}),
+    "pause": ({}, {"stands still"}),
+    "slow-disk": ({"most_ms": 50}, {"writes delayed"}),
+    "stalled-disk": ({}, {"waits for its log"}),
+    "stalled-database": ({"sync_ms": 600_000}, {"waits for its database"}),
+    "unread-log": ({}, {"waits for its output"}),
+    "crowd": ({"clients": 1200}, {"holds many files"}),
+    "sleep-at": ({"point": POINT, "percent": 100, "sleep_ms": 2}, {"sleeps at a point"}),
+    "crash-at": ({"point": "raftAfterSave"}, {"ended", "panicked"}),
+    "snapshot-recovery": ({"by": "cut"}, {"received a snapshot"}),
+    "crash-in-recovery": ({"point": "applyBeforeOpenSnapshot"}, {"ended", "panicked", "received a snapshot"}),
+}
+RELEASES: dict[str, Case] = {
+    "restart": ({}, {"ended"}),
+    "upgrade": ({}, {"ended", "went to a newer release"}),
+    "downgrade": ({"members": MEMBERS}, {"ended", "went to an older release"}),
+}
+OF_LINKS = [
+    name
+    for name, fault in known_faults().items()
+    if fault.kind in ("network", "client") and fault.least_members <= len(MEMBERS)
+]
+
+
+def alone(name: str, told: Mapping[str, Any], seconds: float) -> FaultPlan:
+    fault = known_faults()[name]
+    params = fault.draw(Random(name), MEMBERS) | told
+    return FaultPlan((Phase(0.5, (PlannedFault("f1", fault, 0.0, seconds, params),)),))
+
+
+def test_every_fault_that_three_members_can_have_is_looked_at() -> None:
+    assert known_faults().keys() - {*OF_LINKS, *SIMULATED, *REAL, *RELEASES} == {"split", "bridge"}
+    for cases in (SIMULATED, REAL, RELEASES):
+        assert len({frozenset(signs) for _, signs in cases.values()}) == len(cases)
+
+
+# ---- links ----
+
+
+async def watch_links(target: Target, seen: list[tuple[list[str], object]]) -> None:
+    """What Toxiproxy, the members and an idle connection through each link show, whenever that changes, and
+    without who is hit."""
+    pids = {member: member.pid for member in target.members.values()}
+    links = [*target.links.all(PEER), *map(target.links.client, target.members)]
+    idle = [await asyncio.open_connection(*link.listen) for link in links]
+    ends = [asyncio.create_task(reader.read()) for reader, _ in idle]
+    try:
+        while True:
+            broken = [link.name for link, end in zip(links, ends, strict=True) if end.done()]
+            wrong = sorted(map(nameless, (*await target.links.unclean(), *broken)))
+            now = wrong, sorted((member.pid != pid, member.paused) for member, pid in pids.items())
+            if seen[-1:] != [now]:
+                seen.append(now)
+            await asyncio.sleep(0.02)
+    finally:
+        for _, writer in idle:
+            writer.close()
+        await asyncio.gather(*ends, return_exceptions=True)
+
+
+def nameless(text: str) -> str:
+    return "".join(letter for letter in text if not letter.isdigit())
+
+
+def simulated() -> SimulatedTarget:
+    log = Options(snapshot_count=20, catch_up_entries=80)  # holds what a member misses in three seconds
+    return SimulatedTarget("simulated", TargetOptions(directory=Path(), seed=1), log, keep=False)
+
+
+def test_faults_of_links(lines: Any, carried_out: Any) -> None:
+    doing = defaultdict(list)
+
+    async def main() -> None:
+        async with simulated() as target:
+            for name in OF_LINKS:
+                seen: list[tuple[list[str], object]] = []
+                onlooker = asyncio.create_task(watch_links(target, seen))
+                await carried_out(alone(name, {}, 3.5), target, lines)
+                await ended(onlooker)
+                assert any(wrong for wrong, _ in seen), name
+                doing[str(seen)].append(name)
+
+    asyncio.run(main())
+    assert [names for names in doing.values() if len(names) > 1] == []
+
+
+# ---- members ----
+
+
+class Look(NamedTuple):
+    """At one member. counts: a sign for each that grows. states: the signs that hold now."""
+
+    counts: Mapping[str, Any]
+    states: Mapping[str, object]
+
+
+async def signs_of(
+    fault: Coroutine[Any, Any, None], look: Callable[[], Coroutine[Any, Any, Look]]
+) -> set[str]:
+    """All that is seen while the fault comes and goes. No state outlasts it."""
+    seen: set[str] = set()
+    counts = dict((await look()).counts)
+
+    async def once() -> set[str]:
+        now = await look()
+        seen.update(sign for sign, count in now.counts.items() if count > counts.get(sign, count))
+        counts.update(now.counts)
+        states = {sign for sign, holds in now.states.items() if holds}
+        seen.update(states)
+        return states
+
+    running = asyncio.create_task(fault)
+    try:
+        while not running.done():
+            await once()
+            await asyncio.wait([running], timeout=0.05)
+        await running
+    finally:
+        await ended(running)
+    async with asyncio.timeout(support.DEADLINE):
+        while await once():  # noqa: ASYNC110 - one has to look
+            await asyncio.sleep(0.05)
+    return seen
+
+
+class Distinct(set[object]):
+    def with_this(self, value: object) -> int:
+        """How many there have been, but for None."""
+        self.add(value)
+        return len(self - {None})
+
+
+@pytest.mark.parametrize("name", SIMULATED)
+def test_faults_of_a_simulated_member(
+    name: str, lines: Any, carried_out: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    told, signs = SIMULATED[name]
+    flips: list[object] = []
+    flip = File.flip
+    monkeypatch.setattr(File, "flip", lambda *where: flips.append(flip(*where)))
+
+    async def main() -> None:
+        async with simulated() as target:
+            member = target.members["m3"]
+            assert isinstance(member, SimulatedMember)
+            process, pids, numbers = member.process, Distinct(), Distinct()
+            ahead = await member.wall_clock() - asyncio.get_running_loop().time()
+
+            async def look() -> Look:
+                node = process.member.node if process.member else None
+                counts = {
+                    "ended": pids.with_this(member.pid),
+                    "another ID": numbers.with_this(node and node.config.member_id),
+                    "said goodbye": sum("stopped" in line for line in process.log.lines),
+                    "had writes that were not synced": process.files.fates.total(),
+                    "a bit turned over": len(flips),
+                    "writes refused": member.disk_counts().refused,
+                    "writes delayed": member.disk_counts().slowed,
+                    "received a snapshot": await member.received_snapshots() if member.running else 0,
+                }
+                wrong = await member.wall_clock() - asyncio.get_running_loop().time() - ahead
+                states = {
+                    "stands still": member.paused,
+                    "has a bad link": await target.links.unclean(),
+                    "tells another time": abs(wrong) > 5,
+                    "has an alarm": member.running and await has_alarm(member),
+                }
+                return Look(counts, states)
+
+            assert await signs_of(carried_out(alone(name, ONE | told, 1.5), target, lines), look) == signs
+
+    asyncio.run(main())
+
+
+async def has_alarm(member: Member) -> bool:
+    host, _, port = member.direct.rpartition(":")
+    with suppress(OSError):
+        return b"NOSPACE" in (await http.request(host, int(port), "/health", 0.2)).body
+    return False
+
+
+class Threads:
+    """Of a real member: for which files they have been waiting for long."""
+
+    def __init__(self, member: Member) -> None:
+        self._member = member
+        self._since: dict[tuple[Path, str], float] = {}
+
+    def stuck(self) -> str:
+        """A member whose log stalls may wait for its database too."""
+        now = time.monotonic()
+        self._since = {stop: self._since.get(stop, now) for stop in self._stops()}
+        files = " ".join(file for (_, file), since in self._since.items() if now - since > STUCK_SECONDS)
+        kinds = {".wal ": "log", "/db ": "database", ".log ": "output"}
+        return next((kind for end, kind in kinds.items() if end in files), "")
+
+    def _stops(self) -> Iterator[tuple[Path, str]]:
+        """Each thread that is held in a system call: on which file, and how often it had waited before."""
+        process = Path(f"/proc/{self._member.pid}")
+        for thread in process.glob("task/*"):
+            with suppress(OSError, IndexError, ValueError):
+                status = (thread / "status").read_text()
+                if "(tracing stop)" in status:
+                    descriptor = int((thread / "syscall").read_text().split()[1], 16)
+                    waits = status.partition("\nvoluntary_ctxt_switches:")[2].split()[0]
+                    yield thread, f"{os.readlink(process / 'fd' / str(descriptor))} {waits}"
+
+
+@pytest.mark.chaos
+@pytest.mark.skipif(not can_trace(), reason="strace is not here, or may not trace processes")
+@pytest.mark.parametrize("name", REAL)
+def test_faults_of_a_real_member(name: str, run: Run, lines: Any, carried_out: Any, tmp_path: Path) -> None:
+    told, signs = REAL[name]
+    flags = ("--snapshot-count=100", "--snapshot-catchup-entries=500")
+    options = TargetOptions(tmp_path, toxiproxy="embedded", flags=flags, short_log=True, failpoints=True)
+
+    async def main() -> None:
+        async with create_target("reference", options) as target:
+            member, pids = target.members["m3"], Distinct()
+            log, threads = member.log, Threads(member)
+            assert log is not None
+
+            async def look() -> Look:
+                counts = {
+                    "ended": pids.with_this(member.pid),
+                    "panicked": log.read_bytes().count(b"failpoint panic"),
+                    "received a snapshot": log.read_bytes().count(b"restored snapshot"),
+                    "writes delayed": member.disk_counts().slowed,
+                }
+                stuck = threads.stuck()
+                states = {
+                    "stands still": member.state(member.pid or 0) == "T",
+                    f"waits for its {stuck}": stuck,
+                    "holds many files": member.open_files() > FEW_FILES,
+                    "sleeps at a point": await sleeps(member),
+                }
+                return Look(counts, states)
+
+            assert await signs_of(carried_out(alone(name, ONE | told, 4.0), target, lines), look) == signs
+
+    run(main())
+
+
+async def sleeps(member: Member) -> bool:
+    with suppress(OSError):
+        async with asyncio.timeout(0.2):
+            return await member.failpoints.count(POINT) > 0
+    return False
+
+
+@pytest.mark.upstream
+@pytest.mark.slow
+def test_faults_that_change_the_release(run: Run, lines: Any, carried_out: Any, tmp_path: Path) -> None:
+    versions = {each[:3]: each for each in cache.versions("etcd")}
+    if not versions.keys() >= {"3.6", "3.7"}:
+        pytest.skip("there is no etcd of 3.6 and of 3.7 in the cache")
+    old, new = versions["3.6"], versions["3.7"]
+    options = TargetOptions(tmp_path, toxiproxy="embedded")
+
+    async def main() -> None:
+        async with create_target(f"etcd:{old},{old},{old},{new}", options) as target:
+            member, pids = target.members["m3"], Distinct()
+
+            async def look() -> Look:
+                counts = {"ended": pids.with_this(member.pid)}
+                if version := await member.ask_version():
+                    minor = int(version.split(".")[1])
+                    counts |= {"went to a newer release": minor, "went to an older release": -minor}
+                return Look(counts, {})
+
+            for name, (told, signs) in RELEASES.items():
+                assert await signs_of(carried_out(alone(name, ONE | told, 0.5), target, lines), look) == signs
+
+    run(main())
