@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from gauntlet.checkers.registry import by_name
 from history_lines import Line, answer, call, kv, run_of, watcher
 from porcupine.search import Verdict
@@ -43,3 +44,16 @@ def test_a_change_that_nobody_asked_for_is_shown_beside_the_write_that_it_undid(
     assert result.explanation["label"] == "write that nobody asked for"
     assert result.explanation["operations"] == [2]  # the put: its line is the third
     assert result.explanation["at_ns"] >= 600_000_000
+
+
+@pytest.mark.parametrize("outcome", ["failed", "unknown"])
+def test_a_refused_write_is_named_though_few_have_watched_it_happen(outcome: str) -> None:
+    odd = call("KV/Put", 0.1, {"key": "a", "value": "x"}, error="etcdserver: permission denied")
+    put = call("KV/Put", 0.2, {"key": "b", "value": "y"}, answer(2))
+    watchers = (
+        watcher(EVERYTHING, (0.0, answer(1, created=True)), (0.4, answer(2, events=[{"kv": told}])))
+        for told in (kv("a", "x", 2, 2, 1), kv("b", "y", 2, 2, 1), kv("b", "y", 2, 2, 1))
+    )
+    result = by_name("etcd")(run_of({**odd, "outcome": outcome}, put, *watchers))
+    labels = [each["label"] for each in result.details.get("findings") or ()]
+    assert labels == ["refused write was carried out"] * (outcome == "failed")

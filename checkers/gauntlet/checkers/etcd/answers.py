@@ -67,7 +67,8 @@ class Answers:
             self._compactions.append((0, store.first))
         self._compacted = _ever_further(operations)
 
-    def judge(self) -> None:
+    def judge(self, outvoted: Iterable[tuple[int, Sequence[Change]]]) -> None:
+        """outvoted: revisions, as some watchers were told them and the store has them not."""
         for operation in self.operations:
             if not operation.is_ok:
                 continue
@@ -77,6 +78,7 @@ class Answers:
             elif isinstance(operation.call, (c.Range, c.Put, c.Delete, c.Txn)):
                 self._answer(operation, operation.call, answer)
         owners = Owners(self)
+        owners.parting(outvoted)
         owners.judge()
         self.unanswered = frozenset(each.id for each in owners.taken.values())
 
@@ -325,7 +327,9 @@ class Owners:
         taken = self.taken = _matched(open_changes)
         for revision, candidates in open_changes.items():
             if revision not in taken:
-                self._unowned(revision, candidates)
+                changes = self.store.changes[revision]
+                doers = candidates or self._doers(revision, changes)
+                self._unowned(revision, changes, doers, f"revision {revision}")
 
     def _candidates(self, revision: int, changes: Sequence[Change]) -> list[Operation]:
         around = [each for key in {change.key for change in changes} for each in self._by_key.get(key, ())]
@@ -357,31 +361,37 @@ class Owners:
         """The lock and election services write keys below a name on behalf of who asked them."""
         return all(lies_below(change.key, self._names) for change in changes)
 
-    def _unowned(self, revision: int, candidates: Sequence[Operation]) -> None:
-        changes = self.store.changes[revision]
-        did = f"revision {revision} did this: {changes_words(changes)}"
-        twice = candidates or [
-            each for each in self._askers(changes[0]) if self._did(each, revision, changes)
-        ]
-        refused = [
-            each
-            for each in twice
-            if isinstance(each.response, c.Refused) or not (each.is_ok or each.is_unknown)
-        ]
+    def parting(self, outvoted: Iterable[tuple[int, Sequence[Change]]]) -> None:
+        """Members part ways where some carry out what another refused. Few may have watched those."""
+        for revision, changes in outvoted:
+            doers = self._doers(revision, changes)
+            if doers and all(map(_refused, doers)):
+                self._unowned(revision, changes, doers, f"as some watchers were told, revision {revision}")
+                return
+
+    def _unowned(
+        self, revision: int, changes: Sequence[Change], doers: Sequence[Operation], name: str
+    ) -> None:
+        did = f"{name} did this: {changes_words(changes)}"
+        refused = list(filter(_refused, doers))
         if refused:
             label, why = (
                 "refused write was carried out",
                 f"{_who(refused[0])} was refused for certain, and {did}",
             )
-        elif twice:
-            label, why = "write carried out twice", f"{_who(twice[0])} was asked once, and again {did}"
+        elif doers:
+            label, why = "write carried out twice", f"{_who(doers[0])} was asked once, and again {did}"
         else:
             label, why = "write that nobody asked for", f"{did}, and nobody had asked for it"
-        operations = refused[:1] or twice[:1] or self._written_before(revision, changes)
+        operations = refused[:1] or doers[:1] or self._written_before(revision, changes)
         shown = self.answers.first_shown(revision)
         at_ns = max([shown, *(each.return_time_ns or each.call_time_ns for each in operations)])
         ids = [each.id for each in operations]
         self.tally.fail(Finding("once", label, f"{why}.", (), ids, at_ns, None, revision), *operations)
+
+    def _doers(self, revision: int, changes: Sequence[Change]) -> list[Operation]:
+        """All that would have done just this, whatever they were answered."""
+        return [each for each in self._askers(changes[0]) if self._did(each, revision, changes)]
 
     def _askers(self, change: Change) -> list[Operation]:
         """All that may have asked for it, whatever they were answered."""
@@ -429,6 +439,11 @@ def may_delete(call: Any, key: bytes) -> bool:
         return False
     ways = (*call.success, *call.failure) if call.compare else call.success
     return any(may_delete(each, key) for each in ways)
+
+
+def _refused(operation: Operation) -> bool:
+    """For certain."""
+    return isinstance(operation.response, c.Refused) or not (operation.is_ok or operation.is_unknown)
 
 
 def _untold(operation: Operation) -> bool:

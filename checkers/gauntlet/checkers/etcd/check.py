@@ -61,7 +61,7 @@ def check_etcd(run: Run) -> CheckResult:
     tally.inference = inference = known.inference
     with gc_paused():
         answers = Answers(run.history, known.store, tally, known.shown)
-        answers.judge()
+        answers.judge(known.outvoted)
     if known.watched:
         run.notes[SEEN] = answers.unanswered
     for gap in inference.nobodys:

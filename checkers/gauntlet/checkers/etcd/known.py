@@ -24,7 +24,8 @@ NEVER: Final = 1 << 62
 
 class Known:
     """`store`: what all revisions did. `shown`: how far it had come, at any time. `disputed`: revisions of
-    which watchers were told different things. `watched`: did anybody watch all of it?"""
+    which watchers were told different things; `outvoted`: what the fewer were told of the first of them.
+    `watched`: did anybody watch all of it?"""
 
     def __init__(self, operations: Sequence[Operation], watchers: Sequence[Watcher] = ()) -> None:
         begun = _beginning(operations, watchers)
@@ -45,6 +46,7 @@ class Known:
         for revision, versions in others.items():
             told[revision] = max(versions, key=versions.count)
         self.disputed = sorted(others)
+        self.outvoted = [(at, each) for at in self.disputed[:1] for each in others[at] if each != told[at]]
         self.shown = Shown(operations, seen)
         answered: dict[int, Operation] = {}
         for operation in operations:
