@@ -11,17 +11,16 @@ from collections import defaultdict
 from collections.abc import Sequence
 from itertools import groupby
 from pathlib import Path
-from random import Random
 from typing import Any
 
 from gauntlet.harness.faults import Fault, known_faults
 from gauntlet.harness.faults.fault import LEADER
+from gauntlet.harness.faults.plan_file import FEW, usual_values
 from gauntlet.harness.targets import TargetOptions, cluster, create_target
 
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "faults.md"
 BEGIN, END = "<!-- Written by scripts/document_faults.py -->\n", "<!-- End of it -->\n"
 MEMBERS = ["m1", "m2", "m3", "m4", "m5"]
-DRAWS = 500
 TARGETS = {
     "reference": "reference",
     "etcd:VERSION": "etcd:3.7.4",
@@ -43,12 +42,8 @@ cluster.can_trace = cluster.can_set_clock = lambda: True  # the page is the same
 
 
 def parameters(fault: type[Fault]) -> str:
-    """What is drawn for five members, by drawing it."""
-    random = Random(fault.name())
-    drawn: dict[str, list[Any]] = defaultdict(list)
-    for _ in range(DRAWS):
-        for name, value in fault.draw(random, MEMBERS).items():
-            drawn[name].append(value)
+    """What is drawn for five members."""
+    drawn = usual_values(fault, MEMBERS)
     return "; ".join(f"`{name}` {_values(values)}" for name, values in drawn.items())
 
 
@@ -61,9 +56,9 @@ def _values(values: Sequence[Any]) -> str:
     if isinstance(values[0], str) and values[0] in MEMBERS:
         return "a member"
     different = sorted(set(values))
-    if len(different) > 8:
+    if len(different) > FEW:
         return f"{different[0]:g} to {different[-1]:g}"
-    return ", ".join(str(value).lower() for value in different)
+    return ", ".join(str(value).lower() if isinstance(value, bool) else str(value) for value in different)
 
 
 def tables() -> str:

@@ -259,6 +259,9 @@ def run(out: Path | None, seed: int | None, ui: bool, ui_listen: str | None, **v
     Exit codes: 0 valid, 1 invalid, 2 unknown (the run proves nothing), 3 the harness failed, was interrupted
     or was called wrongly.
     """
+    told = click.get_current_context().get_parameter_source
+    if told("phases") is told("faults") is ParameterSource.COMMANDLINE:
+        raise click.UsageError("--plan says what the faults are: leave --faults out")
     plan = Plan(seed=secrets.randbelow(2**31) if seed is None else seed, **values)
     from gauntlet.harness import cli_run
 
@@ -377,7 +380,8 @@ def hunt(**values: Any) -> int:
     The seed decides what no option does: workload, faults, size, and the members' own settings. Making
     findings small comes on top, and takes half as long again at most.
 
-    Exit codes: 0 nothing new, 1 a finding that is no known bug, 3 the harness failed or was interrupted.
+    Exit codes: 0 nothing new, 1 a finding that is no known bug, 2 most runs prove nothing, 3 the harness
+    failed or was interrupted.
     """
     from gauntlet.harness import cli_hunt
 

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.faults import Command, parse_faults
 from gauntlet.harness.hunt.directory import HUNT, HuntDirectory
 from gauntlet.harness.hunt.draw import drawn, settable
 from gauntlet.harness.hunt.findings import Findings
@@ -27,7 +28,7 @@ from gauntlet.harness.plan import Plan
 from gauntlet.harness.run import prepare
 from gauntlet.harness.rundir import RUNS
 
-FOUND = 1
+FOUND, UNDECIDED = 1, 2
 EVERY = 10.0  # seconds between two lines of progress
 SECONDS = 600.0  # of hunting, when nobody says how long
 AFTERWARDS = 0.5  # how much more, at most, making findings small may take
@@ -40,30 +41,50 @@ def hunt(
 ) -> int:
     """The exit code. asked: the target, the first seed, and values of a plan that no seed decides; None where
     nobody did."""
-    given = {name: value for name, value in asked.items() if value not in (None, (), False, "")}
+    given = {name: value for name, value in asked.items() if value or type(value) in (int, float)}
     if out is not None and (out / HUNT).exists():
         directory = _again(out, given)
         until = directory.asked["seconds"] if seconds is None else directory.spent + seconds
     else:
         until = seconds or SECONDS
-        directory = _begin(out or _new(), until, given, jobs)
+        directory = _begin(out or _new(), until, given, jobs, dask)
     try:
-        search, interrupted = asyncio.run(
-            _go(directory, until, fail_fast, _workers(jobs or directory.asked.get("jobs"), dask))
-        )
+        workers = _workers(directory.asked["given"], jobs or directory.asked.get("jobs"), dask)
+        search, interrupted = asyncio.run(_go(directory, until, fail_fast, workers))
     finally:
         directory.close()
-    page = directory.write_index(search.findings)
-    if search.findings.hopeless:
-        reason, _ = search.findings.failed.most_common(1)[0]
+    findings = search.findings
+    page = directory.write_index(findings)
+    if findings.failed and findings.failed.total() == findings.runs:
+        reason, _ = findings.failed.most_common(1)[0]
         raise HarnessError(f"no run could be carried out: {reason}")
     _show(search, directory, page)
+    goes_on = f"gauntlet hunt --out {near(directory.path)} goes on"
     if interrupted:
-        raise HarnessError(f"interrupted; gauntlet hunt --out {near(directory.path)} goes on")
-    return FOUND if search.findings.new(search.strict) else 0
+        raise HarnessError(f"interrupted; {goes_on}")
+    if _commanded(directory.asked["given"]) and (failed := directory.outcomes[-1].failed):
+        raise HarnessError(f"{failed}; when the cluster is whole, {goes_on}")
+    if findings.new(search.strict):
+        return FOUND
+    return UNDECIDED if findings.proves_little else 0
 
 
-def _workers(jobs: int | None, dask: str | None) -> Workers:
+def _commanded(given: Mapping[str, Any]) -> bool:
+    """Do commands of the user's break the cluster? Then all runs have the same one."""
+    return any(issubclass(kind, Command) for kind in parse_faults(given.get("faults", "none")))
+
+
+def _one_at_a_time(given: Mapping[str, Any], jobs: int | None, dask: str | None) -> bool:
+    if not _commanded(given):
+        return False
+    if dask is not None or (jobs or 1) > 1:
+        raise HarnessError("runs side by side would break one cluster together: leave --jobs and --dask out")
+    return True
+
+
+def _workers(given: Mapping[str, Any], jobs: int | None, dask: str | None) -> Workers:
+    if _one_at_a_time(given, jobs, dask):
+        return Workers(1)
     if dask is None:
         return Workers(jobs or PER_CORE * len(os.sched_getaffinity(0)))
     from gauntlet.harness.hunt.machines import Machines  # needs an extra
@@ -84,12 +105,15 @@ def _new() -> Path:
     return RUNS / f"hunt-{datetime.now(UTC):%Y%m%dT%H%M%SZ}"
 
 
-def _begin(path: Path, seconds: float, given: Mapping[str, Any], jobs: int | None) -> HuntDirectory:
+def _begin(
+    path: Path, seconds: float, given: Mapping[str, Any], jobs: int | None, dask: str | None
+) -> HuntDirectory:
     """Whatever is wrong with what was asked for shows here, before anything is written."""
     given = {"target": Plan().target, "first": secrets.randbelow(2**31), **given}
     settings = settable(given["target"], _say)
     asked = {"given": given, "seconds": seconds, "jobs": jobs, "settings": settings}
     prepare(next(_plans(asked)), path)
+    _one_at_a_time(given, jobs, dask)
     return HuntDirectory.create(path, asked)
 
 
@@ -109,14 +133,18 @@ async def _go(
     """Until the time is up, or somebody asks to stop: then the second is true."""
     loop, stop = asyncio.get_running_loop(), Stop()
     search = Search(workers, _say, directory, bool(directory.asked["given"].get("strict")))
-    findings = search.findings
+    findings, before = search.findings, search.findings.failed.total()
+
+    def broken() -> bool:
+        """What a failed command has left, the next one would add to."""
+        return findings.failed.total() > before and _commanded(directory.asked["given"])
 
     def more() -> bool:
-        enough = findings.hopeless or (fail_fast and findings.new(search.strict))
+        enough = findings.hopeless or broken() or (fail_fast and findings.new(search.strict))
         return directory.seconds < until and not enough
 
     def left() -> float:
-        return until * (1 + AFTERWARDS) - directory.seconds
+        return 0.0 if broken() else until * (1 + AFTERWARDS) - directory.seconds
 
     async def work() -> None:
         async with workers:

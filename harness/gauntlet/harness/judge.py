@@ -26,7 +26,6 @@ from gauntlet.harness.known import avoided, known_to
 from gauntlet.harness.member_logs import check_logs
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.rundir import INTERRUPTED, RunDirectory, RunDirectoryError
-from gauntlet.harness.target_spec import without_proxy
 from gauntlet.harness.undecided import why_undecided
 from gauntlet.harness.versions import gauntlet_version
 from gauntlet.workloads.known_bugs import recognise
@@ -95,7 +94,7 @@ def judge(directory: RunDirectory, tell: Tell = quietly, strict: bool | None = N
     left_out = (stored.get("schedule") or {}).get("refused") or {}
     faults = {**summarize_faults(directory.faults()), "left_out": left_out}
     logs = check_logs(directory.members, known)
-    if not without_proxy(plan.target).startswith("endpoints:"):  # whose logs nobody shows us
+    if not plan.foreign:  # whose logs nobody shows us
         found.append(logs)
     found += [
         check_faults(faults, members),
@@ -153,7 +152,7 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
         had = ("pause" if each.get("paused") else str(each.get("name")) for each in run.faults)
         run.known = recognise(possible, had)
     run.leader_changes = directory.leader_changes()
-    run.direct = not without_proxy(plan.target).startswith("endpoints:")
+    run.direct = not plan.foreign
     return run
 
 

@@ -27,6 +27,8 @@ _BAD: Final = re.compile(
     rf'|(?:^|": ?"){re.escape(_TRACEBACK)}'
 )
 _DISK_FAILED: Final = re.compile("no space left on device|input/output error", re.IGNORECASE)
+# Said by an etcd that is removed as it starts. Whether it had a reason to end, the check `members` asks.
+_ON_ITS_WAY_OUT: Final = '"msg":"listener failed","error":"server is stopping"'
 _LEADS: Final = re.compile(r"([0-9a-f]+) became leader at term (\d+)")
 _FRAME: Final = re.compile(
     r"^\s*(?:File \"[^\"]*/([^\"/]+\.py)\", line \d+, in (\S+)|([\w./\-]+\.\(?\*?[\w.()*]+)\()"
@@ -70,7 +72,7 @@ def findings(member: str, lines: Iterable[str]) -> Iterator[Finding]:
     """One for each bad line that begins a story of its own: a stack's other lines belong to it."""
     reading = _without_refusals(lines)
     for line in reading:
-        if not _BAD.search(line) or TURNED_AWAY.search(line) or PANIC in line:
+        if not _BAD.search(line) or TURNED_AWAY.search(line) or PANIC in line or _ON_ITS_WAY_OUT in line:
             continue
         said, frames = _of_a_logged_traceback(line) or _of_a_crash(line, reading)
         if _DISK_FAILED.search(line) or _DISK_FAILED.search(said):

@@ -83,7 +83,7 @@ class Plan:
         for flag in self.flags:
             if not self.for_member(flag)[1].startswith("-"):
                 raise PlanError(f"--flag takes a flag or MEMBER:FLAG, not {flag!r}")
-        ours = not without_proxy(self.target).startswith("endpoints:")
+        ours = not self.foreign
         if self.credentials and ours:
             raise PlanError("--credentials is for --target endpoints:..., whose members are not ours")
         if (self.tls or self.auth) and not ours:
@@ -102,6 +102,11 @@ class Plan:
             raise PlanError(
                 f"the key prefix must be a word that does not end in a slash, not {self.prefix!r}"
             )
+
+    @property
+    def foreign(self) -> bool:
+        """Is the cluster somebody else's?"""
+        return without_proxy(self.target).startswith("endpoints:")
 
     def to_json(self) -> dict[str, Any]:
         lists = {name: list(getattr(self, name)) for name in ("flags", "env", "checks", "avoid")}

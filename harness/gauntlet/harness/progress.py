@@ -19,7 +19,6 @@ from typing import Self
 from gauntlet.harness.layout import near
 from gauntlet.harness.observer import Observer, View
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.target_spec import without_proxy
 from rich.console import Console, Group
 from rich.live import Live
 from rich.progress_bar import ProgressBar
@@ -190,12 +189,10 @@ class LiveDisplay(Display):
 
 def title(plan: Plan) -> str:
     members = f"{plan.nodes} member{'s' if plan.nodes > 1 else ''}"
-    cluster = (
-        plan.target if without_proxy(plan.target).startswith("endpoints:") else f"{plan.target}, {members}"
-    )
+    cluster = plan.target if plan.foreign else f"{plan.target}, {members}"
     if plan.mutant:
         cluster += f", mutant {plan.mutant}"
-    return f"{plan.workload} on {cluster}; faults {plan.faults}; seed {plan.seed}"
+    return f"{plan.workload} on {cluster}; faults {plan.phases or plan.faults}; seed {plan.seed}"
 
 
 def counts(view: View) -> str:

@@ -36,7 +36,7 @@ from gauntlet.harness.plan import SIMULATED, NotPossible, Plan, PlanError
 from gauntlet.harness.play import Play
 from gauntlet.harness.report import write_report
 from gauntlet.harness.rundir import COMPLETE, FAILED, INTERRUPTED, RUNNING, RUNS, RunDirectory
-from gauntlet.harness.target_spec import takes_flags, without_proxy
+from gauntlet.harness.target_spec import takes_flags
 from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.data import remove_data
 from gauntlet.harness.versions import versions
@@ -132,7 +132,7 @@ def default_directory(plan: Plan, parent: Path = RUNS) -> Path:
 
 def on_keys_of_its_own(plan: Plan) -> Plan:
     """Somebody's cluster is not empty, and not for us alone: there every run has keys that nobody used."""
-    if without_proxy(plan.target).startswith("endpoints:") and plan.prefix == Plan().prefix:
+    if plan.foreign and plan.prefix == Plan().prefix:
         return dataclasses.replace(plan, prefix=f"{plan.prefix}/{secrets.token_hex(6)}")
     return plan
 

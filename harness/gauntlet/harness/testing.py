@@ -38,7 +38,6 @@ from gauntlet.harness.run import (
     target_options,
     tidy,
 )
-from gauntlet.harness.target_spec import without_proxy
 from gauntlet.harness.targets import Target, create_target
 from gauntlet.harness.targets.data import remove_data
 from gauntlet.workloads.registry import find
@@ -191,7 +190,7 @@ class SharedCluster:
         NotPossible, too, for workloads that would have somebody else's cluster for themselves."""
         plan = settings.changed({})
         alone = [kind.name() for kind in find(plan.workload) if not kind.mixes]
-        if alone and without_proxy(plan.target).startswith("endpoints:"):
+        if alone and plan.foreign:
             raise NotPossible(f"--workload {alone[0]} needs a cluster for itself, and this one is somebody's")
         if alone or plan.auth:
             self.close()

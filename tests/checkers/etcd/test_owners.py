@@ -57,3 +57,16 @@ def test_a_refused_write_is_named_though_few_have_watched_it_happen(outcome: str
     result = by_name("etcd")(run_of({**odd, "outcome": outcome}, put, *watchers))
     labels = [each["label"] for each in result.details.get("findings") or ()]
     assert labels == ["refused write was carried out"] * (outcome == "failed")
+
+
+def test_a_txn_that_reads_wrongly_and_deletes_nothing_takes_no_revision() -> None:
+    put = call("KV/Put", 0.1, {"key": "a", "value": "x"}, answer(2))
+    delete = call("KV/DeleteRange", 0.3, {"key": "a"}, answer(3, deleted=1))
+    txn = {"success": [{"request_delete_range": {"key": "a"}}, {"request_range": {"key": "b"}}]}
+    answers = [{"response_delete_range": answer(3)}, {"response_range": answer(3, count=7)}]
+    late = call("KV/Txn", 0.3, txn, answer(3, succeeded=True, responses=answers), took=0.2)
+    gone = answer(3, events=[{"type": "DELETE", "kv": {"key": "a", "mod_revision": 3}}])
+    written = answer(2, events=[{"kv": kv("a", "x", 2, 2, 1)}])
+    told = watcher(EVERYTHING, (0.0, answer(1, created=True)), (0.2, written), (0.6, gone))
+    result = by_name("etcd")(run_of(put, delete, late, told))
+    assert [each["label"] for each in result.details["findings"]] == ["range counted wrong"]

@@ -320,7 +320,7 @@ def test_a_slow_clock_that_is_put_right_takes_its_lag_from_what_it_has_renewed(
     rate: float, since: int, labels: dict[str, int]
 ) -> None:
     span = {"start_ns": since * SECOND, "end_ns": (since + 4) * SECOND}
-    clock = {"name": "clock", "params": {"rate": rate}, **span}
+    clock = {"name": "clock", "kind": "machine", "params": {"rate": rate}, **span}
     assert judged([grant(3.8), left(4.2, 3)], faults=[clock]).details["labels"] == labels
 
 
@@ -404,3 +404,10 @@ def test_the_lock_and_election_services_write_the_keys_that_they_are_named() -> 
 def test_a_slow_grant_may_come_after_a_whole_life_of_its_id() -> None:
     slow = grant(0, ttl=60) | {"return_ns": 5 * SECOND, "client": "slow"}
     assert not broken(judged([slow, grant(1, ttl=2)]))
+
+
+def test_a_member_that_recovers_has_woken_before_its_fault_ends() -> None:
+    recovery = {"kind": "recovery", "paused": ["m2"], "start_ns": SECOND, "end_ns": 9 * SECOND}
+    lines = operations(grant(0), keep(2), keep(4), revoke(5.2, error=GONE))
+    (label,) = judge_leases(lines, [recovery], [2 * SECOND]).details["labels"]
+    assert label == "lease ended early after a leader's pause"

@@ -18,6 +18,7 @@ from typing import Any, NamedTuple
 
 import pytest
 import support
+from gauntlet.api.errors import RpcError
 from gauntlet.harness.faults import FaultPlan, Phase, PlannedFault, known_faults
 from gauntlet.harness.targets import Target, TargetOptions, create_target, http
 from gauntlet.harness.targets.base import FEW_FILES, Member
@@ -64,9 +65,10 @@ REAL: dict[str, Case] = {
     "crash-in-recovery": ({"point": "applyBeforeOpenSnapshot"}, {"ended", "panicked", "received a snapshot"}),
 }
 RELEASES: dict[str, Case] = {
-    "restart": ({}, {"ended"}),
-    "upgrade": ({}, {"ended", "went to a newer release"}),
-    "downgrade": ({"members": MEMBERS}, {"ended", "went to an older release"}),
+    "kill": ({}, {"ended"}),
+    "restart": ({}, {"ended", "said goodbye"}),
+    "upgrade": ({}, {"ended", "said goodbye", "went to a newer release"}),
+    "downgrade": ({"members": MEMBERS}, {"ended", "said goodbye", "went to an older release"}),
 }
 OF_LINKS = [
     name
@@ -77,14 +79,16 @@ OF_LINKS = [
 
 def alone(name: str, told: Mapping[str, Any], seconds: float) -> FaultPlan:
     fault = known_faults()[name]
-    params = fault.draw(Random(name), MEMBERS) | told
+    params = fault.draw(Random(1), MEMBERS) | told  # neighbours draw the same
     return FaultPlan((Phase(0.5, (PlannedFault("f1", fault, 0.0, seconds, params),)),))
 
 
 def test_every_fault_that_three_members_can_have_is_looked_at() -> None:
     assert known_faults().keys() - {*OF_LINKS, *SIMULATED, *REAL, *RELEASES} == {"split", "bridge"}
-    for cases in (SIMULATED, REAL, RELEASES):
-        assert len({frozenset(signs) for _, signs in cases.values()}) == len(cases)
+    showing = defaultdict(set)
+    for name, (_, signs) in (*SIMULATED.items(), *REAL.items(), *RELEASES.items()):
+        showing[frozenset(signs)].add(name)
+    assert [names for names in showing.values() if len(names) > 1] == []
 
 
 # ---- links ----
@@ -128,7 +132,7 @@ def test_faults_of_links(lines: Any, carried_out: Any) -> None:
             for name in OF_LINKS:
                 seen: list[tuple[list[str], object]] = []
                 onlooker = asyncio.create_task(watch_links(target, seen))
-                await carried_out(alone(name, {}, 3.5), target, lines)
+                await carried_out(alone(name, {"every_seconds": 0.7}, 3.5), target, lines)
                 await ended(onlooker)
                 assert any(wrong for wrong, _ in seen), name
                 doing[str(seen)].append(name)
@@ -148,19 +152,26 @@ class Look(NamedTuple):
 
 
 async def signs_of(
-    fault: Coroutine[Any, Any, None], look: Callable[[], Coroutine[Any, Any, Look]]
+    fault: Coroutine[Any, Any, None], look: Callable[[], Coroutine[Any, Any, Look]], target: Target
 ) -> set[str]:
-    """All that is seen while the fault comes and goes. No state outlasts it."""
+    """All that is seen while the fault comes and goes. Afterwards a write to the member shows none of it."""
+
+    async def write() -> None:
+        async with target.connect(target.members["m3"].direct, support.DEADLINE) as client:
+            for _ in range(4):
+                with suppress(RpcError):  # the lead may change hands just now
+                    await client.put(b"key", b"healed", timeout=3.0)
+
     seen: set[str] = set()
     counts = dict((await look()).counts)
 
     async def once() -> set[str]:
         now = await look()
-        seen.update(sign for sign, count in now.counts.items() if count > counts.get(sign, count))
+        signs = {sign for sign, count in now.counts.items() if count > counts.get(sign, count)}
+        signs |= {sign for sign, holds in now.states.items() if holds}
         counts.update(now.counts)
-        states = {sign for sign, holds in now.states.items() if holds}
-        seen.update(states)
-        return states
+        seen.update(signs)
+        return signs
 
     running = asyncio.create_task(fault)
     try:
@@ -171,8 +182,10 @@ async def signs_of(
     finally:
         await ended(running)
     async with asyncio.timeout(support.DEADLINE):
-        while await once():  # noqa: ASYNC110 - one has to look
-            await asyncio.sleep(0.05)
+        await once()
+        await write()
+        while await once():
+            await write()
     return seen
 
 
@@ -220,7 +233,10 @@ def test_faults_of_a_simulated_member(
                 }
                 return Look(counts, states)
 
-            assert await signs_of(carried_out(alone(name, ONE | told, 1.5), target, lines), look) == signs
+            assert (
+                await signs_of(carried_out(alone(name, ONE | told, 1.5), target, lines), look, target)
+                == signs
+            )
 
     asyncio.run(main())
 
@@ -289,7 +305,10 @@ def test_faults_of_a_real_member(name: str, run: Run, lines: Any, carried_out: A
                 }
                 return Look(counts, states)
 
-            assert await signs_of(carried_out(alone(name, ONE | told, 4.0), target, lines), look) == signs
+            assert (
+                await signs_of(carried_out(alone(name, ONE | told, 4.0), target, lines), look, target)
+                == signs
+            )
 
     run(main())
 
@@ -315,13 +334,18 @@ def test_faults_that_change_the_release(run: Run, lines: Any, carried_out: Any, 
             member, pids = target.members["m3"], Distinct()
 
             async def look() -> Look:
-                counts = {"ended": pids.with_this(member.pid)}
+                assert member.log is not None
+                goodbyes = member.log.read_bytes().count(b"received signal; shutting down")
+                counts = {"ended": pids.with_this(member.pid), "said goodbye": goodbyes}
                 if version := await member.ask_version():
                     minor = int(version.split(".")[1])
                     counts |= {"went to a newer release": minor, "went to an older release": -minor}
                 return Look(counts, {})
 
             for name, (told, signs) in RELEASES.items():
-                assert await signs_of(carried_out(alone(name, ONE | told, 0.5), target, lines), look) == signs
+                assert (
+                    await signs_of(carried_out(alone(name, ONE | told, 0.5), target, lines), look, target)
+                    == signs
+                )
 
     run(main())

@@ -45,6 +45,12 @@ def test_the_plan_of_the_page(tmp_path: Path) -> None:
         ("[[phase]]\n[[phase.fault]]\nname = 'kill'\nmember = 'm1'", "did you mean members?"),
         ("[[phase]]\n[[phase.fault]]\nname = 'kill'\nmembers = ['m4']", "['m4'], not some of ['m1', 'm2',"),
         ("[[phase]]\n[[phase.fault]]\nname = 'kill'\nmembers = 'm1'", "members of kill is 'm1', not like ["),
+        ("[[phase]]", "there is no [[phase.fault]] in it"),
+        ("[[phase]]\n[[phase.fault]]\nname = 'cut'\nmembers = ['m1']", "members of cut is ['m1'], not like"),
+        ("[[phase]]\n[[phase.fault]]\nname = 'ring'\ncircle = ['m1', 'm2', 'm9']", "not some of"),
+        ("[[phase]]\n[[phase.fault]]\nname = 'client-mute'\nlost = 'request'", "one of answers, requests"),
+        ("[[phase]]\n[[phase.fault]]\nname = 'latency'\nlatency_ms = -5", "is -5, not a number above 0"),
+        ("[[phase]]\n[[phase.fault]]\nname = 'latency'\nlatency_ms = true", "is True, not like"),
     ],
 )
 def test_what_is_wrong_is_said_in_a_line(tmp_path: Path, text: str, words: str) -> None:

@@ -6,9 +6,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from gauntlet.harness.faults import FaultSpecError
+from gauntlet.harness.faults import Command, FaultContext, FaultSpecError
 from gauntlet.harness.faults.plan_file import read_plan
 from gauntlet.harness.targets import TargetError, TargetOptions, create_target
+from gauntlet.harness.targets.base import Member
 
 PLAN = "[[phase]]\nquiet = 0\n[[phase.fault]]\nname = 'mine'\nseconds = 0.1\n"
 
@@ -41,6 +42,7 @@ def test_a_member_that_stops_serving_proves_the_effect(commanded: Any) -> None:
     assert (record["name"], record["words"]) == ("mine", "mine on m1")
     assert record["evidence"]["took_effect"]
     assert record["served_ns"] >= record["end_ns"]
+    assert record["paused"] == ["m1"]
 
 
 @pytest.mark.parametrize(
@@ -58,6 +60,26 @@ def test_a_proof_has_to_fail_before(commanded: Any, tmp_path: Path, proves: str,
 def test_a_command_that_fails_is_undone_and_ends_the_schedule(commanded: Any, tmp_path: Path) -> None:
     with pytest.raises(TargetError, match="`do` of mine ended with 7 for m1: no such host"):
         commanded(do="echo no such host; exit 7", undo=f"touch {tmp_path}/undone")
+    assert (tmp_path / "undone").exists()
+
+
+def test_a_proof_that_cannot_run_is_an_error(commanded: Any) -> None:
+    with pytest.raises(TargetError, match="`proves` of mine ended with 127"):
+        commanded(do="true", undo="true", proves="no-such-command")
+
+
+def test_every_member_gets_its_undo_and_one_that_is_gone_does_not_stand_still(
+    run: Any, tmp_path: Path
+) -> None:
+    target = create_target("endpoints:127.0.0.1:1,127.0.0.1:2", TargetOptions(tmp_path))
+    target.members = {f"m{port}": Member(f"m{port}", "", f"127.0.0.1:{port}", None) for port in (1, 2)}
+    undo = f"test {{member}} = m2 && touch {tmp_path}/undone"
+    params = {"members": ["m1", "m2"], "do": "true", "undo": undo, "proves": ""}
+    fault = Command("f1", params, FaultContext(target))
+    run(fault.start())
+    assert fault.paused == []
+    with pytest.raises(TargetError, match="`undo` of command ended with 1 for m1"):
+        run(fault.heal())
     assert (tmp_path / "undone").exists()
 
 

@@ -1,12 +1,18 @@
-"""`gauntlet hunt` from the outside, on clusters in simulated time, one of them without a safeguard."""
+"""`gauntlet hunt` from the outside, on clusters in simulated time, one of them without a safeguard; and on
+somebody's cluster, with commands as faults."""
 
 from __future__ import annotations
 
+import asyncio
 import json
 import signal
 import subprocess
 import sys
 from pathlib import Path
+
+import pytest
+import support
+from gauntlet.harness.targets import TargetOptions, create_target
 
 MUTANT = Path(__file__).resolve().parents[2] / "mutants" / "simulated.py"
 BROKEN = [sys.executable, str(MUTANT), "write_lost"]  # whatever the seed, a run shows it
@@ -49,3 +55,52 @@ def test_ctrl_c_leaves_a_hunt_that_can_go_on(tmp_path: Path) -> None:
     assert hunt.returncode == 3
     assert said.splitlines()[-1].startswith("gauntlet: interrupted; gauntlet hunt --out")
     assert not list((out / "runs").glob("*"))
+
+
+MINE = """from gauntlet.harness.faults import Command
+
+class Slow(Command):
+    do, undo, seconds = "touch done; sleep 50", "touch undone", (0.1, 0.2)
+
+class Bad(Slow):
+    do = "echo done >> done; exit 255"
+"""
+
+
+@pytest.mark.chaos
+@pytest.mark.parametrize(("fault", "words"), [("Slow", "interrupted"), ("Bad", "`do` of bad ended with 255")])
+def test_a_hunt_that_ends_early_undoes_its_commands(tmp_path: Path, fault: str, words: str) -> None:
+    """By Ctrl-C, or because one of them failed."""
+    (tmp_path / "mine.py").write_text(MINE)
+
+    async def main() -> None:
+        async with create_target("reference", TargetOptions(tmp_path / "own", nodes=1, proxied=False)) as own:
+            options = ["--target", f"endpoints:{own.members['m1'].direct}", "--faults", f"mine:{fault}"]
+            load = ["--workload", "kv", "--rate", "20", "--duration", "5", "--first", "0"]
+            hunt = await asyncio.create_subprocess_exec(
+                *SOUND, "hunt", *options, *load, cwd=tmp_path, stderr=subprocess.PIPE
+            )
+            await support.until((tmp_path / "done").exists, "the command")
+            if fault == "Slow":
+                hunt.send_signal(signal.SIGINT)
+            said = (await hunt.communicate())[1].decode()
+            assert hunt.returncode == 3
+            assert "seeds from 0 on" in said
+            assert words in said.splitlines()[-1]
+
+    asyncio.run(main())
+    assert (tmp_path / "undone").exists()
+    assert len((tmp_path / "done").read_text().splitlines()) <= 1
+
+
+@pytest.mark.parametrize(
+    ("options", "words"),
+    [
+        (("--faults", "gauntlet.harness.faults:Command", "--jobs", "2"), "leave --jobs and --dask out"),
+        (("--out", "/proc/none"), "cannot make /proc/none"),
+    ],
+)
+def test_what_a_hunt_cannot_do_is_refused(options: tuple[str, ...], words: str) -> None:
+    done = run(*SOUND, "hunt", "--target", "endpoints:127.0.0.1:1", *options)
+    assert done.returncode == 3
+    assert words in done.stderr

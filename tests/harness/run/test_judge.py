@@ -315,6 +315,12 @@ def test_who_joins_too_early_is_no_finding() -> None:
     assert len(list(findings("m4", [fatal % "no such host"]))) == 1
 
 
+def test_who_is_removed_as_it_starts_is_no_finding() -> None:
+    fatal = '{"level":"fatal","msg":"listener failed","error":"%s"}\n'
+    assert not list(findings("m4", [fatal % "server is stopping"]))
+    assert list(findings("m4", [fatal % "too many open files"]))
+
+
 def test_faults_without_effect_and_refused_ones_are_listed() -> None:
     records = [
         {"id": "f1", "name": "cut", "evidence": {"took_effect": True}},

@@ -403,7 +403,7 @@ KNOWN_BUGS: Final = (
         NEWEST,
         lambda finding, operations: (
             finding.label in ("txn changed a key twice", "key changed twice in a revision")
-            or _log(r"txn\.(put|txn|Txn|executeTxn)\b|applyTxn")(finding, operations)
+            or _log(r"txn\.(put|txn|Txn|executeTxn)\b|applyTxn|during txn with writes")(finding, operations)
         ),
         _changes_a_key_twice,
     ),

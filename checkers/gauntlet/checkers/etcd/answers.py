@@ -151,7 +151,8 @@ class Answers:
     def _idle(self, call: c.Request, answer: Any) -> bool:
         """Is it the answer of a txn that found nothing to change, right after another had done the same?"""
         view = View(self.store, answer.revision)
-        return check(view, call, answer) is None and not view.changes
+        right = check(view, call, answer) is None
+        return (right or not c.effective(answer)) and not view.changes  # its reads may be wrong even so
 
     def _not_there(self, operation: Operation, view: View, there: Sequence[Change]) -> None:
         due, got = changes_words(view.changes), changes_words(there)

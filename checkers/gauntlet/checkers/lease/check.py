@@ -69,9 +69,10 @@ def timelines(
     bounds: Bounds,
 ) -> tuple[Evidence, dict[int, Timeline]]:
     """What is known of each lease, by id."""
-    leaps = tuple(_leap(each) for each in faults if each.get("name") == "clock")
-    pauses = ((each["start_ns"], each["end_ns"]) for each in faults if each.get("paused"))
-    woken = tuple(end for start, end in pauses if any(start < at < end for at in leader_changes or ()))
+    leaps = tuple(
+        _leap(each) for each in faults if (each.get("kind"), each.get("name")) == ("machine", "clock")
+    )
+    woken = tuple(span for each in faults if (span := _woken(each, leader_changes or ())))
     bounds = replace(bounds, leaps=leaps, woken=woken)
     changes = [{"start_ns": at - bounds.noticed, "end_ns": at} for at in leader_changes or ()]
     windows = Windows([*faults, *changes])
@@ -89,6 +90,15 @@ def timelines(
         number: Timeline(lease, windows, bounds, known, members) for number, lease in evidence.leases.items()
     }
     return evidence, lines
+
+
+def _woken(fault: Mapping[str, Any], leader_changes: Sequence[int]) -> tuple[int, int] | None:
+    """A recovery goes on until its member has caught up, so that one woke at some time before the end."""
+    start, end = fault["start_ns"], fault["end_ns"]
+    deposed = [at for at in leader_changes if start < at < end]
+    if not (fault.get("paused") and deposed):
+        return None
+    return deposed[0] if fault.get("kind") == "recovery" else end, end
 
 
 def _may_unseat(fault: Mapping[str, Any]) -> bool:

@@ -34,7 +34,7 @@ class Bounds:
     noticed: how long a new leader may have led before that was written down.
     drift: by how much the clocks of client and member may run apart, as a share of the time.
     leaps: from when to when a member's clock ran slow, and by how much it jumped ahead as it was put right.
-    woken: when a member went on that had stood still while another became the leader.
+    woken: from when to when a member may have gone on that stood still while another became the leader.
     least_ttl: in seconds, the most to which servers raise a shorter TTL: one and a half election time-outs.
     """
 
@@ -45,7 +45,7 @@ class Bounds:
     least_ttl: int = 5
     drift: float = 0.01
     leaps: tuple[tuple[int, int, int], ...] = ()
-    woken: tuple[int, ...] = ()
+    woken: tuple[tuple[int, int], ...] = ()
 
 
 @dataclass(slots=True)

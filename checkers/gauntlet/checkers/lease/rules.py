@@ -152,7 +152,8 @@ class Timeline:
 
     def too_soon(self, label: str, call: int, back: int) -> str:
         """The label of a lease that was gone by then; another where a deposed leader had just woken up."""
-        woke = any(at - SECOND < back and call < at + self.bounds.settle for at in self.bounds.woken)
+        settle = self.bounds.settle
+        woke = any(first - SECOND < back and call < last + settle for first, last in self.bounds.woken)
         return f"{label} after a leader's pause" if woke else label
 
     def too_long(self, label: str, until: int) -> str:

@@ -24,6 +24,7 @@ from gauntlet.harness.tools.spawn import spawn, tail
 
 SECONDS: Final = 60.0  # for one command
 ASKED_SECONDS: Final = 1.0  # for a member to show that it serves
+NOT_RUN: Final = (126, 127)  # how sh ends when it cannot run what it was told to
 LOG: Final = "commands.log"  # among those of the members
 _FIELD: Final = re.compile(r"\{(member|host|port)\}")
 
@@ -67,7 +68,6 @@ class Command(Fault):
         if not (self.params["do"] and self.params["undo"]):
             raise Refused(f"{self.name()} needs the commands `do` and `undo`")
         self._unharmed = [name for name in self.members if not await self._harmed(name)]
-        self.paused = list(self.members)  # for all we know
         for name in self.members:
             self._done.append(name)
             await self._must("do", name)
@@ -75,6 +75,9 @@ class Command(Fault):
 
     async def took_effect(self) -> bool:
         """It is looked for at the start and at the end: a member may have come back by itself."""
+        for name in self.members:
+            if name not in self.paused and await self._silent(name):
+                self.paused.append(name)
         for name in self._unharmed:
             if not self._felt and await self._harmed(name):
                 how = (
@@ -87,34 +90,56 @@ class Command(Fault):
         return self._felt
 
     async def heal(self) -> None:
-        while self._done:
-            await self._must("undo", self._done[0])
-            del self._done[0]
+        """Every member gets its `undo`, whatever became of the others'."""
+        failures = []
+        for name in list(self._done):
+            try:
+                await self._must("undo", name)
+                self._done.remove(name)
+            except TargetError as error:
+                self.target.options.say(str(error))  # a run that is interrupted has no verdict to say it in
+                failures.append(str(error))
+        if failures:
+            raise TargetError("; ".join(failures))
 
     def words(self) -> str:
         return f"{self.name()} on {self.who}"
 
+    async def _silent(self, name: str) -> bool:
+        """May it stand still? Not if it answers, or its machine says that it is gone."""
+        try:
+            async with asyncio.timeout(ASKED_SECONDS):
+                await self.target.members[name].ask_version()
+        except TimeoutError:
+            return True
+        return False
+
     async def _harmed(self, name: str) -> bool:
-        if self.params["proves"]:
-            return not await self._failure("proves", name)
-        return not await self.target.members[name].is_healthy(ASKED_SECONDS)
+        if not self.params["proves"]:
+            return not await self.target.members[name].is_healthy(ASKED_SECONDS)
+        code, failure = await self._run("proves", name)
+        if code in NOT_RUN:
+            raise TargetError(failure)
+        return code == 0
 
     async def _must(self, which: str, name: str) -> None:
-        if failure := await self._failure(which, name):
-            raise TargetError(f"`{which}` of {self.name()} {failure}")
+        code, failure = await self._run(which, name)
+        if code != 0:
+            raise TargetError(failure)
 
-    async def _failure(self, which: str, name: str) -> str:
-        """Runs a command for a member. What went wrong, with the last line that it printed; else empty."""
+    async def _run(self, which: str, name: str) -> tuple[int | None, str]:
+        """A command for a member: its exit code, None if it took too long; and the same in words, with the
+        last line that it printed."""
         host, _, port = self.target.members[name].direct.rpartition(":")
         values = {"member": name, "host": host.strip("[]"), "port": port}
         line = _FIELD.sub(lambda field: shlex.quote(values[field[1]]), str(self.params[which]))
         log = self.target.options.directory / LOG
         before = log.stat().st_size if log.exists() else 0
-        child = spawn(["/bin/sh", "-c", line], log)
+        child, what = spawn(["/bin/sh", "-c", line], log), f"`{which}` of {self.name()}"
         try:
             code = await child.wait(SECONDS)
         except TimeoutError:
-            return f"had not ended for {name} after {SECONDS:.0f} s"
+            return None, f"{what} had not ended for {name} after {SECONDS:.0f} s"
         finally:
             await asyncio.shield(child.stop(grace=0.0))
-        return ": ".join((f"ended with {code} for {name}", *tail(log, 1, start=before))) if code else ""
+        return code, ": ".join((f"{what} ended with {code} for {name}", *tail(log, 1, start=before)))

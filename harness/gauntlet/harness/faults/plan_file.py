@@ -18,7 +18,9 @@ undo = "ssh {host} systemctl start etcd"
 
 from __future__ import annotations
 
+import math
 import tomllib
+from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from random import Random
@@ -31,6 +33,8 @@ from gauntlet.harness.faults.plan import FaultPlan, Phase, PlannedFault
 from gauntlet.harness.faults.registry import FaultSpecError, parse_faults
 
 QUIET = 1.0  # seconds
+DRAWS = 500
+FEW = 8  # different words: more are no choice among some, but any text
 _WHEN = ("name", "seconds", "start")
 
 
@@ -54,6 +58,8 @@ def read_plan(path: Path, members: Sequence[str], seed: str, capabilities: Itera
                 count += 1
                 faults.append(_fault(f"f{count}", table, members, allowed, random))
             planned.append(Phase(_seconds(phase, "quiet", QUIET), tuple(faults)))
+        if not count:
+            raise FaultSpecError("there is no [[phase.fault]] in it")
     except FaultSpecError as error:
         raise FaultSpecError(f"{path}: {error}") from error
     return FaultPlan((*planned, Phase(QUIET)))
@@ -76,24 +82,59 @@ def _fault(
         raise FaultSpecError(refusal)
     drawn = kind.draw(random, members)
     given = {name: value for name, value in table.items() if name not in _WHEN}
+    usual = usual_values(kind, members)
     for name, value in given.items():
-        _check(kind, name, value, drawn, members)
+        if name not in usual:
+            raise FaultSpecError(unknown(f"value of {kind.name()}", name, [*_WHEN, *usual]))
+        if wanted := _wanted(kind, value, usual[name], members):
+            raise FaultSpecError(f"{name} of {kind.name()} is {value!r}, not {wanted}")
     start = _seconds(table, "start", 0.0)
     return PlannedFault(id, kind, start, start + _seconds(table, "seconds", kind.seconds[0]), drawn | given)
 
 
-def _check(
-    kind: type[Fault], name: str, value: Any, drawn: Mapping[str, Any], members: Sequence[str]
-) -> None:
-    if name not in drawn:
-        raise FaultSpecError(unknown(f"value of {kind.name()}", name, [*_WHEN, *drawn]))
-    alike = isinstance(value, int | float) and isinstance(drawn[name], int | float)
-    if not alike and type(value) is not type(drawn[name]):
-        raise FaultSpecError(f"{name} of {kind.name()} is {value!r}, not like {drawn[name]!r}")
-    if name == "members":
-        strangers = [each for each in value if each not in (*members, LEADER)]
-        if strangers or not value or len({*value}) < len(value):
-            raise FaultSpecError(f"members of {kind.name()} are {value}, not some of {[*members, LEADER]}")
+def usual_values(kind: type[Fault], members: Sequence[str]) -> dict[str, list[Any]]:
+    """What seeds draw for each parameter, found by drawing it."""
+    random, usual = Random(kind.name()), defaultdict(list)
+    for _ in range(DRAWS):
+        for name, value in kind.draw(random, members).items():
+            usual[name].append(value)
+    return dict(usual)
+
+
+def _wanted(kind: type[Fault], value: Any, usual: Sequence[Any], members: Sequence[str]) -> str:
+    """What it should be; empty if it is. Numbers may be larger or smaller than any that are drawn."""
+    example = usual[0]
+    if type(value) is not type(example) and (type(value), type(example)) != (int, float):
+        return f"like {example!r}"
+    if isinstance(value, list):
+        return _of_members(kind, value, usual, members)
+    if isinstance(value, str):  # one word that is always drawn stands in for any
+        words = sorted(set(usual))
+        return f"one of {', '.join(words)}" if 1 < len(words) <= FEW and value not in words else ""
+    if isinstance(value, int | float) and not (math.isfinite(value) and (value > 0 or value >= min(usual))):
+        return "a number above 0" if min(usual) > 0 else f"a number from {min(usual):g} on"
+    return ""
+
+
+def _of_members(kind: type[Fault], value: list[Any], usual: Sequence[Any], members: Sequence[str]) -> str:
+    """The same for a list, or a list of lists."""
+    seen = [name for each in usual for name in _flat(each)]
+    if not all(name in (*members, LEADER) for name in seen):
+        return ""
+    names, possible = _flat(value), [*members, *[LEADER] * (LEADER in seen or isinstance(usual[0][0], str))]
+    if not names or any(name not in possible or names.count(name) > 1 for name in names):
+        return f"some of {possible}"
+    shapes = {_shape(each) for each in usual}
+    any_number = len(shapes) > 1 or issubclass(kind, Command)
+    return "" if any_number or _shape(value) in shapes else f"like {usual[0]!r}"
+
+
+def _flat(names: list[Any]) -> list[Any]:
+    return [name for each in names for name in (each if isinstance(each, list) else [each])]
+
+
+def _shape(names: list[Any]) -> tuple[bool, ...]:
+    return tuple(isinstance(each, list) and bool(each) for each in names)
 
 
 def _tables(table: Mapping[str, Any], name: str, known: Sequence[str]) -> list[Mapping[str, Any]]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import signal
 import sys
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, replace
@@ -16,12 +17,13 @@ from typing import Any, Self
 
 from gauntlet.harness.cli_errors import in_a_line
 from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.faults import Command
 from gauntlet.harness.hunt.symptoms import START, Symptom, alike, evidence, symptoms
 from gauntlet.harness.judge import judge
-from gauntlet.harness.observer import Observer
+from gauntlet.harness.observer import Observer, Stop
 from gauntlet.harness.plan import SIMULATED, Plan
 from gauntlet.harness.run import RunResult, record
-from gauntlet.harness.rundir import read_lines
+from gauntlet.harness.rundir import RunDirectory, read_lines
 from gauntlet.harness.runs import RunSummary, summary
 from gauntlet.harness.targets.base import TargetError, TargetSpecError
 from gauntlet.harness.tools.launcher import end_with
@@ -80,12 +82,31 @@ class Outcome:
         )
 
 
+class _Aloud(Observer):
+    def say(self, message: str) -> None:
+        print(message, file=sys.stderr, flush=True)
+
+
+async def _on_a_foreign_cluster(plan: Plan, path: Path, observer: Observer | None) -> RunDirectory:
+    """It outlives the run, so SIGTERM ends this in good order. HarnessError when a command of the user's
+    failed: that is nothing to hold against the cluster."""
+    stop = Stop()
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.ask)
+    directory = await record(plan, path, observer or _Aloud(), stop)
+    if stop.asked:
+        raise HarnessError("the run was told to end")
+    for fault in directory.faults():
+        if fault["kind"] == Command.kind and "error" in fault["evidence"]:
+            raise HarnessError(fault["evidence"]["error"])
+    return directory
+
+
 def attempt(plan: Plan, path: Path, observer: Observer | None = None) -> Outcome:
     """Runs the plan, and judges it with every known bug called by its name, whether it counts or not. A
     simulated cluster that does not come up is a finding; of a real one it is more likely the machine."""
     simulated = plan.target == SIMULATED.target
     try:
-        directory = asyncio.run(record(plan, path, observer))
+        directory = asyncio.run((_on_a_foreign_cluster if plan.foreign else record)(plan, path, observer))
     except HarnessError as error:
         if simulated and isinstance(error, TargetError) and not isinstance(error, TargetSpecError):
             return Outcome(plan, symptoms=(Symptom(START, alike(str(error))),), reasons=(f"start: {error}",))

@@ -47,6 +47,8 @@ class HuntDirectory:
             self.asked: Mapping[str, Any] = json.loads((self.path / HUNT).read_text(encoding="utf-8"))
         except (OSError, ValueError) as error:
             raise HarnessError(f"{path} holds no hunt that can go on: {error}") from error
+        if not (isinstance(self.asked, dict) and self.asked.keys() >= {"given", "seconds", "settings"}):
+            raise HarnessError(f"{path} holds no hunt that can go on: {HUNT} does not say what was asked")
         self.outcomes: list[Outcome] = []
         self.spent = 0.0
         self._runs = self.path / "runs"
@@ -60,7 +62,10 @@ class HuntDirectory:
         """HarnessError where there is something already."""
         if path.exists() and (not path.is_dir() or any(path.iterdir())):
             raise HarnessError(f"{path} exists and is not empty")
-        path.mkdir(parents=True, exist_ok=True)
+        try:
+            path.mkdir(parents=True, exist_ok=True)
+        except OSError as error:
+            raise HarnessError(f"cannot make {path}: {error.strerror}") from error
         write_lines(path / HUNT, (json.dumps(asked, indent=2), "\n"))
         return cls(path)
 

@@ -133,7 +133,8 @@ def _cluster(random: Random, target: str, given: Mapping[str, Any], faults: str)
 
     def of(nodes: int) -> tuple[int, Target]:
         options = TargetOptions(Path(), nodes=nodes, failpoints=given.get("failpoints", False))
-        return nodes, create_target(target, options)
+        there = create_target(target, options)
+        return len(there.member_names), there
 
     sizes = random.sample(SIZES, len(SIZES))
     if "nodes" in given:

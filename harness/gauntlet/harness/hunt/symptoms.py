@@ -83,10 +83,11 @@ def evidence(results: Mapping[str, Any]) -> Iterator[tuple[Symptom, dict[str, An
         details = check["details"]
         for bug, met in (details.get("known_bugs") or {}).items():
             yield Symptom(KNOWN, bug), {**met["first"], "check": name}
+        again = {"label": NOT_AGAIN, "check": name}
         if name == "members" and details.get("unhealthy"):
-            yield Symptom(name, NOT_AGAIN), {"text": details["unhealthy"]["error"], "check": name}
+            yield Symptom(name, NOT_AGAIN), {**again, "text": details["unhealthy"]["error"]}
         if name == "faults" and details.get("broke_off"):
-            yield Symptom("members", NOT_AGAIN), {"text": details["broke_off"], "check": name}
+            yield Symptom("members", NOT_AGAIN), {**again, "text": details["broke_off"]}
         if check["verdict"] != Verdict.INVALID.value:
             continue
         if name == "members" and (logged.get("findings") or logged.get("known_bugs")):

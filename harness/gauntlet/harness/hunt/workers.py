@@ -28,7 +28,7 @@ from gauntlet.harness.hunt.findings import Finding
 from gauntlet.harness.hunt.report import write_report
 from gauntlet.harness.hunt.script import MEMBERS, write_script
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.tasks import readable
+from gauntlet.harness.tasks import readable, shielded
 from gauntlet.harness.tools.launcher import end_with
 
 LONGEST: Final = 300.0  # seconds that a run may take beside its load
@@ -59,7 +59,7 @@ class Workers:
 
     async def run(self, plan: Plan, path: Path | None = None) -> Outcome:
         """Waits for its turn. The run stays in `path`, without a report, if it shows something. One that is
-        cancelled ends at once and leaves nothing."""
+        cancelled leaves nothing, and ends at once unless it has to heal somebody's cluster."""
         place = path or Path(self._scratch.name, str(next(self._numbers)))
         outcome = Outcome(plan)
         try:
@@ -75,7 +75,9 @@ class Workers:
 
     async def attempt(self, plan: Plan, place: Path) -> Outcome:
         """The run stays in the place."""
-        outcome: Outcome = await self._do(plan.duration + LONGEST, outcome_of, plan, place)
+        outcome: Outcome = await self._do(
+            plan.duration + LONGEST, outcome_of, plan, place, heals=plan.foreign
+        )
         return outcome
 
     async def write_report(self, finding: Finding, folder: Path) -> None:
@@ -99,8 +101,11 @@ class Workers:
                 shutil.rmtree(folder / MEMBERS, ignore_errors=True)
                 return 0
 
-    async def _do(self, seconds: float, function: Callable[..., object], *arguments: object) -> Any:
-        """What the function gives in a process of its own."""
+    async def _do(
+        self, seconds: float, function: Callable[..., object], *arguments: object, heals: bool = False
+    ) -> Any:
+        """What the function gives in a process of its own. One that `heals` is asked to end before it is
+        killed."""
         ours, theirs = self._context.Pipe(duplex=False)
         process = self._context.Process(target=_live, args=(theirs, function, arguments), daemon=True)
         process.start()
@@ -115,9 +120,20 @@ class Workers:
         except TimeoutError as error:
             raise _Ended(f"a run had not ended after {seconds:.0f} s") from error
         finally:
-            ours.close()
-            process.kill()
-            process.join()
+            try:
+                if heals and not ours.poll():
+                    process.terminate()
+                    await shielded(_last_word(ours))
+            finally:
+                ours.close()
+                process.kill()
+                process.join()
+
+
+async def _last_word(pipe: Connection) -> None:
+    with suppress(TimeoutError):
+        async with asyncio.timeout(LONGEST):
+            await readable(pipe)
 
 
 class _Ended(Exception):
