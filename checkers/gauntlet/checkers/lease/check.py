@@ -94,9 +94,10 @@ def timelines(
 
 def _woken(fault: Mapping[str, Any], leader_changes: Sequence[int]) -> tuple[int, int] | None:
     """A recovery goes on until its member has caught up, so that one woke at some time before the end."""
+    if not fault.get("paused"):
+        return None
     start, end = fault["start_ns"], fault["end_ns"]
-    deposed = [at for at in leader_changes if start < at < end]
-    if not (fault.get("paused") and deposed):
+    if not (deposed := [at for at in leader_changes if start < at < end]):
         return None
     return deposed[0] if fault.get("kind") == "recovery" else end, end
 
