@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from gauntlet.api.errors import Code, RpcError
+from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.aftermath import HASH_SECONDS, READ_ATTEMPTS, compare_hashes, final_reads
 from gauntlet.harness.client import EtcdClient
@@ -35,6 +35,7 @@ from gauntlet.harness.rundir import LineWriter, RunDirectory
 from gauntlet.harness.store_watch import StoreWatch
 from gauntlet.harness.targets import PROCESS, MemberDied, Target, TargetError
 from gauntlet.harness.targets.base import NotServing
+from gauntlet.harness.targets.foreign import not_offered
 from gauntlet.harness.tasks import ended
 from gauntlet.workloads.client import ALL, OLD_TOKEN, Client
 from gauntlet.workloads.known_bugs import meets
@@ -418,7 +419,7 @@ class _Clients:
             await call("Auth/UserGrantRole", pb.AuthUserGrantRoleRequest(user=ROOT, role=ROOT))
             await call("Auth/AuthEnable", pb.AuthEnableRequest())
         except RpcError as error:
-            if error.code is Code.UNIMPLEMENTED:
+            if not_offered(error):
                 raise NotPossible(f"this store does not offer authentication: {error.message}") from error
             raise TargetError(f"authentication could not be turned on: {error}") from error
         self._user = ROOT, ROOT
