@@ -128,3 +128,12 @@ def find_etcd() -> Path | None:
     if on_path is not None and (etcd_version(Path(on_path)) or "").startswith(f"{RELEASE}."):
         return Path(on_path)
     return None
+
+
+def releases() -> dict[str, str]:
+    """The cached etcd of each release, by names like `3.6`. Skips the test unless 3.6 and 3.7 are there: they
+    are built by Go, for minutes."""
+    found = {each[:3]: each for each in versions("etcd")}
+    if not found.keys() >= {"3.6", "3.7"}:
+        pytest.skip("there is no etcd of 3.6 and of 3.7 in the cache")
+    return found

@@ -26,7 +26,6 @@ from gauntlet.harness.targets.disk import can_trace
 from gauntlet.harness.targets.links import PEER
 from gauntlet.harness.targets.unsynced import File
 from gauntlet.harness.tasks import ended
-from gauntlet.harness.tools import cache
 from gauntlet.simulation.options import Options
 from gauntlet.simulation.target import SimulatedMember, SimulatedTarget
 
@@ -323,9 +322,7 @@ async def sleeps(member: Member) -> bool:
 @pytest.mark.upstream
 @pytest.mark.slow
 def test_faults_that_change_the_release(run: Run, lines: Any, carried_out: Any, tmp_path: Path) -> None:
-    versions = {each[:3]: each for each in cache.versions("etcd")}
-    if not versions.keys() >= {"3.6", "3.7"}:
-        pytest.skip("there is no etcd of 3.6 and of 3.7 in the cache")
+    versions = support.releases()
     old, new = versions["3.6"], versions["3.7"]
     options = TargetOptions(tmp_path, toxiproxy="embedded")
 

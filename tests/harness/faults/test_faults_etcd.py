@@ -14,7 +14,6 @@ from gauntlet.api.errors import RpcError
 from gauntlet.harness.faults import FaultPlan, Phase, PlannedFault, known_faults
 from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.harness.targets.disk import can_trace
-from gauntlet.harness.tools import cache
 from gauntlet.harness.tools.find import find_toxiproxy
 
 pytestmark = [pytest.mark.upstream, pytest.mark.slow]
@@ -91,9 +90,7 @@ def test_a_cluster_goes_to_the_next_release_and_back(
     old: str, new: str, run: Run, lines: Any, carried_out: Any, tmp_path: Path
 ) -> None:
     """All of its members, so that it has to agree to go back."""
-    versions = {each[:3]: each for each in cache.versions("etcd")}
-    if not versions.keys() >= {"3.6", "3.7"}:
-        pytest.skip("there is no etcd of 3.6 and of 3.7 in the cache")
+    versions = support.releases()
     old, new = versions[old], versions.get(new, new)
     options = TargetOptions(directory=tmp_path, toxiproxy="embedded")
     target = create_target(f"etcd:{old},{old},{old},{new}", options)
