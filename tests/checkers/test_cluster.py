@@ -304,3 +304,33 @@ def test_a_promotion_that_was_refused_makes_no_voter_of_one_that_never_started()
     refused = {**call("Cluster/MemberPromote", 1, {"ID": 2}, outcome="unknown"), "error": error}
     result = check_cluster(run_of(ADDED, refused, members("MemberList", 2, ONE, VOTER)))
     assert [*result.details["labels"]] == ["learner became a voter by itself"]
+
+
+def rivals(*times: float, terms: dict[str, int]) -> list[Line]:
+    return [{"at_ns": int(at * SECOND), "terms": terms} for at in times]
+
+
+OFTEN = [step / 5 for step in range(30)]  # for six seconds
+TWO = {"m3": 3, "m1": 2}
+
+
+@pytest.mark.parametrize(
+    ("seen", "election_ms", "state"),
+    [
+        (rivals(*OFTEN, terms=TWO), 1000, "invalid"),
+        (rivals(*OFTEN[:15], terms=TWO) + rivals(*OFTEN[15:], terms={"m1": 2, "m2": 4}), 1000, "invalid"),
+        (rivals(*OFTEN, terms=TWO), 2000, "valid"),
+        (rivals(0, 0.2, 60, 60.2, terms=TWO), 1000, "valid"),
+        (rivals(*OFTEN[:15], terms=TWO) + rivals(*OFTEN[15:], terms={"m1": 4, "m2": 5}), 1000, "valid"),
+        (rivals(*OFTEN, terms=TWO), None, "not exercised"),
+        ([], 1000, "not exercised"),
+    ],
+    ids=["stays", "outlives two", "slow timers", "stood still", "led twice", "timers unknown", "no rival"],
+)
+def test_a_leader_that_was_replaced_has_to_step_down(
+    seen: list[Line], election_ms: int | None, state: str
+) -> None:
+    found = check_cluster(Run(rivals=seen, election_ms=election_ms))
+    assert found.details["guarantees"]["leaders"]["state"] == state
+    for finding in found.details["findings"]:
+        assert "m1 said 30 times that it leads, in term 2" in finding["text"]

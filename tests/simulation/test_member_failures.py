@@ -175,7 +175,7 @@ def test_a_kill_can_fall_between_a_write_and_its_answer() -> None:
 
 
 def test_a_leader_whose_disk_stalls_is_replaced() -> None:
-    """etcd's stays, and every write times out (its issue 13527)."""
+    """And it knows: etcd's goes on saying that it leads (its issue 13527)."""
 
     async def main() -> None:
         async with SimulatedTarget(
@@ -191,5 +191,11 @@ def test_a_leader_whose_disk_stalls_is_replaced() -> None:
                 with suppress(RpcError):
                     await client.put(b"key", b"stalls it", timeout=5)
                 await client.put(b"key", b"value", timeout=5)
+                successor = (await client.status()).leader
+            await asyncio.sleep(1)
+            async with EtcdClient(target.members[leads[True]].direct, dial=target.dial) as client:
+                told = await client.status()
+            assert told.leader in (0, successor)
+            assert told.leader != told.header.member_id
 
     asyncio.run(main())

@@ -153,3 +153,9 @@ def test_a_bug_that_needs_a_fault_excuses_no_run_without_it() -> None:
     early, bugs = Finding("lives", "lease ended early", ""), affecting(["3.5.0"])
     assert recognise(bugs, ["kill", "stalled-disk"])(early, []) == "etcd#15247"
     assert recognise(bugs, ["kill"])(early, []) is None
+
+
+@pytest.mark.parametrize(("version", "bug"), [("3.5.15", "etcd#18089"), ("3.5.16", "etcd#19179")])
+def test_a_delete_that_is_lost_at_the_compaction_is_one_bug_or_another(version: str, bug: str) -> None:
+    lost = Finding("reliable", "lost the delete at the compaction", "")
+    assert recognise(affecting([version]))(lost, []) == bug

@@ -18,6 +18,8 @@
 8. snapshots: a copy of the store is as long as it was said to be, and its digest is that of its content.
 9. service: a member that serves others leaves no kind of request without an answer, and its JSON gateway
    offers what it offers by gRPC.
+10. leaders: a leader that was replaced stops saying that it leads. It has to notice within two election
+    time-outs that no majority answers it (Ongaro's thesis, 6.2); here it gets five, of time in which it runs.
 
 That a term has one leader cannot be seen here: etcd tells the leader of now, and the term of the last entry
 that it applied. Members' logs tell who became leader (`gauntlet.harness.member_logs`).
@@ -29,7 +31,8 @@ from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from hashlib import sha256
-from itertools import accumulate
+from itertools import accumulate, pairwise
+from operator import itemgetter
 from typing import Any, Final
 
 from gauntlet.checkers.etcd.calls import (
@@ -57,7 +60,7 @@ from porcupine.history import Operation
 NAME: Final = "cluster"
 GUARANTEES: Final = (
     *("hashes", "terms", "revisions", "identity", "learners", "compaction", "members", "alarms"),
-    *("snapshots", "service"),
+    *("snapshots", "service", "leaders"),
 )
 PROCESS: Final = "process"  # the object of an operation that starts a member; its key is the peer URL
 NOT_READY: Final = "can only promote a learner member which is in sync"
@@ -68,6 +71,8 @@ PATIENCE: Final = 1_000_000_000  # ns that a call must have had
 SETTLED: Final = 3_000_000_000  # ns after a fault or an election
 MEANWHILE: Final = 10  # writes that the member carried out while such calls waited
 TIMES: Final = 3  # that it happened, and never otherwise
+STEP_DOWN: Final = 5  # election time-outs
+AWAKE: Final = 250_000_000  # ns for which an answer shows that its member ran
 
 
 def check_cluster(run: Run) -> CheckResult:
@@ -83,6 +88,8 @@ def check_cluster(run: Run) -> CheckResult:
     _snapshots(run, tally)
     if run.direct:
         _service(run, tally)
+    if run.election_ms is not None:
+        _leaders(run, run.election_ms, tally)
     asked = sum(tally.checked.values())
     nothing = None if asked else "nobody asked members about themselves"
     return tally.result(NAME, f"{asked} answers of members", {}, run.faults, nothing)
@@ -340,6 +347,26 @@ def _has_its_change(operation: Operation, call: Other, response: Any, tally: Tal
             f"{_who(operation)} was answered {change.lower()} of {number:x} with a list in which it is undone"
         )
         _fail(tally, "members", "change is not in its own answer", text, operation)
+
+
+def _leaders(run: Run, election_ms: int, tally: Tally) -> None:
+    """Only a leader that answers beside its successor can be seen to step down, or not to."""
+    replaced: dict[tuple[str, int], list[Fields]] = defaultdict(list)
+    for each in run.rivals:
+        replaced[min(each["terms"].items(), key=itemgetter(1))].append(each)
+    for (member, term), seen in replaced.items():
+        tally.saw("leaders")
+        times = [each["at_ns"] for each in seen]
+        awake = sum(min(later - earlier, AWAKE) for earlier, later in pairwise(times))
+        if awake > STEP_DOWN * election_ms * 1_000_000:
+            successor, its_term = max(reversed(seen[-1]["terms"].items()), key=itemgetter(1))
+            text = (
+                f"From {seconds(times[0])} to {seconds(times[-1])} {member} said {len(times)} times that it "
+                f"leads, in term {term}, and each time another member did too: in the end {successor}, in "
+                f"term {its_term}. An election time-out is at most {election_ms} ms."
+            )
+            label = "replaced leader did not step down"
+            tally.fail(Finding("leaders", label, text, (seen[0], seen[-1]), at_ns=times[-1]))
 
 
 # ---- what single members have ----

@@ -83,6 +83,10 @@ class Run:
     headers: Sequence[Header] = ()
     faults: Sequence[Fields] = ()
     leader_changes: Sequence[int] | None = None
+    rivals: Sequence[Fields] = ()
+    """Each time that several members said they lead: `at_ns`, and their `terms` by their names."""
+    election_ms: int | None = None
+    """The longest election time-out that a member has, where that is known."""
     clock: Callable[[], float] | None = None
     seconds: float | None = 120.0
     memory: Callable[[], int] | None = None

@@ -126,6 +126,12 @@ def main(context: click.Context, version: bool) -> None:
         click.echo(context.get_help())
 
 
+def _plan_or_faults() -> None:
+    told = click.get_current_context().get_parameter_source
+    if told("phases") is told("faults") is ParameterSource.COMMANDLINE:
+        raise click.UsageError("--plan says what the faults are: leave --faults out")
+
+
 def _defaults_of_the_project(context: click.Context, _param: click.Parameter, ignored: bool) -> None:
     """[tool.gauntlet] gives the defaults of the options, unless --no-config is there."""
     if ignored or context.resilient_parsing:
@@ -259,9 +265,7 @@ def run(out: Path | None, seed: int | None, ui: bool, ui_listen: str | None, **v
     Exit codes: 0 valid, 1 invalid, 2 unknown (the run proves nothing), 3 the harness failed, was interrupted
     or was called wrongly.
     """
-    told = click.get_current_context().get_parameter_source
-    if told("phases") is told("faults") is ParameterSource.COMMANDLINE:
-        raise click.UsageError("--plan says what the faults are: leave --faults out")
+    _plan_or_faults()
     plan = Plan(seed=secrets.randbelow(2**31) if seed is None else seed, **values)
     from gauntlet.harness import cli_run
 
@@ -435,6 +439,7 @@ def simulate(seeds: int | None, seed: int | None, **values: Any) -> int:
 
     Exit codes: 0 nothing found, 1 a finding, 2 a single run that proves nothing, 3 the harness failed.
     """
+    _plan_or_faults()
     if seed is not None and seeds is not None:
         raise click.BadParameter("--seed runs one seed and --seeds many: give one of them")
     if seed is not None and values["first"] is not None:

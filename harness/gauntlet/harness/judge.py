@@ -152,6 +152,7 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
         had = ("pause" if each.get("paused") else str(each.get("name")) for each in run.faults)
         run.known = recognise(possible, had)
     run.leader_changes = directory.leader_changes()
+    run.rivals, run.election_ms = directory.leaders("rivals"), plan.election_ms
     run.direct = not plan.foreign
     return run
 

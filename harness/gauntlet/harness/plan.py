@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import math
+import re
 import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -15,6 +16,7 @@ from gauntlet.harness.target_spec import without_proxy
 
 DEFAULT_FAULTS = "all"
 LEAST_DURATION = 0.5  # seconds
+ELECTION_MS = 1000  # the election time-out of a member that is told none
 _OF_PROCESSES = ("reference", "etcd:", "command:")  # targets whose members we start ourselves
 # The names in gauntlet.reference.mutants, which the harness does not import.
 MUTANTS = (
@@ -107,6 +109,19 @@ class Plan:
     def foreign(self) -> bool:
         """Is the cluster somebody else's?"""
         return without_proxy(self.target).startswith("endpoints:")
+
+    @property
+    def election_ms(self) -> int | None:
+        """The longest election time-out that a member may have. None where others decide it: the owner of a
+        cluster, a file, a store that does not take etcd's flags, the simulator."""
+        target = without_proxy(self.target)
+        told = " ".join((target, *self.flags, *self.env)).lower().replace("_", "-")
+        own_flags = target.startswith("command:") and "{flags}" not in target
+        if self.foreign or own_flags or target == SIMULATED.target or "config-file" in told:
+            return None
+        named = [int(ms) for ms in re.findall(r"election-timeout[= ](\d+)", told)]
+        of_all = any(flag.startswith("--election-timeout=") for flag in self.flags)
+        return max(named if of_all and named else [ELECTION_MS, *named])
 
     def to_json(self) -> dict[str, Any]:
         lists = {name: list(getattr(self, name)) for name in ("flags", "env", "checks", "avoid")}

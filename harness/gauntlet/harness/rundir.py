@@ -4,7 +4,7 @@
     history.jsonl   what clients asked and were told, a line for each call and each message of a stream, in
                     the order in which they ended (`gauntlet.checkers.history`)
     faults.jsonl    one fault a line: when, on whom, and the evidence that it bit
-    leaders.jsonl   who led when
+    leaders.jsonl   who led when, and when several said that they lead
     members.json    what became of the members: versions, who ended by itself, their hashes at the end; and
                     the machine: cores, load, and the wall-clock time of second 0
     members/        logs of the members, where we ran them; their data too, where the run was not valid; of
@@ -145,13 +145,18 @@ class RunDirectory:
             return []
         return list(read_lines(self.faults_file))
 
+    def leaders(self, type: str = "leader") -> list[dict[str, Any]]:
+        """The records of one type, `leader` or `rivals`; none where nobody looked."""
+        records = read_lines(self.leaders_file) if self.leaders_file.exists() else ()
+        return [each for each in records if each.get("type", "leader") == type]
+
     def leader_changes(self) -> list[int] | None:
         """When a leader was first seen, in ns; None where nobody looked."""
         if not self.leaders_file.exists():
             return None
         found: list[int] = []
         leading: tuple[object, object] | None = None
-        for record in read_lines(self.leaders_file):
+        for record in self.leaders():
             at, seen = record.get("at_ns"), (record.get("member"), record.get("term"))
             if isinstance(at, int) and seen[0] is not None and seen != leading:
                 leading = seen

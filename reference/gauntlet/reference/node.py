@@ -387,6 +387,8 @@ class Node:
             self._in_doubt_until = now + 2 * self.config.election_timeout
         self.late_heartbeats += self.is_leader and now - self._last_tick > 2 * self.config.tick_seconds
         self.raft.tick()
+        if self.is_leader and self.raft.role is not Role.LEADER:
+            self._follow_leader(self.raft.leader)  # `ready` would tell, but not before the disk has answered
         self.proposals.expire(now, self._timeout_reason)
         self.reads.tick(now)
         self.leadership.tick(now, self.config.election_timeout)

@@ -64,3 +64,17 @@ def test_changes_are_written(run: Run, clock: Any, lines: Any) -> None:
     ]
     moments = [line["at_ns"] for line in lines.lines]
     assert moments == sorted(moments)
+
+
+def test_rivals_are_written_each_time(run: Run, clock: Any, lines: Any) -> None:
+    async def main() -> None:
+        clients = {
+            "m1": Scripted(status(1, 1, 2), status(1, 1, 2), status(1, 2, 3)),
+            "m2": Scripted(*[status(2, 2, 3)] * 3),
+        }
+        observer = LeaderObserver(clients, clock, lines)
+        for _ in range(3):
+            await observer.sample()
+
+    run(main())
+    assert [line["terms"] for line in lines.lines if line["type"] == "rivals"] == [{"m1": 2, "m2": 3}] * 2

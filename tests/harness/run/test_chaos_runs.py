@@ -10,8 +10,9 @@ from typing import Any
 
 import pytest
 from gauntlet.harness.client import EtcdClient
-from gauntlet.harness.plan import Plan
+from gauntlet.harness.plan import NotPossible, Plan
 from gauntlet.harness.run import RunResult
+from gauntlet.harness.targets.disk import can_trace
 from gauntlet.harness.testing import ClusterUnderTest, Settings
 from support import conclusive_run
 
@@ -57,6 +58,38 @@ def test_links_work_on_the_python_of_debian_12(tmp_path: Path, monkeypatch: pyte
 @pytest.mark.upstream
 def test_real_etcd_under_all_faults(tmp_path: Path, etcd_target: str) -> None:
     check_whole(dataclasses.replace(SHORT, target=etcd_target), tmp_path)
+
+
+STALLED_LOG = """
+[[phase]]
+[[phase.fault]]
+name = "stalled-disk"
+members = ["leader"]
+holds = "log"
+seconds = 10
+"""
+
+
+def with_the_leader_s_log_stalled(target: str, folder: Path) -> dict[str, Any]:
+    """What the check `cluster` says of such a run."""
+    if not can_trace():
+        pytest.skip("strace is not here, or may not trace processes")
+    (phases := folder / "stall.toml").write_text(STALLED_LOG)
+    light = {"workload": "register", "clients": 3, "rate": 50, "duration": 3}
+    quick = {"flags": ["--election-timeout=500"], "phases": str(phases), "target": target}
+    result = conclusive_run(SHORT.changed(light | quick), folder)
+    result.check()
+    (details,) = (check["details"] for check in result.results["checks"] if check["name"] == "cluster")
+    return dict(details)
+
+
+def test_our_leader_steps_down_while_it_waits_for_its_disk(tmp_path: Path) -> None:
+    assert not with_the_leader_s_log_stalled("reference", tmp_path)["known_bugs"]
+
+
+@pytest.mark.upstream
+def test_etcd_s_leader_does_not(tmp_path: Path, etcd_target: str) -> None:
+    assert [*with_the_leader_s_log_stalled(etcd_target, tmp_path)["known_bugs"]] == ["etcd#13527"]
 
 
 @pytest.mark.parametrize("nodes", [1, 5])
@@ -111,3 +144,28 @@ def test_a_cluster_of_somebody_else(tmp_path: Path) -> None:
             assert found.returncode == 0, found.stdout + found.stderr
         keys = cluster.call(count_keys(cluster.direct_endpoints["m1"]))
         assert keys <= SHORT.keys, "only those of our own run are left"
+
+
+ONLY_READS = """
+import sys, concurrent.futures, grpc
+
+class Reads(grpc.GenericRpcHandler):
+    def service(self, details):
+        def answer(_request, context):
+            if not details.method.endswith("/Range"):
+                context.abort(grpc.StatusCode.UNKNOWN, "Unsupported API")
+            return b""
+        return grpc.unary_unary_rpc_method_handler(answer)
+
+server = grpc.server(concurrent.futures.ThreadPoolExecutor(4), handlers=[Reads()])
+server.add_insecure_port(f"127.0.0.1:{sys.argv[1]}")
+server.start()
+server.wait_for_termination()
+"""
+
+
+def test_a_store_without_users_does_not_offer_them_whatever_code_it_gives(tmp_path: Path) -> None:
+    (store := tmp_path / "store.py").write_text(ONLY_READS)
+    asked = {"target": f"command:{sys.executable} {store} {{port}}", "workload": "auth", "faults": "none"}
+    with pytest.raises(NotPossible, match="does not offer authentication: Unsupported API"):
+        conclusive_run(SHORT.changed(asked | {"toxiproxy": "embedded", "nodes": 1}), tmp_path)

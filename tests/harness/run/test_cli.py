@@ -54,6 +54,8 @@ def _elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         ("run --faults netwrok", "did you mean network?"),
         ("run --faults none,cut", "none"),
         ("run --target endpoints:127.0.0.1:1 --faults kill", "kill needs members that Gauntlet starts"),
+        ("run --plan plain --faults kill", "leave --faults out"),
+        ("simulate --plan plain --faults kill", "leave --faults out"),
         ("run --toxiproxy localhost:8474", "--toxiproxy takes"),
         ("run --toxiproxy embeded", "did you mean embedded?"),
         ("completion zhs", "unknown shell 'zhs': did you mean zsh?"),

@@ -94,3 +94,22 @@ def test_json_takes_integers_for_numbers_and_passes_over_the_rest() -> None:
 )
 def test_settings_for_one_member(setting: str, expected: tuple[str | None, str]) -> None:
     assert Plan.for_member(setting) == expected
+
+
+@pytest.mark.parametrize(
+    ("values", "ms"),
+    [
+        ({}, 1000),
+        ({"flags": ["--election-timeout=500"]}, 500),
+        ({"flags": ["m2:--election-timeout=500"]}, 1000),
+        ({"flags": ["--election-timeout=500", "m2:--election-timeout=3000"]}, 3000),
+        ({"env": ["ETCD_ELECTION_TIMEOUT=4000"]}, 4000),
+        ({"target": "command:etcd --election-timeout 2500 {flags}"}, 2500),
+        ({"target": "command:store --port {port}"}, None),
+        ({"flags": ["--config-file=etcd.yaml"]}, None),
+        ({"target": "endpoints:127.0.0.1:2379"}, None),
+        ({"target": "simulated"}, None),
+    ],
+)
+def test_the_longest_election_time_out(values: dict[str, Any], ms: int | None) -> None:
+    assert Plan().changed(values).election_ms == ms

@@ -24,7 +24,6 @@ from gauntlet.harness.targets import (
     create_target,
 )
 from gauntlet.harness.targets.links import PEER
-from gauntlet.harness.tools import cache
 
 Run = Callable[[Coroutine[Any, Any, None]], None]
 
@@ -193,10 +192,8 @@ def test_containers_without_a_toxiproxy(tmp_path: Path, monkeypatch: pytest.Monk
 @pytest.mark.slow
 def test_members_are_upgraded_one_after_the_other_and_back(tmp_path: Path, run: Run) -> None:
     """As long as one member is of the older release, all can go back to it."""
-    versions = [each for each in cache.versions("etcd") if each.startswith(("3.6.", "3.7."))]
-    old, new = versions[0], versions[-1]
-    if old[:3] == new[:3]:
-        pytest.skip("there is no etcd of 3.6 and of 3.7 in the cache")
+    versions = support.releases()
+    old, new = versions["3.6"], versions["3.7"]
 
     async def main() -> None:
         target = create_target(f"etcd:{old},{old},{old},{new}", TargetOptions(tmp_path, toxiproxy="embedded"))

@@ -197,6 +197,19 @@ class Api(Workload):
         await self.lower(etcd, rpc, request)
         if rpc == "KV/Compact" and request.revision > 0:  # what it has left of that revision
             await etcd.range(self.world.begin, self.world.end, revision=request.revision)
+        elif _changes(answer) > 1:
+            await self.compact_at(etcd, answer.header.revision)
+
+    async def compact_at(self, etcd: Client, revision: int) -> None:
+        """In some runs revisions with several changes are made the oldest that is left, and read. There a
+        compaction has most to decide: what stays is not only the newest of a key, but the last within one
+        revision. Chance hardly ever picks the very revision of a rare txn."""
+        if not (self.swarm.share("compact at several changes", (0.0, 0.0, 1.0)) and self.one_in(2)):
+            return
+        with contextlib.suppress(RpcError):  # somebody else may have compacted
+            await etcd.compact(revision, physical=True)
+            self.world.compacted = max(self.world.compacted, revision)
+            await etcd.range(self.world.begin, self.world.end, revision=revision)
 
     async def lower(self, etcd: Client, rpc: str, request: Any) -> None:
         """While an alarm is on, and it may be, writes are refused, and the member calls itself ill."""

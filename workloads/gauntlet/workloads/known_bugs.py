@@ -286,8 +286,14 @@ KNOWN_BUGS: Final = (
     ),
     KnownBug(
         "etcd#18089",
-        "a watch from the revision at which the store was compacted misses a delete (also etcd#19179)",
-        {"3.4": (0, 35), "3.5": (0, 17)},
+        "a watch from the revision at which the store was compacted misses a delete",
+        {"3.4": (0, 33), "3.5": (0, 15)},
+        _label("lost the delete at the compaction"),
+    ),
+    KnownBug(
+        "etcd#19179",
+        "a member that starts again during a compaction loses the delete at that revision",
+        {"3.4": (34, 35), "3.5": (16, 17)},  # earlier releases lose it anyway
         _label("lost the delete at the compaction"),
     ),
     KnownBug(
@@ -339,6 +345,13 @@ KNOWN_BUGS: Final = (
         "a leader that stood still renews leases, and tells their time, until it learns of its successor",
         {"3.4": (0, None), **NEWEST},
         _label("lease renewed in vain after a pause", "TTL too short by a member that stood still"),
+    ),
+    KnownBug(
+        "etcd#13527",
+        "a leader that waits for its disk goes on saying that it leads, long after another was elected",
+        {"3.4": (0, None), **NEWEST},
+        _label("replaced leader did not step down"),
+        faults=("stalled-disk", "slow-disk", "stalled-database"),
     ),
     KnownBug(
         "etcd#22140",

@@ -2,6 +2,7 @@
 
 A member leads when it says that its own id is the leader's. Of several that say so (an isolated leader does
 not know better for a while) the one with the highest term leads. A paused or dead member says nothing.
+Each time that several say so is written down as well: the `cluster` check asks for how long they do.
 """
 
 from __future__ import annotations
@@ -73,14 +74,18 @@ class LeaderObserver:
 
     async def sample(self) -> Leadership:
         answers = await asyncio.gather(*(self._ask(name) for name in self._clients))
-        found = judge({name: status for name, status in zip(self._clients, answers, strict=True) if status})
+        told = {name: status for name, status in zip(self._clients, answers, strict=True) if status}
+        if len(terms := _claims(told)) > 1:
+            self._write("rivals", terms=terms)
+        found = judge(told)
         if found != self._seen:
             self._seen = found
-            self._writer.write(
-                {"type": "leader", "at_ns": self._clock.ns(), "member": found.member, "term": found.term}
-            )
-            self._writer.flush()
+            self._write("leader", member=found.member, term=found.term)
         return found
+
+    def _write(self, type: str, **fields: object) -> None:
+        self._writer.write({"type": type, "at_ns": self._clock.ns(), **fields})
+        self._writer.flush()
 
     async def _ask(self, name: str) -> Status | None:
         try:
@@ -92,13 +97,17 @@ class LeaderObserver:
 
 def judge(answers: Mapping[str, Status]) -> Leadership:
     """The leader among those who answered."""
-    highest = max((status.raftTerm for status in answers.values()), default=0)
-    claims = [
-        (status.raftTerm, name)
-        for name, status in answers.items()
-        if status.leader != 0 and status.leader == status.header.member_id
-    ]
+    claims = [(term, name) for name, term in _claims(answers).items()]
     if not claims:
-        return Leadership(None, highest)
+        return Leadership(None, max((status.raftTerm for status in answers.values()), default=0))
     term, member = max(claims)
     return Leadership(member, term)
+
+
+def _claims(answers: Mapping[str, Status]) -> dict[str, int]:
+    """The term of each member that says it leads."""
+    return {
+        name: status.raftTerm
+        for name, status in answers.items()
+        if status.leader != 0 and status.leader == status.header.member_id
+    }

@@ -6,6 +6,7 @@ import asyncio
 import errno
 import resource
 import socket
+from abc import abstractmethod
 from collections.abc import Sequence
 from contextlib import suppress
 from random import Random
@@ -224,18 +225,13 @@ class SlowDisk(Fault):
         return f"disk of {self.who} up to {self.params['most_ms']} ms slower"
 
 
-class StalledDisk(ProcessFault):
-    """One member's disk finishes no sync, for longer than an election and a short lease last.
-
-    Unlike a member that is paused, it goes on with all that needs no disk: its timers run, and it answers
-    from memory.
-    """
+class Stalling(ProcessFault):
+    """Makes the syncs of one member wait."""
 
     kind = "machine"
     only_holds = True
     needs = TRACED
     whom = "one"
-    seconds = (3.0, 8.0)
     least_members = 3
 
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
@@ -249,8 +245,8 @@ class StalledDisk(ProcessFault):
         with suppress(RpcError):  # gives it something to sync, whatever the clients do
             await self.context.connect(name).put(STALLED_KEY, self.id)
 
-    async def stall(self, member: Member) -> None:
-        await member.stall_disk()
+    @abstractmethod
+    async def stall(self, member: Member) -> None: ...
 
     async def bring_back(self, name: str) -> None:
         await self.target.members[name].mend_disk()
@@ -260,11 +256,28 @@ class StalledDisk(ProcessFault):
         self.proof.append(f"syncs that waited: {held}")
         return held > 0
 
+
+class StalledDisk(Stalling):
+    """One member's disk finishes no sync, for longer than an election and a short lease last.
+
+    Unlike a member that is paused, it goes on with all that needs no disk: its timers run, and it answers
+    from memory. Where only the log has this disk, nothing ever waits for the database, and it answers more.
+    """
+
+    seconds = (3.0, 8.0)
+
+    @classmethod
+    def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
+        return {**super().draw(random, members), "holds": random.choice(("everything", "log"))}
+
+    async def stall(self, member: Member) -> None:
+        await member.stall_disk(but_database=self.params["holds"] == "log")
+
     def words(self) -> str:
-        return f"disk of {self.who} stalled"
+        return f"{'log ' if self.params['holds'] == 'log' else ''}disk of {self.who} stalled"
 
 
-class StalledDatabase(StalledDisk):
+class StalledDatabase(Stalling):
     """One member's database stalls in every sync, while its log is written as always.
 
     So it is where the two have disks of their own. The member is late in carrying entries out, but it votes

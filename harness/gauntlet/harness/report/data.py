@@ -23,7 +23,7 @@ from gauntlet.checkers.history import read
 from gauntlet.checkers.story import describe as describe_operation
 from gauntlet.checkers.story import subject
 from gauntlet.harness.report.logs import Logs, read_logs
-from gauntlet.harness.rundir import RunDirectory, RunDirectoryError, read_lines
+from gauntlet.harness.rundir import RunDirectory, RunDirectoryError
 from porcupine.formats.detect import decoded
 from porcupine.history import HistoryError, Operation
 
@@ -164,7 +164,7 @@ def load_run(path: Path) -> RunFiles:
     if run.results_file.exists():
         results = _one_object(run.results_file)
     faults = [fault for fault in run.faults() if isinstance(fault.get("start_ns"), int)]
-    leaders = list(read_lines(run.leaders_file)) if run.leaders_file.exists() else []
+    leaders = run.leaders()
     members = run.read_members()
     history = _read_history(run.history_file)
     return RunFiles(

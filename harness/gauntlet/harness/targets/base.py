@@ -244,8 +244,8 @@ class Member:
         """Every write takes up to so much longer; 0 ends it."""
         raise self._no_machine()
 
-    async def stall_disk(self) -> None:
-        """No sync returns until `mend_disk`."""
+    async def stall_disk(self, but_database: bool = False) -> None:
+        """No sync returns until `mend_disk`; with `but_database`, none but those of its database."""
         raise self._no_machine()
 
     async def stall_database(self, ms: int) -> bool:

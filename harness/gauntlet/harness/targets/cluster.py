@@ -183,6 +183,7 @@ class LocalMember(Member):
     async def pause(self) -> None:
         child = self._living()
         self._paused = True
+        await child.begun()  # a launcher that is stopped too early would not end with the harness
         child.signal(signal.SIGSTOP)
         await _until_state(child.pid, "T", 5.0)
 
@@ -256,8 +257,8 @@ class LocalMember(Member):
     async def slow_disk(self, ms: int) -> None:
         await (self._disk.slow(self._living().pid, ms) if ms else self._disk.not_slow())
 
-    async def stall_disk(self) -> None:
-        await self._disk.stall(self._living().pid)
+    async def stall_disk(self, but_database: bool = False) -> None:
+        await self._disk.stall(self._living().pid, self.plan.data / DATABASE if but_database else None)
 
     async def stall_database(self, ms: int) -> bool:
         database = self.plan.data / DATABASE

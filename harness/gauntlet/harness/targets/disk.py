@@ -59,9 +59,9 @@ class Disk:
         await self._inject(pid, f"delay_enter={ms * 1000}:when=1+2")
         self._slow = True
 
-    async def stall(self, pid: int) -> None:
-        """No sync returns until `undisturbed` is called."""
-        await self._hold(pid, self._files(), "fsync,fdatasync")
+    async def stall(self, pid: int, spared: Path | None) -> None:
+        """No sync returns until `undisturbed` is called, except those of one file."""
+        await self._hold(pid, self._files(spared), "fsync,fdatasync")
 
     async def delay_syncs(self, pid: int, file: Path, ms: int) -> None:
         """Of this file alone."""
@@ -122,9 +122,10 @@ class Disk:
         options = "-f", "-qq", "-A", "-o", str(self._trace), "-e", f"trace={_CALLS}"
         await self._attach(pid, self._files(), *options, "-e", f"inject={_CALLS}:{what}")
 
-    def _files(self) -> list[Path]:
+    def _files(self, spared: Path | None = None) -> list[Path]:
         """That the process has now: what it opens later is left alone."""
-        return [path for path in self._data.resolve().rglob("*") if path.is_file()]
+        but = spared and spared.resolve()
+        return [path for path in self._data.resolve().rglob("*") if path.is_file() and path != but]
 
     async def _attach(self, pid: int, files: Sequence[Path], *options: str) -> None:
         strace = shutil.which("strace")
