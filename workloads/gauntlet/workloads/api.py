@@ -201,10 +201,10 @@ class Api(Workload):
             await self.compact_at(etcd, answer.header.revision)
 
     async def compact_at(self, etcd: Client, revision: int) -> None:
-        """In some runs revisions with several changes are made the oldest that is left, and read. There a
+        """In half of the runs a revision with several changes is made the oldest one, and read. There a
         compaction has most to decide: what stays is not only the newest of a key, but the last within one
         revision. Chance hardly ever picks the very revision of a rare txn."""
-        if not (self.swarm.share("compact at several changes", (0.0, 0.0, 1.0)) and self.one_in(2)):
+        if not self.swarm.share("compact at several changes", (0.0, 1.0)):
             return
         with contextlib.suppress(RpcError):  # somebody else may have compacted
             await etcd.compact(revision, physical=True)

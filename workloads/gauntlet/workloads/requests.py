@@ -175,7 +175,7 @@ class Requests:
             setattr(message, chosen.name, self._value(message, chosen))
             return
         fields = [each for each in oneof.fields if depth < DEEPEST or each.name != "request_txn"]
-        weights = [1 if each.name in SELDOM else 4 for each in fields]
+        weights = [self.swarm.share(each.name, (1, 1, 4)) if each.name in SELDOM else 4 for each in fields]
         (chosen,) = self.random.choices(fields, weights)
         inner = getattr(message, chosen.name)
         inner.SetInParent()
@@ -451,4 +451,4 @@ NAMED: Final = frozenset(
 """Enums that get only values with a name: what etcd answers to another one is written nowhere."""
 
 SELDOM: Final = frozenset({"request_txn", "request_delete_range", "progress_request", "cancel_request"})
-"""What is drawn less often than the others of its oneof."""
+"""What most runs draw less often than the others of its oneof."""
