@@ -3,29 +3,45 @@
 from __future__ import annotations
 
 import asyncio
+from itertools import count
 from typing import Any
 
-import pytest
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
 from gauntlet.workloads.api import Api
 from gauntlet.workloads.workload import Place, Settings
 
 
-@pytest.mark.parametrize("deleted", [1, 2])
-def test_some_runs_compact_at_a_revision_with_several_changes_and_read_it(
-    deleted: int, make_client: Any
-) -> None:
-    def answer(path: str, _request: Any) -> Any:
-        if path.endswith("DeleteRange"):
-            return pb.DeleteRangeResponse(header=pb.ResponseHeader(revision=7), deleted=deleted)
-        return services[path].response()
+def test_some_runs_examine_the_revisions_of_unusual_writes(make_client: Any) -> None:
+    """A hundred puts, and then the first delete."""
 
-    def afterwards(seed: int) -> tuple[tuple[str, int], ...]:
+    def examined(seed: int) -> tuple[list[int], list[tuple[str, int]]]:
+        revisions = count(1)
+
+        def answer(path: str, _request: Any) -> Any:
+            response = services[path].response()
+            if path.endswith(("Put", "DeleteRange")):
+                response.header.revision = next(revisions)
+            if path.endswith("DeleteRange"):
+                response.deleted = 1
+            return response
+
         etcd, connection, _ = make_client(answer)
         api = Api(etcd, Settings(seed, 1), Place(0, ["m2"], lambda _member: etcd))
-        asyncio.run(api.send(etcd, "KV/DeleteRange", pb.DeleteRangeRequest(key=b"a", range_end=b"z")))
-        return tuple((path.rpartition("/")[2], request.revision) for path, request in connection.asked[1:])
 
-    followed = {(("Compact", 7), ("Range", 7))} if deleted > 1 else set()
-    assert set(map(afterwards, range(50))) == {(), *followed}
+        async def write() -> None:
+            for _ in range(100):
+                await api.send(etcd, "KV/Put", pb.PutRequest(key=b"a"))
+            await api.send(etcd, "KV/DeleteRange", pb.DeleteRangeRequest(key=b"a"))
+
+        asyncio.run(write())
+        asked = [(path.rpartition("/")[2], getattr(each, "revision", 0)) for path, each in connection.asked]
+        return [revision for call, revision in asked if call == "Compact"], asked[-3:]
+
+    runs = [examined(seed) for seed in range(10)]
+    assert {bool(compacted) for compacted, _ in runs} == {False, True}
+    for compacted, last in runs:
+        if compacted:
+            assert compacted[0] == 1
+            assert len(compacted) < 20
+            assert last == [("Compact", 101), ("HashKV", 101), ("Range", 101)]

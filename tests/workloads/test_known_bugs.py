@@ -7,8 +7,10 @@ from typing import Any
 
 import pytest
 from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.checkers.cluster import check_cluster
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.guarantees import Finding
+from gauntlet.checkers.history import Run
 from gauntlet.harness.known import avoided, known_to
 from gauntlet.harness.plan import Plan, PlanError
 from gauntlet.harness.run import prepare
@@ -159,3 +161,27 @@ def test_a_bug_that_needs_a_fault_excuses_no_run_without_it() -> None:
 def test_a_delete_that_is_lost_at_the_compaction_is_one_bug_or_another(version: str, bug: str) -> None:
     lost = Finding("reliable", "lost the delete at the compaction", "")
     assert recognise(affecting([version]))(lost, []) == bug
+
+
+@pytest.mark.parametrize(
+    ("name", "member", "start", "excused"),
+    [
+        ("stalled-disk", "m1", 0, True),
+        ("stalled-disk", "m2", 0, False),
+        ("stalled-disk", "m1", 20, False),
+        ("isolate", "m1", 0, False),
+    ],
+)
+def test_only_its_own_disk_excuses_a_leader_that_stays(
+    name: str, member: str, start: int, excused: bool
+) -> None:
+    run = Run(
+        rivals=[{"at_ns": step * 10**8, "terms": {"m1": 2, "m2": 3}} for step in range(10, 80)],
+        faults=[
+            {"name": name, "targets": [member], "start_ns": start * 10**9, "end_ns": (start + 8) * 10**9}
+        ],
+        election_ms=1000,
+        known=recognise(affecting(["3.7.4"])),
+    )
+    found = check_cluster(run).details
+    assert ([*found["known_bugs"]], len(found["findings"])) == ((["etcd#13527"], 0) if excused else ([], 1))

@@ -72,7 +72,7 @@ SETTLED: Final = 3_000_000_000  # ns after a fault or an election
 MEANWHILE: Final = 10  # writes that the member carried out while such calls waited
 TIMES: Final = 3  # that it happened, and never otherwise
 STEP_DOWN: Final = 5  # election time-outs
-AWAKE: Final = 250_000_000  # ns for which an answer shows that its member ran
+AWAKE: Final = 500_000_000  # ns for which an answer shows that its member ran
 
 
 def check_cluster(run: Run) -> CheckResult:
@@ -365,8 +365,13 @@ def _leaders(run: Run, election_ms: int, tally: Tally) -> None:
                 f"leads, in term {term}, and each time another member did too: in the end {successor}, in "
                 f"term {its_term}. An election time-out is at most {election_ms} ms."
             )
-            label = "replaced leader did not step down"
-            tally.fail(Finding("leaders", label, text, (seen[0], seen[-1]), at_ns=times[-1]))
+            suffered = (
+                {"fault": each.get("name"), "member": member}
+                for each in run.faults
+                if member in each.get("targets", ()) and Windows([each]).touches(times[0], times[-1])
+            )
+            label, records = "replaced leader did not step down", (seen[0], seen[-1], *suffered)
+            tally.fail(Finding("leaders", label, text, records, at_ns=times[-1]))
 
 
 # ---- what single members have ----

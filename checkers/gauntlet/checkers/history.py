@@ -84,7 +84,8 @@ class Run:
     faults: Sequence[Fields] = ()
     leader_changes: Sequence[int] | None = None
     rivals: Sequence[Fields] = ()
-    """Each time that several members said they lead: `at_ns`, and their `terms` by their names."""
+    """Each time that several members said they lead: `at_ns`, and their `terms` by their names, first of
+    the one who has said so for longest."""
     election_ms: int | None = None
     """The longest election time-out that a member has, where that is known."""
     clock: Callable[[], float] | None = None

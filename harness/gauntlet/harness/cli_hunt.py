@@ -14,12 +14,11 @@ from pathlib import Path
 from typing import Any
 
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.faults import Command, parse_faults
 from gauntlet.harness.hunt.directory import HUNT, HuntDirectory
 from gauntlet.harness.hunt.draw import drawn, settable
 from gauntlet.harness.hunt.findings import Findings
 from gauntlet.harness.hunt.report import REPORT
-from gauntlet.harness.hunt.search import Search, every
+from gauntlet.harness.hunt.search import Search, commanded, every
 from gauntlet.harness.hunt.workers import Workers
 from gauntlet.harness.interrupt import answered_by
 from gauntlet.harness.layout import near
@@ -62,20 +61,15 @@ def hunt(
     goes_on = f"gauntlet hunt --out {near(directory.path)} goes on"
     if interrupted:
         raise HarnessError(f"interrupted; {goes_on}")
-    if _commanded(directory.asked["given"]) and (failed := directory.outcomes[-1].failed):
-        raise HarnessError(f"{failed}; when the cluster is whole, {goes_on}")
+    if search.broken:
+        raise HarnessError(f"{search.broken}; when the cluster is whole, {goes_on}")
     if findings.new(search.strict):
         return FOUND
     return UNDECIDED if findings.proves_little else 0
 
 
-def _commanded(given: Mapping[str, Any]) -> bool:
-    """Do commands of the user's break the cluster? Then all runs have the same one."""
-    return any(issubclass(kind, Command) for kind in parse_faults(given.get("faults", "none")))
-
-
 def _one_at_a_time(given: Mapping[str, Any], jobs: int | None, dask: str | None) -> bool:
-    if not _commanded(given):
+    if not commanded(given.get("faults", "none")):
         return False
     if dask is not None or (jobs or 1) > 1:
         raise HarnessError("runs side by side would break one cluster together: leave --jobs and --dask out")
@@ -133,18 +127,14 @@ async def _go(
     """Until the time is up, or somebody asks to stop: then the second is true."""
     loop, stop = asyncio.get_running_loop(), Stop()
     search = Search(workers, _say, directory, bool(directory.asked["given"].get("strict")))
-    findings, before = search.findings, search.findings.failed.total()
-
-    def broken() -> bool:
-        """What a failed command has left, the next one would add to."""
-        return findings.failed.total() > before and _commanded(directory.asked["given"])
+    findings = search.findings
 
     def more() -> bool:
-        enough = findings.hopeless or broken() or (fail_fast and findings.new(search.strict))
+        enough = findings.hopeless or (fail_fast and findings.new(search.strict))
         return directory.seconds < until and not enough
 
     def left() -> float:
-        return 0.0 if broken() else until * (1 + AFTERWARDS) - directory.seconds
+        return 0.0 if search.broken else until * (1 + AFTERWARDS) - directory.seconds
 
     async def work() -> None:
         async with workers:

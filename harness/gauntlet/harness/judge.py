@@ -152,7 +152,10 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
         had = ("pause" if each.get("paused") else str(each.get("name")) for each in run.faults)
         run.known = recognise(possible, had)
     run.leader_changes = directory.leader_changes()
-    run.rivals, run.election_ms = directory.leaders("rivals"), plan.election_ms
+    run.rivals = directory.rivals()
+    if plan.election_ms is not None:  # by the slowest clock that a member had
+        clocks = (each.get("params") or {} for each in run.faults if each.get("name") == "clock")
+        run.election_ms = round(plan.election_ms / min([1, *(each.get("rate", 1) for each in clocks)]))
     run.direct = not plan.foreign
     return run
 

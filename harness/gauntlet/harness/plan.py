@@ -115,13 +115,14 @@ class Plan:
         """The longest election time-out that a member may have. None where others decide it: the owner of a
         cluster, a file, a store that does not take etcd's flags, the simulator."""
         target = without_proxy(self.target)
-        told = " ".join((target, *self.flags, *self.env)).lower().replace("_", "-")
+        told = " ".join((target, *self.flags, *self.env)).lower()
+        named = re.findall(r"election[-_]timeout[= ](\S*)", told)
+        plain = all(re.fullmatch(r"[1-9][0-9]*", each) for each in named)  # Go takes 0x3e8 and 1_000 too
         own_flags = target.startswith("command:") and "{flags}" not in target
-        if self.foreign or own_flags or target == SIMULATED.target or "config-file" in told:
+        if self.foreign or own_flags or target == SIMULATED.target or re.search("config[-_]file", told):
             return None
-        named = [int(ms) for ms in re.findall(r"election-timeout[= ](\d+)", told)]
         of_all = any(flag.startswith("--election-timeout=") for flag in self.flags)
-        return max(named if of_all and named else [ELECTION_MS, *named])
+        return max([*map(int, named), 0 if of_all else ELECTION_MS]) if plain else None
 
     def to_json(self) -> dict[str, Any]:
         lists = {name: list(getattr(self, name)) for name in ("flags", "env", "checks", "avoid")}

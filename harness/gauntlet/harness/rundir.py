@@ -150,6 +150,16 @@ class RunDirectory:
         records = read_lines(self.leaders_file) if self.leaders_file.exists() else ()
         return [each for each in records if each.get("type", "leader") == type]
 
+    def rivals(self) -> list[dict[str, Any]]:
+        """Each time that several members said they lead."""
+        found = self.leaders("rivals")
+        for each in found:
+            terms = each.get("terms")
+            numbers = [each.get("at_ns"), *terms.values()] if isinstance(terms, dict) else []
+            if len(numbers) < 3 or not all(isinstance(number, int) for number in numbers):
+                raise RunDirectoryError(f"{self.leaders_file}: no time and two terms in {json.dumps(each)}")
+        return found
+
     def leader_changes(self) -> list[int] | None:
         """When a leader was first seen, in ns; None where nobody looked."""
         if not self.leaders_file.exists():

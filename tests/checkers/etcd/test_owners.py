@@ -59,6 +59,21 @@ def test_a_refused_write_is_named_though_few_have_watched_it_happen(outcome: str
     assert labels == ["refused write was carried out"] * (outcome == "failed")
 
 
+@pytest.mark.parametrize(
+    ("refused_at", "label"), [(0.3, "refused write was carried out"), (0.9, "write carried out twice")]
+)
+def test_a_write_is_not_blamed_for_what_a_refused_one_of_the_same_value_did(
+    refused_at: float, label: str
+) -> None:
+    same = {"key": "a", "value": "1"}
+    lost = call("KV/Put", 0.1, same)
+    refused = call("KV/Put", refused_at, same, error="etcdserver: permission denied")
+    first, second = (answer(at, events=[{"kv": kv("a", "1", at, 2, at - 1)}]) for at in (2, 3))
+    told = watcher(EVERYTHING, (0.0, answer(1, created=True)), (0.2, first), (0.5, second))
+    read = call("KV/Range", 0.6, {"key": "a"}, answer(3, count=1, kvs=[kv("a", "1", 3, 2, 2)]))
+    assert [*by_name("etcd")(run_of(lost, refused, read, told)).details["labels"]] == [label]
+
+
 def test_a_txn_that_reads_wrongly_and_deletes_nothing_takes_no_revision() -> None:
     put = call("KV/Put", 0.1, {"key": "a", "value": "x"}, answer(2))
     delete = call("KV/DeleteRange", 0.3, {"key": "a"}, answer(3, deleted=1))

@@ -346,3 +346,16 @@ def test_watches_of_a_run_are_judged_against_its_history(run_directory: Callable
         judge(RunDirectory.open(path))
     (path / "leaders.jsonl").unlink()
     assert RunDirectory.open(path).leader_changes() is None
+
+
+def test_damaged_rivals_are_named_with_their_file(run_directory: Callable[[list[Line]], Path]) -> None:
+    path = run_directory(run_lines())
+    (path / "leaders.jsonl").write_text('{"type": "rivals", "at_ns": 5, "terms": {}}\n')
+    with pytest.raises(RunDirectoryError, match=r"leaders\.jsonl: no time and two terms"):
+        judge(RunDirectory.open(path))
+
+
+def test_a_slow_clock_makes_the_election_time_out_longer(run_directory: Callable[[list[Line]], Path]) -> None:
+    path = run_directory(run_lines())
+    (path / "faults.jsonl").write_text('{"name": "clock", "params": {"rate": 0.1}}\n')
+    assert read_run(RunDirectory.open(path)).election_ms == 10_000

@@ -51,6 +51,9 @@ def test_the_plan_of_the_page(tmp_path: Path) -> None:
         ("[[phase]]\n[[phase.fault]]\nname = 'client-mute'\nlost = 'request'", "one of answers, requests"),
         ("[[phase]]\n[[phase.fault]]\nname = 'latency'\nlatency_ms = -5", "is -5, not a number above 0"),
         ("[[phase]]\n[[phase.fault]]\nname = 'latency'\nlatency_ms = true", "is True, not like"),
+        ("[[phase]]\n[[phase.fault]]\nname = 'kill'\nmembers = [['m1'], ['m2']]", "not like"),
+        ("[[phase]]\n[[phase.fault]]\nname = 'kill'\nmembers = ['leader', 'm1', 'm2', 'm3']", "at most 3"),
+        ("[[phase]]\n[[phase.fault]]\nname = 'bandwidth'\npercent = 500", "is 500, not at most 100"),
     ],
 )
 def test_what_is_wrong_is_said_in_a_line(tmp_path: Path, text: str, words: str) -> None:
@@ -65,3 +68,12 @@ def test_what_is_wrong_is_said_in_a_line(tmp_path: Path, text: str, words: str) 
 def test_a_file_that_is_not_there(tmp_path: Path) -> None:
     with pytest.raises(FaultSpecError, match="cannot read"):
         read_plan(tmp_path / "none", MEMBERS, "1", ALL)
+
+
+def test_a_bridge_is_on_neither_side(tmp_path: Path) -> None:
+    file, five = tmp_path / "plan.toml", [*MEMBERS, "m4", "m5"]
+    file.write_text(
+        "[[phase]]\n[[phase.fault]]\nname = 'bridge'\nbridge = 'm1'\nsides = [['m1', 'm2'], ['m4', 'm5']]"
+    )
+    with pytest.raises(FaultSpecError, match="bridge would have m1 in two places"):
+        read_plan(file, five, "1", ALL)

@@ -66,15 +66,16 @@ def test_changes_are_written(run: Run, clock: Any, lines: Any) -> None:
     assert moments == sorted(moments)
 
 
-def test_rivals_are_written_each_time(run: Run, clock: Any, lines: Any) -> None:
+def test_rivals_are_written_each_time_the_older_one_first(run: Run, clock: Any, lines: Any) -> None:
     async def main() -> None:
         clients = {
-            "m1": Scripted(status(1, 1, 2), status(1, 1, 2), status(1, 2, 3)),
-            "m2": Scripted(*[status(2, 2, 3)] * 3),
+            "m1": Scripted(status(1, 2, 2), *[status(1, 1, 3)] * 3),
+            "m2": Scripted(*[status(2, 2, 2)] * 3, status(2, 1, 3)),
         }
         observer = LeaderObserver(clients, clock, lines)
-        for _ in range(3):
+        for _ in range(4):
             await observer.sample()
 
     run(main())
-    assert [line["terms"] for line in lines.lines if line["type"] == "rivals"] == [{"m1": 2, "m2": 3}] * 2
+    rivals = [[*line["terms"].items()] for line in lines.lines if line["type"] == "rivals"]
+    assert rivals == [[("m2", 2), ("m1", 3)]] * 2

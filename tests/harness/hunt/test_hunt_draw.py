@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from gauntlet.harness.faults import known_faults, parse_faults
+import pytest
+from gauntlet.harness.faults import Command, known_faults, parse_faults
 from gauntlet.harness.hunt.draw import SEVERE, drawn, settings_of
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.run import prepare
@@ -88,3 +89,8 @@ def test_the_command_of_a_drawn_run_says_all_of_it() -> None:
     )
     assert f"--flag={plan.flags[0]}" in plan.command()
     assert Plan.from_json(plan.to_json()) == plan
+
+
+def test_commands_that_a_package_offers_are_not_drawn(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(known_faults(), "command", Command)
+    assert not any("command" in drawn(seed, "endpoints:127.0.0.1:1", {}, []).faults for seed in range(40))

@@ -153,3 +153,24 @@ def test_later_runs_of_a_hunt_avoid_what_has_ended_an_earlier_one() -> None:
 
     asyncio.run(main())
     assert carried_out == [(), ("etcd#9173",)]
+
+
+def test_no_run_follows_a_command_that_failed_while_a_finding_was_made_small() -> None:
+    carried_out = []
+
+    class Failing(Workers):
+        async def attempt(self, plan: Plan, place: Path) -> Outcome:
+            carried_out.append(plan)
+            return (
+                Outcome(plan, failed="undo failed") if carried_out[1:] else Outcome(plan, symptoms=(STALE,))
+            )
+
+    async def main() -> str:
+        async with Failing(1) as workers:
+            search = Search(workers, print)
+            await search.seek(iter([Plan(faults="gauntlet.harness.faults:Command")]), lambda: True)
+            await search.examine()
+        return search.broken
+
+    assert asyncio.run(main()) == "undo failed"
+    assert len(carried_out) == 2

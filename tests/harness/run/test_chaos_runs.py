@@ -78,13 +78,13 @@ def with_the_leader_s_log_stalled(target: str, folder: Path) -> dict[str, Any]:
     light = {"workload": "register", "clients": 3, "rate": 50, "duration": 3}
     quick = {"flags": ["--election-timeout=500"], "phases": str(phases), "target": target}
     result = conclusive_run(SHORT.changed(light | quick), folder)
-    result.check()
+    assert result.results["stats"]["elections"], "nobody replaced it"
     (details,) = (check["details"] for check in result.results["checks"] if check["name"] == "cluster")
     return dict(details)
 
 
 def test_our_leader_steps_down_while_it_waits_for_its_disk(tmp_path: Path) -> None:
-    assert not with_the_leader_s_log_stalled("reference", tmp_path)["known_bugs"]
+    assert with_the_leader_s_log_stalled("reference", tmp_path)["findings"] == []
 
 
 @pytest.mark.upstream

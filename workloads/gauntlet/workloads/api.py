@@ -197,19 +197,29 @@ class Api(Workload):
         await self.lower(etcd, rpc, request)
         if rpc == "KV/Compact" and request.revision > 0:  # what it has left of that revision
             await etcd.range(self.world.begin, self.world.end, revision=request.revision)
-        elif _changes(answer) > 1:
-            await self.compact_at(etcd, answer.header.revision)
+        elif self.is_unusual(_changes(answer)):
+            await self.examine(etcd, answer.header.revision)
 
-    async def compact_at(self, etcd: Client, revision: int) -> None:
-        """In half of the runs a revision with several changes is made the oldest one, and read. There a
-        compaction has most to decide: what stays is not only the newest of a key, but the last within one
-        revision. Chance hardly ever picks the very revision of a rare txn."""
-        if not self.swarm.share("compact at several changes", (0.0, 1.0)):
-            return
+    def is_unusual(self, changes: tuple[str, ...]) -> bool:
+        """In half of the runs: the first write that changes keys in such a way is, the tenth one time in ten.
+        So what is rare gets as much attention as what is common."""
+        if not (changes and self.swarm.share("examine what is unusual", (0.0, 1.0))):
+            return False
+        self.world.written[changes] += 1
+        return self.one_in(self.world.written[changes])
+
+    async def examine(self, etcd: Client, revision: int) -> None:
+        """Makes the revision the oldest one, and asks for it in every way. Of all that a store has kept,
+        it is the one that a compaction has to take apart."""
+        begin, end = self.world.begin, self.world.end
         with contextlib.suppress(RpcError):  # somebody else may have compacted
-            await etcd.compact(revision, physical=True)
+            await etcd.compact(revision, physical=self.one_in(2))
             self.world.compacted = max(self.world.compacted, revision)
-            await etcd.range(self.world.begin, self.world.end, revision=revision)
+            await etcd.call("Maintenance/HashKV", pb.HashKVRequest(revision=revision))
+            await etcd.range(begin, end, revision=revision)
+            if (stream := self.room_for_a_watch()) is not None:
+                watch = pb.WatchCreateRequest(key=begin, range_end=end, start_revision=revision)
+                await stream.send(pb.WatchRequest(create_request=watch))
 
     async def lower(self, etcd: Client, rpc: str, request: Any) -> None:
         """While an alarm is on, and it may be, writes are refused, and the member calls itself ill."""
@@ -241,7 +251,7 @@ class Api(Workload):
         if rpc.startswith("KV/"):
             topics["revision"] = answer.header.revision
             world.revision = max(world.revision, answer.header.revision)
-        if _changes(answer) > 1:
+        if len(_changes(answer)) > 1:
             world.eventful.append(answer.header.revision)
         if rpc == "KV/Compact":
             world.compacted = max(world.compacted, request.revision)
@@ -261,10 +271,15 @@ class Api(Workload):
         """On one stream watches are made, ended and asked for progress, with any options. Most goes wrong
         when they begin or end, and one follows the other."""
         for _ in range(self.pick(1, 1, 3, 6)):
-            most = self.swarm.share("watches", (2, 4, 12))  # each costs time for every event
-            stream = self.pick(*([self.stream] if self.stream and self.watches < most else []))
-            self.watches += 1
+            stream = self.room_for_a_watch() or self.pick()
             await stream.send(self.draws.fill(pb.WatchRequest(), self.a_topic()))
+
+    def room_for_a_watch(self) -> Stream | None:
+        """The stream, if it is open and takes one more: each costs time for every event."""
+        if self.stream is None or self.watches >= self.swarm.share("watches", (2, 4, 12)):
+            return None
+        self.watches += 1
+        return self.stream
 
     @beside
     async def look_on(self, etcd: Client) -> None:
@@ -279,11 +294,11 @@ class Api(Workload):
             await stream.close()
 
 
-def _changes(answer: Any) -> int:
-    """How many puts and deletes of a key it tells of."""
+def _changes(answer: Any) -> tuple[str, ...]:
+    """The puts and deletes that it tells of, in order. A delete of several keys counts as two."""
     if isinstance(answer, pb.TxnResponse):
         kinds = ((each, each.WhichOneof("response")) for each in answer.responses)
-        return sum(_changes(getattr(each, kind)) for each, kind in kinds if kind)
-    return (
-        answer.deleted if isinstance(answer, pb.DeleteRangeResponse) else isinstance(answer, pb.PutResponse)
-    )
+        return tuple(change for each, kind in kinds if kind for change in _changes(getattr(each, kind)))
+    if isinstance(answer, pb.DeleteRangeResponse):
+        return ("delete",) * min(answer.deleted, 2)
+    return ("put",) if isinstance(answer, pb.PutResponse) else ()

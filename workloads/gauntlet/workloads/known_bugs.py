@@ -173,6 +173,13 @@ def _unsorted_limit(finding: Finding, operations: Sequence[Operation]) -> bool:
     return wrong and any(asks(operation.call) for operation in operations)
 
 
+def _stayed_leader(*faults: str) -> Shows:
+    """While it had one of these faults itself."""
+    return lambda finding, _operations: (
+        finding.guarantee == "leaders" and any(each.get("fault") in faults for each in finding.records)
+    )
+
+
 def _by_gateway(*labels: str) -> Shows:
     return lambda finding, operations: (
         finding.label in labels and any(each.tags.get("gateway") for each in operations)
@@ -292,7 +299,7 @@ KNOWN_BUGS: Final = (
     ),
     KnownBug(
         "etcd#19179",
-        "a member that starts again during a compaction loses the delete at that revision",
+        "a watch from the revision at which the store was compacted can still miss a delete",
         {"3.4": (34, 35), "3.5": (16, 17)},  # earlier releases lose it anyway
         _label("lost the delete at the compaction"),
     ),
@@ -350,8 +357,13 @@ KNOWN_BUGS: Final = (
         "etcd#13527",
         "a leader that waits for its disk goes on saying that it leads, long after another was elected",
         {"3.4": (0, None), **NEWEST},
-        _label("replaced leader did not step down"),
-        faults=("stalled-disk", "slow-disk", "stalled-database"),
+        _stayed_leader("stalled-disk", "slow-disk"),
+    ),
+    KnownBug(
+        "etcd#22326",
+        "a member hangs when nobody reads what it prints: a leader goes on saying that it leads",
+        NEWEST,
+        _stayed_leader("unread-log"),
     ),
     KnownBug(
         "etcd#22140",

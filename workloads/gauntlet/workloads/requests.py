@@ -13,6 +13,7 @@ shows itself in a test, not in silence.
 from __future__ import annotations
 
 import random
+from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import cache
@@ -40,6 +41,7 @@ class World:
     revision: int = 1
     compacted: int = 0
     eventful: list[int] = field(default_factory=list)  # revisions with more than one change
+    written: Counter[tuple[str, ...]] = field(default_factory=Counter)  # revisions, by their changes
     leases: list[int] = field(default_factory=list)
     members: list[int] = field(default_factory=list)
     addresses: dict[int, str] = field(default_factory=dict)  # where the first members reach each other

@@ -329,7 +329,11 @@ class Owners:
         for revision, candidates in open_changes.items():
             if revision not in taken:
                 changes = self.store.changes[revision]
-                doers = candidates or self._doers(revision, changes)
+                doers = self._doers(revision, changes)
+                if candidates:  # each has made another revision; one that was refused has made none yet
+                    doers = candidates + [
+                        each for each in doers if _refused(each) and self._in_time(each, revision)
+                    ]
                 self._unowned(revision, changes, doers, f"revision {revision}")
 
     def _candidates(self, revision: int, changes: Sequence[Change]) -> list[Operation]:

@@ -57,6 +57,7 @@ class LeaderObserver:
         self._interval = interval
         self._timeout = timeout
         self._seen: Leadership | None = None
+        self._claimants: list[str] = []  # whose last word was that they lead, the first to say so first
 
     def current(self) -> str | None:
         """The leader when last asked; None while nobody leads."""
@@ -75,8 +76,11 @@ class LeaderObserver:
     async def sample(self) -> Leadership:
         answers = await asyncio.gather(*(self._ask(name) for name in self._clients))
         told = {name: status for name, status in zip(self._clients, answers, strict=True) if status}
-        if len(terms := _claims(told)) > 1:
-            self._write("rivals", terms=terms)
+        terms = _claims(told)
+        self._claimants = [name for name in self._claimants if name in terms or name not in told]
+        self._claimants += [name for name in terms if name not in self._claimants]
+        if len(terms) > 1:
+            self._write("rivals", terms={name: terms[name] for name in self._claimants if name in terms})
         found = judge(told)
         if found != self._seen:
             self._seen = found

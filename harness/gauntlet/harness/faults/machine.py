@@ -367,6 +367,8 @@ class Clock(Fault):
 
     async def start(self) -> None:
         await super().start()
+        if float(self.params["rate"]) > 1:
+            raise Refused("a clock that runs fast ends leases early, and nothing else is promised")
         member = self.target.members[self.members[0]]
         try:
             self._before = await self._ahead()

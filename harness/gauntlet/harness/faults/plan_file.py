@@ -86,8 +86,10 @@ def _fault(
     for name, value in given.items():
         if name not in usual:
             raise FaultSpecError(unknown(f"value of {kind.name()}", name, [*_WHEN, *usual]))
-        if wanted := _wanted(kind, value, usual[name], members):
+        if wanted := _wanted(kind, name, value, usual[name], members):
             raise FaultSpecError(f"{name} of {kind.name()} is {value!r}, not {wanted}")
+    if twice := _twice(drawn | given, members):
+        raise FaultSpecError(f"{kind.name()} would have {twice} in two places: say all of {', '.join(drawn)}")
     start = _seconds(table, "start", 0.0)
     return PlannedFault(id, kind, start, start + _seconds(table, "seconds", kind.seconds[0]), drawn | given)
 
@@ -101,7 +103,7 @@ def usual_values(kind: type[Fault], members: Sequence[str]) -> dict[str, list[An
     return dict(usual)
 
 
-def _wanted(kind: type[Fault], value: Any, usual: Sequence[Any], members: Sequence[str]) -> str:
+def _wanted(kind: type[Fault], name: str, value: Any, usual: Sequence[Any], members: Sequence[str]) -> str:
     """What it should be; empty if it is. Numbers may be larger or smaller than any that are drawn."""
     example = usual[0]
     if type(value) is not type(example) and (type(value), type(example)) != (int, float):
@@ -111,6 +113,8 @@ def _wanted(kind: type[Fault], value: Any, usual: Sequence[Any], members: Sequen
     if isinstance(value, str):  # one word that is always drawn stands in for any
         words = sorted(set(usual))
         return f"one of {', '.join(words)}" if 1 < len(words) <= FEW and value not in words else ""
+    if name == "percent" and value > 100:
+        return "at most 100"
     if isinstance(value, int | float) and not (math.isfinite(value) and (value > 0 or value >= min(usual))):
         return "a number above 0" if min(usual) > 0 else f"a number from {min(usual):g} on"
     return ""
@@ -124,9 +128,17 @@ def _of_members(kind: type[Fault], value: list[Any], usual: Sequence[Any], membe
     names, possible = _flat(value), [*members, *[LEADER] * (LEADER in seen or isinstance(usual[0][0], str))]
     if not names or any(name not in possible or names.count(name) > 1 for name in names):
         return f"some of {possible}"
+    if len(names) > len(members):
+        return f"at most {len(members)} members"
     shapes = {_shape(each) for each in usual}
-    any_number = len(shapes) > 1 or issubclass(kind, Command)
+    any_number = (len(shapes) > 1 or issubclass(kind, Command)) and not any(_shape(value))
     return "" if any_number or _shape(value) in shapes else f"like {usual[0]!r}"
+
+
+def _twice(params: Mapping[str, Any], members: Sequence[str]) -> str | None:
+    """A member that two parameters name, as when one was written and the other drawn."""
+    names = _flat(_flat(list(params.values())))
+    return next((name for name in members if names.count(name) > 1), None)
 
 
 def _flat(names: list[Any]) -> list[Any]:

@@ -18,7 +18,7 @@ from pathlib import Path
 from random import Random
 from typing import Any, Final
 
-from gauntlet.harness.faults import known_faults, make_plan, parse_faults
+from gauntlet.harness.faults import Command, known_faults, make_plan, parse_faults
 from gauntlet.harness.faults.recovery import SnapshotRecovery
 from gauntlet.harness.plan import SIMULATED, Plan
 from gauntlet.harness.targets import Target, TargetOptions, create_target
@@ -148,11 +148,12 @@ def _cluster(random: Random, target: str, given: Mapping[str, Any], faults: str)
 
 
 def _faults(random: Random, there: Target, severe: str) -> str:
-    """The severe one and a few others. Where the target cannot do it, another takes its place."""
+    """The severe one and a few others. Where the target cannot do it, another takes its place. Somebody's
+    commands are run only where they are named."""
     possible = [
         name
         for name, kind in known_faults().items()
-        if kind.refusal(there.capabilities, there.member_names) is None
+        if kind.refusal(there.capabilities, there.member_names) is None and not issubclass(kind, Command)
     ]
     chosen: list[str] = []
     if severe:

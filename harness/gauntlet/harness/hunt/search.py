@@ -6,10 +6,12 @@ import asyncio
 import math
 import shutil
 from collections.abc import Callable, Coroutine, Iterator
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
+from gauntlet.harness.faults import Command, parse_faults
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.hunt.findings import Finding, Findings
@@ -19,6 +21,15 @@ from gauntlet.harness.plan import Plan
 from gauntlet.harness.tasks import ended
 
 TRIES: Final = 10  # of the smallest run, to say how often it shows the finding
+
+
+class _Broken(Exception):
+    """No further run may begin."""
+
+
+def commanded(faults: str) -> bool:
+    """Do commands of the user's break the cluster? Then all runs have the same one."""
+    return any(issubclass(kind, Command) for kind in parse_faults(faults))
 
 
 class Search:
@@ -37,20 +48,33 @@ class Search:
         self.directory = directory
         self.strict = strict
         self.findings = Findings() if directory is None else directory.findings()
+        self.broken = ""
+        """Why a run with commands failed. What they have left, the next one would add to: there is none."""
+        self._cluster = asyncio.Lock()
+
+    async def _run(self, plan: Plan, place: Path | None = None) -> Outcome:
+        if not (self.broken or commanded(plan.faults)):
+            return await self.workers.run(plan, place)
+        async with self._cluster:
+            if self.broken:
+                raise _Broken
+            outcome = await self.workers.run(plan, place)
+            self.broken = outcome.failed
+            return outcome
 
     async def seek(self, plans: Iterator[Plan], more: Callable[[], bool]) -> None:
         """One plan after the other, side by side, while there is one and `more` says so. What is known to end
         clusters is avoided once it has been met."""
 
         async def one_after_the_other() -> None:
-            while more() and (plan := next(plans, None)) is not None:
+            while more() and not self.broken and (plan := next(plans, None)) is not None:
                 await self._look(replace(plan, avoid=self.findings.spoilers) if plan.strict else plan)
 
         await _together(*(one_after_the_other() for _ in range(self.workers.size)))
 
     async def _look(self, plan: Plan) -> None:
         """Runs it; the run stays when it is the first to show a finding."""
-        outcome = await self.workers.run(plan, self._place(plan))
+        outcome = await self._run(plan, self._place(plan))
         fresh = self.findings.add(outcome)
         if self.directory is not None:
             self.directory.note(outcome if fresh else _removed(outcome))
@@ -60,7 +84,8 @@ class Search:
 
     async def examine(self, left: Callable[[], float] = lambda: math.inf) -> None:
         """Makes every finding small that counts and was not looked at yet, while there are seconds left."""
-        await _together(*(self._examine(finding, left) for finding in self.unexamined))
+        with suppress(_Broken):
+            await _together(*(self._examine(finding, left) for finding in self.unexamined))
 
     @property
     def unexamined(self) -> list[Finding]:
@@ -79,7 +104,7 @@ class Search:
             await self._write(finding)
 
     async def _make_small(self, finding: Finding, more: Callable[[], bool]) -> None:
-        symptom, run = finding.symptom, self.workers.run
+        symptom, run = finding.symptom, self._run
         plan = replace(finding.first.plan, strict=finding.first.plan.strict or symptom.known)
         outcome = replace(finding.first, plan=plan)
         repeats = Repeats.on(plan.target)
@@ -90,7 +115,7 @@ class Search:
 
     async def _count(self, finding: Finding, plan: Plan, times: int) -> None:
         """How often the plan shows it; the first run that does is the example."""
-        outcomes = await asyncio.gather(*(self.workers.run(plan, self._place(plan)) for _ in range(times)))
+        outcomes = await asyncio.gather(*(self._run(plan, self._place(plan)) for _ in range(times)))
         showing = [each for each in outcomes if finding.symptom in each.symptoms]
         finding.tries, finding.showed = times, len(showing)
         for each in showing[1:]:
