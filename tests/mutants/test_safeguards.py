@@ -1,4 +1,4 @@
-"""Forty safeguards of the node outside raft: without any one of them, a quick test fails.
+"""Safeguards of the node outside raft: without any one of them, a quick test fails.
 
 SAFEGUARDS lists, by the tests that notice, what is taken out of the code: its name, a file, a piece of its
 source, and what takes its place. Whoever changes one of these lines changes the table too. The campaign runs
@@ -114,6 +114,7 @@ SAFEGUARDS: dict[str, list[tuple[str, str, str, str]]] = {
             "True",
         ),
         ("a leader's own are not forwarded", "proposals.py", "raft.role is not Role.LEADER", "False"),
+        ("a stalled leader steps down", "node.py", "self._follow_leader(self.raft.leader)", "pass"),
         ("an old read index is ignored", "reads.py", "context not in self._ids", "not self._ids"),
         ("a lost read index is asked again", "reads.py", "now >= self._retry_at", "False"),
         ("reads time out", "reads.py", "now - self._asked_at >= self._timeout", "False"),

@@ -43,13 +43,13 @@ def hunt(
     given = {name: value for name, value in asked.items() if value or type(value) in (int, float)}
     if out is not None and (out / HUNT).exists():
         directory = _again(out, given)
-        until = directory.asked["seconds"] if seconds is None else directory.spent + seconds
+        if seconds is not None:
+            directory.extend(seconds)
     else:
-        until = seconds or SECONDS
-        directory = _begin(out or _new(), until, given, jobs, dask)
+        directory = _begin(out or _new(), seconds or SECONDS, given, jobs, dask)
     try:
         workers = _workers(directory.asked["given"], jobs or directory.asked.get("jobs"), dask)
-        search, interrupted = asyncio.run(_go(directory, until, fail_fast, workers))
+        search, interrupted = asyncio.run(_go(directory, fail_fast, workers))
     finally:
         directory.close()
     findings = search.findings
@@ -121,13 +121,11 @@ def _plans(asked: Mapping[str, Any], done: Collection[int] = ()) -> Iterator[Pla
             yield drawn(seed, target, given, asked["settings"])
 
 
-async def _go(
-    directory: HuntDirectory, until: float, fail_fast: bool, workers: Workers
-) -> tuple[Search, bool]:
+async def _go(directory: HuntDirectory, fail_fast: bool, workers: Workers) -> tuple[Search, bool]:
     """Until the time is up, or somebody asks to stop: then the second is true."""
     loop, stop = asyncio.get_running_loop(), Stop()
     search = Search(workers, _say, directory, bool(directory.asked["given"].get("strict")))
-    findings = search.findings
+    findings, until = search.findings, directory.asked["seconds"]
 
     def more() -> bool:
         enough = findings.hopeless or (fail_fast and findings.new(search.strict))

@@ -46,15 +46,17 @@ def test_a_hunt_finds_a_mutant_reports_it_and_goes_on(tmp_path: Path) -> None:
 
 def test_ctrl_c_leaves_a_hunt_that_can_go_on(tmp_path: Path) -> None:
     out = tmp_path / "hunt"
-    options = ["--target", "simulated", "--workload", "kv", "--for", "10m", "--jobs", "1", "--out", str(out)]
-    with subprocess.Popen([*SOUND, "hunt", *options], stderr=subprocess.PIPE, text=True) as hunt:
-        assert hunt.stderr is not None
-        assert "hunting on simulated" in hunt.stderr.readline()
-        hunt.send_signal(signal.SIGINT)
-        said = hunt.stderr.read()
-    assert hunt.returncode == 3
-    assert said.splitlines()[-1].startswith("gauntlet: interrupted; gauntlet hunt --out")
-    assert not list((out / "runs").glob("*"))
+    for options in (("--target", "simulated", "--workload", "kv", "--for", "10m"), ("--for", "1h")):
+        command = [*SOUND, "hunt", *options, "--jobs", "1", "--out", str(out)]
+        with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as hunt:
+            assert hunt.stderr is not None
+            assert "hunting on simulated" in hunt.stderr.readline()
+            hunt.send_signal(signal.SIGINT)
+            said = hunt.stderr.read()
+        assert hunt.returncode == 3
+        assert said.splitlines()[-1].startswith("gauntlet: interrupted; gauntlet hunt --out")
+        assert not list((out / "runs").glob("*"))
+    assert json.loads((out / "hunt.json").read_text())["seconds"] >= 3600, "for as long as was asked last"
 
 
 MINE = """from gauntlet.harness.faults import Command

@@ -218,6 +218,23 @@ def test_a_leader_deposed_during_its_write_sends_its_messages_once(world: MakeWo
     assert len(appended) == len({message.to for message in appended}) == 2
 
 
+def test_a_leader_deposed_during_its_write_knows_before_the_write_ends(world: MakeWorld) -> None:
+    cluster = world(3)
+    leader = cluster.leader()
+    cluster.tick(2)
+    propose(leader, b"k")
+    new = others(cluster, leader)[0]
+    known = []
+
+    def stalled() -> None:
+        leader.node.step(cluster.message("HEARTBEAT", to=leader.id, sender=new.id, term=leader.node.term + 1))
+        leader.node.tick()
+        known.append(leader.node.leader)
+
+    leader.turn(during_the_write=stalled)
+    assert known == [new.id]
+
+
 def test_others_are_heard_while_a_backlog_is_applied(world: MakeWorld) -> None:
     """What is committed is applied in pieces, and after some time the loop has its turn."""
     cluster = world(1)

@@ -69,6 +69,11 @@ class HuntDirectory:
         write_lines(path / HUNT, (json.dumps(asked, indent=2), "\n"))
         return cls(path)
 
+    def extend(self, seconds: float) -> None:
+        """The hunt is to go on for so long from now, also after another interruption."""
+        self.asked = {**self.asked, "seconds": self.spent + seconds}
+        write_lines(self.path / HUNT, (json.dumps(self.asked, indent=2), "\n"))
+
     def close(self) -> None:
         self._log.close()
 
