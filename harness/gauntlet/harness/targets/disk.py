@@ -59,7 +59,7 @@ class Disk:
         await self._inject(pid, f"delay_enter={ms * 1000}:when=1+2")
         self._slow = True
 
-    async def stall(self, pid: int, spared: Path | None) -> None:
+    async def stall(self, pid: int, spared: Path | None = None) -> None:
         """No sync returns until `undisturbed` is called, except those of one file."""
         await self._hold(pid, self._files(spared), "fsync,fdatasync")
 
