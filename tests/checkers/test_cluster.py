@@ -299,6 +299,12 @@ def test_only_a_fault_that_touches_files_excuses_a_corrupt_store(excused: bool) 
     assert (check_cluster(run).verdict is not Verdict.INVALID) == excused
 
 
+def test_a_store_may_lose_its_last_key_while_it_is_compacted() -> None:
+    compacted = call("KV/Compact", 2, {"revision": 2}, answer(3))
+    result = check_cluster(of([*emptied(), compacted, alarm(3, "GET", {"memberID": 1, "alarm": "CORRUPT"})]))
+    assert [*result.details["labels"]] == ["member calls a store without keys corrupt"]
+
+
 def test_a_promotion_that_was_refused_makes_no_voter_of_one_that_never_started() -> None:
     error = {"code": "FAILED_PRECONDITION", "message": f"etcdserver: {NOT_READY} with leader"}
     refused = {**call("Cluster/MemberPromote", 1, {"ID": 2}, outcome="unknown"), "error": error}

@@ -31,7 +31,8 @@ from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from hashlib import sha256
-from itertools import accumulate, pairwise
+from itertools import accumulate, chain, pairwise
+from math import inf
 from operator import itemgetter
 from typing import Any, Final
 
@@ -122,7 +123,7 @@ def _without_keys(run: Run, revision: int) -> bool:
 
 
 def _called_corrupt(run: Run, told: Operation) -> str:
-    """What kind of store, by the compactions that it has had."""
+    """What kind of store, by the compactions that it has had. It may have lost its last key during one."""
     compacted = [
         each.call.revision
         for each in run.history
@@ -132,7 +133,14 @@ def _called_corrupt(run: Run, told: Operation) -> str:
     ]
     if 0 in compacted:
         return "a store that was compacted at 0"
-    return "a store without keys" if any(_without_keys(run, each) for each in compacted) else "its store"
+    first = min(compacted, default=inf)
+    deleted = (
+        revision
+        for revision, changes in known_store(run).store.changes.items()
+        if revision > first and changes and changes[-1].kv is None
+    )
+    empty = any(_without_keys(run, each) for each in chain(compacted, deleted))
+    return "a store without keys" if empty else "its store"
 
 
 # ---- headers ----

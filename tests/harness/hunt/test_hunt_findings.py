@@ -58,6 +58,14 @@ def test_a_member_that_ended_is_no_finding_beside_the_panic_in_its_log() -> None
     assert [each.check for each in symptoms({"checks": [panic, died]}, {})] == ["logs"]
 
 
+def test_members_that_do_not_serve_are_no_finding_beside_the_alarm_that_says_why() -> None:
+    ill = check("members", "unknown", unhealthy={"error": "m1 does not serve"})
+    assert [each.label for each in symptoms({"checks": [ill]}, {})] == [NOT_AGAIN]
+    alarm = {"hash without keys": {"first": found("member calls a store without keys corrupt")}}
+    told = symptoms({"checks": [check("cluster", "valid", known_bugs=alarm), ill]}, {})
+    assert [each.label for each in told] == ["hash without keys"]
+
+
 def test_equal_symptoms_are_one_finding_with_a_count() -> None:
     findings = Findings()
     assert [each.symptom for each in findings.add(run(STALE, LOST))] == [STALE]

@@ -160,5 +160,7 @@ class Maintenance(Workload):
         await etcd.call("Maintenance/MoveLeader", pb.MoveLeaderRequest(targetID=self.pick(*others)))
 
     async def finish(self, etcd: Client) -> None:
-        """It has no keys; but who is a member now shows what became of those that were added."""
+        """It has no keys. But an alarm says why a cluster does not serve, and who is a member now shows what
+        became of those that were added."""
+        await etcd.call("Maintenance/Alarm", pb.AlarmRequest())
         await etcd.call("Cluster/MemberList", pb.MemberListRequest(linearizable=True))

@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 from zlib import crc32
 
+from gauntlet.checkers import cluster
 from gauntlet.harness import member_logs
 from porcupine.search import Verdict
 
@@ -79,14 +80,20 @@ def evidence(results: Mapping[str, Any]) -> Iterator[tuple[Symptom, dict[str, An
     its `check`."""
     checks = {check["name"]: check for check in results["checks"]}
     logged = checks.get(member_logs.NAME, {}).get("details") or {}
+    told = checks.get(cluster.NAME, {}).get("details") or {}
+    labels = [
+        *told.get("labels", ()),
+        *(met["first"]["label"] for met in told.get("known_bugs", {}).values()),
+    ]
+    alarmed = any(label.endswith(" corrupt") for label in labels)  # then no member serves, and that says why
     for name, check in checks.items():
         details = check["details"]
         for bug, met in (details.get("known_bugs") or {}).items():
             yield Symptom(KNOWN, bug), {**met["first"], "check": name}
         again = {"label": NOT_AGAIN, "check": name}
-        if name == "members" and details.get("unhealthy"):
+        if name == "members" and details.get("unhealthy") and not alarmed:
             yield Symptom(name, NOT_AGAIN), {**again, "text": details["unhealthy"]["error"]}
-        if name == "faults" and details.get("broke_off"):
+        if name == "faults" and details.get("broke_off") and not alarmed:
             yield Symptom("members", NOT_AGAIN), {**again, "text": details["broke_off"]}
         if check["verdict"] != Verdict.INVALID.value:
             continue
