@@ -57,6 +57,22 @@ def test_a_request_is_kept_from_the_versions_that_have_the_bug() -> None:
     assert not meets(affecting(["3.6.17"]))("KV/Txn", pb.TxnRequest(success=[get("b", revision=3)]), "")
 
 
+@pytest.mark.parametrize(
+    ("version", "action", "alarm", "met"),
+    [
+        ("3.5.36", "ACTIVATE", "CORRUPT", True),
+        ("3.5.36", "DEACTIVATE", "CORRUPT", False),
+        ("3.5.36", "ACTIVATE", "NOSPACE", False),
+        ("3.6.17", "ACTIVATE", "CORRUPT", False),
+    ],
+)
+def test_one_alarm_is_not_raised_where_two_make_members_differ(
+    version: str, action: str, alarm: str, met: bool
+) -> None:
+    request = pb.AlarmRequest(action=action, alarm=alarm)
+    assert meets(affecting([version]))("Maintenance/Alarm", request, "") is met
+
+
 def test_some_requests_are_kept_only_from_users() -> None:
     """Who may read everything is not refused for a read."""
     both = pb.TxnRequest(success=[put("a")], failure=[get("b")])

@@ -162,7 +162,9 @@ async def _go(directory: HuntDirectory, fail_fast: bool, workers: Workers) -> tu
 
 def _counts(findings: Findings) -> str:
     known = sum(each.symptom.known for each in findings)
-    said = [f"{findings.runs} runs", f"{len(findings.found) - known} new findings", f"{known} known bugs"]
+    said = [f"{findings.runs} runs", f"{len(findings.new())} new findings", f"{known} known bugs"]
+    if doubted := sum(not each.sure for each in findings):
+        said.append(f"{doubted} unconfirmed")
     if findings.undecided:
         said.append(f"{len(findings.undecided)} runs prove nothing")
     if findings.failed:
@@ -178,8 +180,7 @@ def _show(search: Search, directory: HuntDirectory, page: Path) -> None:
     for finding in findings:
         if finding.symptom.known and not search.strict:
             continue
-        doubt = "" if finding.sure else " (not seen again: it may have been the machine)"
-        print(f"{finding}{doubt}")
+        print(finding)
         print(f"  {near(directory.folder(finding) / REPORT)}")
         print(f"  {finding.example.plan.command()}")
     known = [f"{each.symptom} ({each.times})" for each in findings if each.symptom.known]

@@ -82,6 +82,7 @@ class Play:
             "died": [],
             "unhealthy": None,
             "faults_broke_off": None,
+            "waited_in_vain": False,  # was that for a member that did not serve?
             "hashes": None,
         }
         self._loading = True
@@ -255,6 +256,7 @@ class Play:
             if not self._note_deaths():
                 self.members["faults_broke_off"] = str(error)
                 if isinstance(error, NotServing):
+                    self.members["waited_in_vain"] = True
                     self._patience = SECOND_CHANCE
                 self.observer.say(f"the schedule of faults broke off: {error}")
         finally:

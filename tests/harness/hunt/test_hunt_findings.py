@@ -115,9 +115,9 @@ def test_nothing_counts_after_a_known_bug_that_spoils_the_cluster() -> None:
 def test_a_member_that_came_back_late_counts_once_it_did_so_again() -> None:
     findings = Findings()
     (finding,) = findings.add(run(Symptom("members", NOT_AGAIN)))
-    assert findings.new() == []
+    assert (findings.new(), "unconfirmed" in finding.title) == ([], True)
     finding.showed = 1
-    assert findings.new() == [finding]
+    assert (findings.new(), "unconfirmed" in finding.title) == ([finding], False)
 
 
 def test_runs_that_failed_say_nothing_of_the_cluster() -> None:

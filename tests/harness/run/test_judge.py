@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 from gauntlet.harness.aftermath import Hashes
-from gauntlet.harness.hunt.symptoms import Symptom
+from gauntlet.harness.hunt.symptoms import NOT_AGAIN, Symptom, symptoms
 from gauntlet.harness.judge import check_hashes, check_members, judge, summarize_faults
 from gauntlet.harness.member_logs import check_logs, findings
 from gauntlet.harness.rundir import RunDirectory, RunDirectoryError
@@ -110,6 +110,15 @@ def test_what_may_not_pass_is_unknown(
     results = judge(RunDirectory.open(write_run(good_history(operation), members)))
     assert {name for name, verdict in checks_of(results).items() if verdict != "valid"} == {failing}
     assert (results["verdict"], results["exit_code"]) == ("unknown", 2)
+
+
+@pytest.mark.parametrize(("waited", "shown"), [(True, [NOT_AGAIN]), (False, [])])
+def test_a_fault_that_the_harness_could_not_make_is_not_held_against_the_members(
+    write_run: WriteRun, operation: Operation, waited: bool, shown: list[str]
+) -> None:
+    members = {"faults_broke_off": "for some reason", "waited_in_vain": waited}
+    results = judge(RunDirectory.open(write_run(good_history(operation), members)))
+    assert (results["verdict"], [each.label for each in symptoms(results, {})]) == ("unknown", shown)
 
 
 def test_too_little_success_is_unknown(write_run: WriteRun, operation: Operation) -> None:

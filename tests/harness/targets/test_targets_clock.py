@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 from gauntlet.harness.targets import clock
 from gauntlet.harness.targets.clock import Clock, can_set_clock
+from gauntlet.harness.targets.disk import Disk, can_trace
 from gauntlet.harness.tools.spawn import spawn
 
 DAY = 86_400.0
@@ -32,7 +33,10 @@ while True:
 
 
 @pytest.mark.skipif(not can_set_clock(), reason="the clocks of processes cannot be changed here")
-def test_a_clock_jumps_and_runs_slow_for_one_process(tmp_path: Path) -> None:
+@pytest.mark.parametrize("disk_fault", [False, True])
+def test_a_clock_jumps_and_runs_slow_for_one_process(tmp_path: Path, disk_fault: bool) -> None:
+    if disk_fault and not can_trace():
+        pytest.skip("there is no strace, or it may not be used")
     log = tmp_path / "log"
 
     async def says(expected: Callable[[float, float], bool]) -> None:
@@ -50,8 +54,11 @@ def test_a_clock_jumps_and_runs_slow_for_one_process(tmp_path: Path) -> None:
 
     async def main() -> None:
         ours, child = Clock(), spawn([sys.executable, "-c", PROGRAM], log)
+        disk = Disk(tmp_path, tmp_path / "trace")
         try:
             await child.begun()
+            if disk_fault:
+                await disk.stall(child.pid)
             await says(lambda wall, steady: abs(wall) < 0.5 and abs(steady) < 0.5)
             ours.ahead = -DAY
             await ours.show(child.pid)
@@ -64,6 +71,7 @@ def test_a_clock_jumps_and_runs_slow_for_one_process(tmp_path: Path) -> None:
             await ours.show(child.pid)
             await says(lambda wall, steady: abs(wall) < 0.5 and abs(steady) < 0.5)
         finally:
+            await disk.undisturbed()
             await child.stop(0)
 
     asyncio.run(main())

@@ -142,6 +142,11 @@ def _unknown_alarm(rpc: str, request: Any) -> bool:
     return rpc == "Maintenance/Alarm" and request.alarm not in pb.AlarmType.values()
 
 
+def _raises_corrupt(rpc: str, request: Any) -> bool:
+    """The one of the two alarms that can be done without: members raise NOSPACE by themselves."""
+    return rpc == "Maintenance/Alarm" and (request.action, request.alarm) == (request.ACTIVATE, pb.CORRUPT)
+
+
 # ---- findings ----
 
 
@@ -373,9 +378,10 @@ KNOWN_BUGS: Final = (
     ),
     KnownBug(
         "alarm lowered with another",
-        "when the alarm CORRUPT is lowered, writes are taken again although NOSPACE is still on",
+        "when one of two alarms is lowered, writes are taken again, but not by a member that starts anew",
         {"3.4": (0, None), "3.5": (0, None)},
         _label("write without space after another alarm was lowered"),
+        _raises_corrupt,
     ),
     KnownBug(
         "etcd#14758",

@@ -47,7 +47,9 @@ class Finding:
     def title(self) -> str:
         """With what is known of a known bug."""
         title = _TITLES.get(self.symptom.label) if self.symptom.known else None
-        return str(self.symptom) if title is None else f"{self.symptom}: {title}"
+        if title is not None:
+            return f"{self.symptom}: {title}"
+        return str(self.symptom) if self.sure else f"{self.symptom} (unconfirmed: it may be a slow machine)"
 
     @property
     def example(self) -> Outcome:

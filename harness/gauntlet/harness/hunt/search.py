@@ -79,7 +79,7 @@ class Search:
         if self.directory is not None:
             self.directory.note(outcome if fresh else _removed(outcome))
         for finding in fresh:
-            self.say(f"seed {plan.seed} found {finding.symptom}")
+            self.say(f"seed {plan.seed} {'found' if finding.sure else 'suspects'} {finding.symptom}")
             await self._write(finding)
 
     async def examine(self, left: Callable[[], float] = lambda: math.inf) -> None:

@@ -93,8 +93,8 @@ def evidence(results: Mapping[str, Any]) -> Iterator[tuple[Symptom, dict[str, An
         again = {"label": NOT_AGAIN, "check": name}
         if name == "members" and details.get("unhealthy") and not alarmed:
             yield Symptom(name, NOT_AGAIN), {**again, "text": details["unhealthy"]["error"]}
-        if name == "faults" and details.get("broke_off") and not alarmed:
-            yield Symptom("members", NOT_AGAIN), {**again, "text": details["broke_off"]}
+        if name == "faults" and details.get("not_serving") and not alarmed:
+            yield Symptom("members", NOT_AGAIN), {**again, "text": details["not_serving"]}
         if check["verdict"] != Verdict.INVALID.value:
             continue
         if name == "members" and (logged.get("findings") or logged.get("known_bugs")):

@@ -139,8 +139,8 @@ def _place(pid: int) -> tuple[int, int]:
 
 
 def stands(pid: int) -> bool:
-    """Do all of its threads?"""
-    return all(stat.rpartition(")")[2].split()[0] == "T" for stat in of_threads(pid, "stat"))
+    """Do all of its threads? Under strace, which breaks its disk, they say so with a small letter."""
+    return all(stat.rpartition(")")[2].split()[0] in "Tt" for stat in of_threads(pid, "stat"))
 
 
 def of_threads(pid: int, file: str) -> Iterator[str]:
