@@ -16,7 +16,7 @@ from typing import Any
 from gauntlet.harness.faults import Fault, known_faults
 from gauntlet.harness.faults.fault import LEADER
 from gauntlet.harness.faults.plan_file import FEW, usual_values
-from gauntlet.harness.targets import TargetOptions, cluster, create_target
+from gauntlet.harness.targets import TargetOptions, cluster, create_target, endpoints
 
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "faults.md"
 BEGIN, END = "<!-- Written by scripts/document_faults.py -->\n", "<!-- End of it -->\n"
@@ -39,6 +39,7 @@ KINDS = {
 
 
 cluster.can_trace = cluster.can_set_clock = lambda: True  # the page is the same on every machine
+cluster.can_lose_packets = endpoints.can_lose_packets = lambda: True
 
 
 def parameters(fault: type[Fault]) -> str:

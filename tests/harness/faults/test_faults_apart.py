@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import asyncio
 import os
+import socket
 import time
 from collections import defaultdict
 from collections.abc import Callable, Coroutine, Iterator, Mapping
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 from random import Random
 from typing import Any, NamedTuple
@@ -23,7 +24,8 @@ from gauntlet.harness.faults import FaultPlan, Phase, PlannedFault, known_faults
 from gauntlet.harness.targets import Target, TargetOptions, create_target, http
 from gauntlet.harness.targets.base import FEW_FILES, Member
 from gauntlet.harness.targets.disk import can_trace
-from gauntlet.harness.targets.links import PEER
+from gauntlet.harness.targets.links import PEER, Link
+from gauntlet.harness.targets.packets import can_lose_packets
 from gauntlet.harness.targets.unsynced import File
 from gauntlet.harness.tasks import ended
 from gauntlet.simulation.options import Options
@@ -69,10 +71,11 @@ RELEASES: dict[str, Case] = {
     "upgrade": ({}, {"ended", "said goodbye", "went to a newer release"}),
     "downgrade": ({"members": MEMBERS}, {"ended", "said goodbye", "went to an older release"}),
 }
+OF_PACKETS = ("packet-loss", "client-packet-loss")
 OF_LINKS = [
     name
     for name, fault in known_faults().items()
-    if fault.kind in ("network", "client") and fault.least_members <= len(MEMBERS)
+    if fault.kind in ("network", "client") and fault.least_members <= len(MEMBERS) and name not in OF_PACKETS
 ]
 
 
@@ -83,7 +86,8 @@ def alone(name: str, told: Mapping[str, Any], seconds: float) -> FaultPlan:
 
 
 def test_every_fault_that_three_members_can_have_is_looked_at() -> None:
-    assert known_faults().keys() - {*OF_LINKS, *SIMULATED, *REAL, *RELEASES} == {"split", "bridge"}
+    looked_at = {*OF_LINKS, *OF_PACKETS, *SIMULATED, *REAL, *RELEASES}
+    assert known_faults().keys() - looked_at == {"split", "bridge"}
     showing = defaultdict(set)
     for name, (_, signs) in (*SIMULATED.items(), *REAL.items(), *RELEASES.items()):
         showing[frozenset(signs)].add(name)
@@ -138,6 +142,75 @@ def test_faults_of_links(lines: Any, carried_out: Any) -> None:
 
     asyncio.run(main())
     assert [names for names in doing.values() if len(names) > 1] == []
+
+
+SO_GET_FILTER, SO_MEMINFO = 26, 55
+
+
+class Asker:
+    """Asks through a link on one connection, which has to hold and to bring every answer whole."""
+
+    def __init__(self, link: Link) -> None:
+        self.link = link
+        self.was_filtered = False
+
+    async def connect(self) -> None:
+        self._reader, self._writer = await asyncio.open_connection(*self.link.listen)
+        self._socket = self._writer.get_extra_info("socket")
+
+    async def ask(self) -> None:
+        self._writer.write(b"GET /version HTTP/1.1\r\nHost: member\r\n\r\n")
+        assert (await self._reader.readuntil(b"}")).startswith(b"HTTP/1.1 200 OK")
+        self.was_filtered |= self.filtered
+
+    async def ask_until(self, over: asyncio.Future[Any]) -> None:
+        while not (await asyncio.wait([over], timeout=0.01))[0]:
+            await self.ask()
+
+    @property
+    def filtered(self) -> bool:
+        return bool(self._socket.getsockopt(socket.SOL_SOCKET, SO_GET_FILTER, 1024))
+
+    @property
+    def dropped(self) -> int:
+        """Packets; among them those that came twice because their acknowledgement was lost."""
+        return memoryview(self._socket.getsockopt(socket.SOL_SOCKET, SO_MEMINFO, 36)).cast("I")[-1]
+
+    def close(self) -> None:
+        self._writer.close()
+
+
+@pytest.mark.chaos
+@pytest.mark.skipif(not can_lose_packets(), reason="sockets may not be given a filter here")
+@pytest.mark.parametrize(
+    ("name", "way", "answers_lost"),
+    [
+        ("packet-loss", "to", {"peer-m3-m1", "peer-m3-m2"}),
+        ("packet-loss", "from", {"peer-m1-m3", "peer-m2-m3"}),
+        ("client-packet-loss", "both", {"client-m3"}),
+    ],
+)
+def test_faults_of_packets(
+    name: str, way: str, answers_lost: set[str], run: Run, lines: Any, carried_out: Any, tmp_path: Path
+) -> None:
+    """No other fault has the system drop a packet."""
+
+    async def main() -> None:
+        async with create_target("reference", TargetOptions(tmp_path)) as target, AsyncExitStack() as stack:
+            askers = [Asker(link) for link in target.links.all()]
+            for each in askers:
+                await each.connect()
+                stack.callback(each.close)
+            plan = alone(name, ONE | {"way": way, "percent": 20}, 3.0)
+            fault = asyncio.create_task(carried_out(plan, target, lines))
+            await asyncio.gather(fault, *(each.ask_until(fault) for each in askers))
+            assert {each.link.name for each in askers if each.was_filtered} == answers_lost
+            assert any(each.dropped for each in askers if each.was_filtered)
+            assert not any(each.filtered for each in askers)
+        (record,) = lines.lines
+        assert record["evidence"]["took_effect"], record
+
+    run(main())
 
 
 # ---- members ----

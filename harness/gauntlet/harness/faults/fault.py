@@ -33,6 +33,8 @@ from gauntlet.harness.targets.base import (
     FAILPOINTS,
     FILES,
     OPEN_FILES,
+    PACKETS,
+    PEER_PACKETS,
     POWER,
     PROCESS,
     PROGRAMS,
@@ -54,6 +56,8 @@ _MEANS: Final = {
     CLOCK: "members that are processes on Linux, x86-64",
     FILES: "members that are processes and take etcd's flags",
     OPEN_FILES: "members that are processes",
+    PACKETS: "a Toxiproxy that is a process of ours, and root on Linux",
+    PEER_PACKETS: "a Toxiproxy that is a process of ours, and root on Linux",
     POWER: "strace, and the right to use it on processes of ours",
     TRACED: "strace, and the right to use it on processes of ours",
 }
@@ -155,8 +159,9 @@ class Fault(ABC):
     def refusal(cls, capabilities: Iterable[str], members: Sequence[str]) -> str | None:
         """Why it cannot be done on such a target, or None."""
         if cls.needs not in capabilities:
-            ours = _MEANS.get(cls.needs, f"{cls.needs} faults")
-            means = ours if PROCESS in capabilities else "members that Gauntlet starts"
+            means = _MEANS.get(cls.needs, f"{cls.needs} faults")
+            if PROCESS not in capabilities and cls.kind != "client":
+                means = "members that Gauntlet starts"
             return f"{cls.name()} needs {means}"
         if len(members) < cls.least_members:
             return f"{cls.name()} needs at least {cls.least_members} members, not {len(members)}"

@@ -7,7 +7,7 @@ from functools import cache
 from importlib.metadata import entry_points
 
 from gauntlet.harness.errors import unknown
-from gauntlet.harness.faults import alarm, failpoints, machine, network, process, recovery
+from gauntlet.harness.faults import alarm, failpoints, loss, machine, network, process, recovery
 from gauntlet.harness.faults.fault import Fault
 from gauntlet.harness.tools.cache import ToolError
 
@@ -15,9 +15,9 @@ GROUP = "gauntlet.faults"  # of entry points
 BUILT_IN: tuple[type[Fault], ...] = (
     *(network.Cut, network.Mute, network.Isolate, network.Split, network.Ring, network.Bridge),
     *(network.Latency, network.Bandwidth, network.Slice, network.Reset, network.Flap, network.Late),
-    *(network.Firewall, network.StaleCandidate, network.StaleLeader),
+    *(loss.PacketLoss, network.Firewall, network.StaleCandidate, network.StaleLeader),
     *(network.ClientCut, network.ClientMute, network.ClientLatency, network.ClientBandwidth),
-    *(network.ClientSlice, network.ClientReset, network.ClientFlap),
+    *(network.ClientSlice, network.ClientReset, network.ClientFlap, loss.ClientPacketLoss),
     *(process.Kill, process.Pause, process.Restart, process.Upgrade, process.Downgrade, alarm.NoSpace),
     *(failpoints.CrashAt, failpoints.CrashInRecovery, failpoints.SleepAt),
     recovery.SnapshotRecovery,

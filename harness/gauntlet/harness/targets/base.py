@@ -28,6 +28,8 @@ if TYPE_CHECKING:
 # What a target lets us do. Client links are always ours to break.
 NETWORK = "network"
 PEER_NETWORK = "peer network"
+PACKETS = "packets"  # can be lost on client links
+PEER_PACKETS = "peer packets"
 PROCESS = "process"
 PROGRAMS = "programs"  # members can go on with another program: an upgrade, a downgrade
 POWER = "power"

@@ -35,7 +35,9 @@ from gauntlet.harness.targets.base import (
     MENDED,
     NETWORK,
     OPEN_FILES,
+    PACKETS,
     PEER_NETWORK,
+    PEER_PACKETS,
     POWER,
     PROCESS,
     PROGRAMS,
@@ -53,6 +55,7 @@ from gauntlet.harness.targets.data import DATABASE, Flipped, data_of, flip_bit, 
 from gauntlet.harness.targets.disk import Disk, can_trace
 from gauntlet.harness.targets.failpoints import PANIC, VARIABLE, Failpoints
 from gauntlet.harness.targets.links import CLIENT, PEER, Links
+from gauntlet.harness.targets.packets import can_lose_packets
 from gauntlet.harness.targets.proc import open_files, process_state
 from gauntlet.harness.targets.programs import (
     MemberPlan,
@@ -66,7 +69,7 @@ from gauntlet.harness.tasks import shielded
 from gauntlet.harness.tls import Tls
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.spawn import Child, spawn, tail
-from gauntlet.harness.toxiproxy.launch import ToxiproxyServer, ToxiproxySpecError, start_toxiproxy
+from gauntlet.harness.toxiproxy.launch import OURS, ToxiproxyServer, ToxiproxySpecError, start_toxiproxy
 from gauntlet.harness.toxiproxy.launch import check_spec as check_toxiproxy
 
 if TYPE_CHECKING:
@@ -333,9 +336,12 @@ class LocalCluster(Target):
     @property
     def capabilities(self) -> frozenset[str]:
         proxied, traced = self.options.proxied, can_trace()
+        lossy = proxied and self.options.toxiproxy in OURS and can_lose_packets()
         there = {
             NETWORK: proxied,
             PEER_NETWORK: proxied,
+            PACKETS: lossy,
+            PEER_PACKETS: lossy,
             PROCESS: True,
             PROGRAMS: len(self._programs) > 1,
             FILES: True,
@@ -478,7 +484,9 @@ class LocalCluster(Target):
                 if dialer != name:
                     await links.create(PEER, dialer, name, peers[name], f"{_HOST}:{ports.take()}")
         routes = {(link.dialer, link.target): link.listen for link in links.all(PEER)}
-        await self._switchboard.start(shared, routes)
+        switchboard = await self._switchboard.start(shared, routes)
+        if server.child is not None:
+            links.processes = [os.getpid(), server.child.pid, switchboard]
         return (
             {name: "{}:{}".format(*links.client(name).listen) for name in names},
             {name: f"{host}:{port}" for name, (host, port) in shared.items()},

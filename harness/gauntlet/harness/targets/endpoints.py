@@ -15,6 +15,7 @@ from gauntlet.harness.credentials import Credentials
 from gauntlet.harness.targets.base import (
     COMMANDS,
     NETWORK,
+    PACKETS,
     Target,
     TargetError,
     TargetOptions,
@@ -22,10 +23,11 @@ from gauntlet.harness.targets.base import (
 )
 from gauntlet.harness.targets.foreign import Foreign
 from gauntlet.harness.targets.links import CLIENT, Links
+from gauntlet.harness.targets.packets import can_lose_packets
 from gauntlet.harness.tasks import shielded
 from gauntlet.harness.tls import Tls
 from gauntlet.harness.tools.ports import PortPool
-from gauntlet.harness.toxiproxy.launch import ToxiproxyServer, start_toxiproxy
+from gauntlet.harness.toxiproxy.launch import OURS, ToxiproxyServer, start_toxiproxy
 from gauntlet.harness.toxiproxy.launch import check_spec as check_toxiproxy
 
 if TYPE_CHECKING:
@@ -72,7 +74,8 @@ class EndpointsTarget(Target):
 
     @property
     def capabilities(self) -> frozenset[str]:
-        return frozenset((NETWORK, COMMANDS))
+        lossy = self.options.toxiproxy in OURS and can_lose_packets()
+        return frozenset((NETWORK, COMMANDS, *([PACKETS] if lossy else ())))
 
     @property
     def member_names(self) -> list[str]:
@@ -118,6 +121,8 @@ class EndpointsTarget(Target):
         self.toxiproxy = server
         prefix = "" if server.child is not None else f"gauntlet-{os.getpid()}-"
         self._links = Links(server.client(), None, prefix, self._tls)
+        if server.child is not None:
+            self._links.processes = [os.getpid(), server.child.pid]
         self._ports = PortPool()
         for name, address in zip(self.member_names, self._addresses, strict=True):
             listen = f"127.0.0.1:{self._ports.take()}" if server.is_local else "0.0.0.0:0"

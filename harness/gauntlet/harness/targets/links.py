@@ -98,6 +98,8 @@ class Links:
         tls: Tls | None = None,
     ) -> None:
         """tls: what members ask of those who connect to them."""
+        self.processes: list[int] = []
+        """Those that hold the ends of the links' connections, where they are ours."""
         self._api = api
         self._tls = tls
         self._redirected: dict[str, Tls | None] = {}

@@ -42,8 +42,9 @@ class SwitchboardClient:
         self._next = 0
         self._lock = asyncio.Lock()
 
-    async def start(self, members: Mapping[str, Address], links: Mapping[tuple[str, str], Address]) -> None:
-        """Listens on each member's advertised address; links maps (dialer, target) to the link's proxy."""
+    async def start(self, members: Mapping[str, Address], links: Mapping[tuple[str, str], Address]) -> int:
+        """Listens on each member's advertised address; links maps (dialer, target) to the link's proxy. Gives
+        the id of its process."""
         config = {
             "members": {
                 name: {
@@ -61,6 +62,7 @@ class SwitchboardClient:
         answer = await self._exchange(config, timeout=60.0)
         if "error" in answer:
             raise SwitchboardError(f"the switchboard could not start: {answer['error']}")
+        return self._child.pid
 
     async def set_pids(self, pids: Mapping[str, int]) -> None:
         await self._request("pids", pids=dict(pids))

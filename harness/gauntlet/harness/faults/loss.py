@@ -1,0 +1,109 @@
+"""Packets that are lost on links (targets/packets.py). Nothing is missing from what arrives: it comes in
+fits and starts."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from random import Random
+from typing import Any, Final, TypeVar
+
+from gauntlet.harness.faults.fault import Fault, FaultContext, Params
+from gauntlet.harness.targets import packets
+from gauntlet.harness.targets.base import PACKETS, PEER_PACKETS
+from gauntlet.harness.targets.links import CLIENT, PEER
+from gauntlet.harness.targets.packets import End
+from gauntlet.harness.tasks import ended, shielded
+
+T = TypeVar("T")
+
+AGAIN: Final = 0.2  # seconds until connections that are new lose packets too
+CAUGHT_UP: Final = 20.0  # seconds until TCP has sent everything again, at the most
+
+
+class PacketLoss(Fault):
+    """Some of the packets between members are lost; TCP sends them again, later each time."""
+
+    kind = "network"
+    needs = PEER_PACKETS
+    whom = "one minority all"
+    least_members = 2
+    seconds = (1.0, 4.0)
+    on = PEER
+
+    def __init__(self, id: str, params: Params, context: FaultContext) -> None:
+        super().__init__(id, params, context)
+        self._ends: set[End] = set()  # that lose what arrives
+        self._before: dict[int, int] = {}  # what each socket had dropped when it was first seen
+        self._now: dict[int, int] = {}
+        self._task: asyncio.Task[None] | None = None
+
+    @classmethod
+    def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
+        loss = {"percent": random.choice((5, 20, 50)), "way": random.choice(("to", "from", "both"))}
+        return {**super().draw(random, members), **loss}
+
+    async def start(self) -> None:
+        await super().start()
+        for link in self.target.links.all(self.on):
+            ways = {True: (link.dialer, link.target), False: (link.target, link.dialer)}
+            ends = {End(link.listen, accepted) for accepted, way in ways.items() if self._loses(*way)}
+            if ends:
+                self.links.append(f"{link.dialer}>{link.target}")
+                self._ends |= ends
+        await self._lose()
+        self._task = asyncio.create_task(self._again())
+
+    def _loses(self, sender: str, receiver: str) -> bool:
+        hit = {"to": {receiver}, "from": {sender}, "both": {sender, receiver}}[self.params["way"]]
+        return not hit.isdisjoint(self.members)
+
+    async def _again(self) -> None:
+        while True:
+            await asyncio.sleep(AGAIN)
+            await self._lose()
+
+    async def _lose(self) -> None:
+        dropped = await self._to_sockets(packets.lose, self._ends, float(self.params["percent"]))
+        self._before = dropped | self._before
+        self._now |= dropped
+
+    async def took_effect(self) -> bool:
+        if self._task is not None and self._task.done():
+            self._task.result()
+        await self._lose()
+        before, now = sum(self._before.values()), sum(self._now.values())
+        self.proof = [f"{len(self._now)} sockets had dropped {before} packets before, and {now} then"]
+        return now > before
+
+    async def heal(self) -> None:
+        """It lasts until what was lost has arrived."""
+        if self._task is not None:
+            await ended(self._task)
+        await self._to_sockets(packets.lose_none, self._ends)
+        both = {End(end.address, accepted) for end in self._ends for accepted in (True, False)}
+        for _ in range(round(CAUGHT_UP / AGAIN)):
+            if not await self._to_sockets(packets.sending_again, both):
+                break
+            await asyncio.sleep(AGAIN)
+
+    async def _to_sockets(self, do: Callable[..., T], *arguments: Any) -> T:
+        """To its end, so that no filter is put on after the healing."""
+        return await shielded(asyncio.to_thread(do, self.target.links.processes, *arguments))
+
+    def words(self) -> str:
+        way = self.params["way"].replace("both", "to and from")
+        return f"{self.params['percent']}% of packets {way} {self.who} lost"
+
+
+class ClientPacketLoss(PacketLoss):
+    """Some of the packets between clients and members are lost; TCP sends them again, later each time."""
+
+    kind = "client"
+    needs = PACKETS
+    whom = "one one minority majority"
+    least_members = 1
+    on = CLIENT
+
+    def words(self) -> str:
+        return f"on clients' links, {super().words()}"
