@@ -299,10 +299,13 @@ def test_only_a_fault_that_touches_files_excuses_a_corrupt_store(excused: bool) 
     assert (check_cluster(run).verdict is not Verdict.INVALID) == excused
 
 
-def test_a_store_may_lose_its_last_key_while_it_is_compacted() -> None:
-    compacted = call("KV/Compact", 2, {"revision": 2}, answer(3))
-    result = check_cluster(of([*emptied(), compacted, alarm(3, "GET", {"memberID": 1, "alarm": "CORRUPT"})]))
-    assert [*result.details["labels"]] == ["member calls a store without keys corrupt"]
+@pytest.mark.parametrize(("revision", "store"), [(3, "a store without keys"), (2, "its store")])
+def test_a_store_may_lose_its_last_key_while_it_is_compacted(revision: int, store: str) -> None:
+    """It does so at revision 3, which explains no alarm that was there before."""
+    compacted = call("KV/Compact", 2, {"revision": 2}, answer(2))
+    told = call("Maintenance/Alarm", 3, {}, answer(revision, alarms=[{"memberID": 1, "alarm": "CORRUPT"}]))
+    result = check_cluster(of([*emptied(), compacted, told]))
+    assert f"member calls {store} corrupt" in result.details["labels"]
 
 
 def test_a_promotion_that_was_refused_makes_no_voter_of_one_that_never_started() -> None:

@@ -32,7 +32,6 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from hashlib import sha256
 from itertools import accumulate, chain, pairwise
-from math import inf
 from operator import itemgetter
 from typing import Any, Final
 
@@ -123,7 +122,7 @@ def _without_keys(run: Run, revision: int) -> bool:
 
 
 def _called_corrupt(run: Run, told: Operation) -> str:
-    """What kind of store, by the compactions that it has had. It may have lost its last key during one."""
+    """What kind of store, by the compactions that it has had. It may have been emptied during the last."""
     compacted = [
         each.call.revision
         for each in run.history
@@ -133,11 +132,12 @@ def _called_corrupt(run: Run, told: Operation) -> str:
     ]
     if 0 in compacted:
         return "a store that was compacted at 0"
-    first = min(compacted, default=inf)
+    response: Any = told.response
+    meanwhile = range(max(compacted), response.get("header", {}).get("revision", 0) + 1) if compacted else ()
     deleted = (
         revision
         for revision, changes in known_store(run).store.changes.items()
-        if revision > first and changes and changes[-1].kv is None
+        if revision in meanwhile and changes and changes[-1].kv is None
     )
     empty = any(_without_keys(run, each) for each in chain(compacted, deleted))
     return "a store without keys" if empty else "its store"

@@ -176,7 +176,7 @@ def check_faults(faults: Mapping[str, Any], members: Mapping[str, Any]) -> Check
     broke_off = members.get("faults_broke_off")
     if broke_off:
         summary = f"the schedule of faults broke off: {broke_off}"
-        unserved = broke_off if members.get("waited_in_vain") else None
+        unserved = broke_off if members.get("broke_off_unserved") else None
         return CheckResult("faults", Verdict.UNKNOWN, summary, {**faults, "not_serving": unserved})
     summary = (
         f"{faults['took_effect']} of {faults['total']} faults took effect" if faults["total"] else "none"

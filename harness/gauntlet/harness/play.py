@@ -82,7 +82,7 @@ class Play:
             "died": [],
             "unhealthy": None,
             "faults_broke_off": None,
-            "waited_in_vain": False,  # was that for a member that did not serve?
+            "broke_off_unserved": False,  # because of the members, not of the harness
             "hashes": None,
         }
         self._loading = True
@@ -256,7 +256,7 @@ class Play:
             if not self._note_deaths():
                 self.members["faults_broke_off"] = str(error)
                 if isinstance(error, NotServing):
-                    self.members["waited_in_vain"] = True
+                    self.members["broke_off_unserved"] = True
                     self._patience = SECOND_CHANCE
                 self.observer.say(f"the schedule of faults broke off: {error}")
         finally:

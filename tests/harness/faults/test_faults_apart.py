@@ -193,7 +193,7 @@ class Asker:
 def test_faults_of_packets(
     name: str, way: str, answers_lost: set[str], run: Run, lines: Any, carried_out: Any, tmp_path: Path
 ) -> None:
-    """No other fault has the system drop a packet."""
+    """No other fault touches a socket of ours, and this one leaves Toxiproxy as it is."""
 
     async def main() -> None:
         async with create_target("reference", TargetOptions(tmp_path)) as target, AsyncExitStack() as stack:
@@ -203,7 +203,10 @@ def test_faults_of_packets(
                 stack.callback(each.close)
             plan = alone(name, ONE | {"way": way, "percent": 20}, 3.0)
             fault = asyncio.create_task(carried_out(plan, target, lines))
-            await asyncio.gather(fault, *(each.ask_until(fault) for each in askers))
+            asking = asyncio.gather(fault, *(each.ask_until(fault) for each in askers))
+            while not (await asyncio.wait([asking], timeout=0.2))[0]:
+                assert await target.links.unclean() == []
+            await asking
             assert {each.link.name for each in askers if each.was_filtered} == answers_lost
             assert any(each.dropped for each in askers if each.was_filtered)
             assert not any(each.filtered for each in askers)
@@ -419,3 +422,23 @@ def test_faults_that_change_the_release(run: Run, lines: Any, carried_out: Any, 
                 )
 
     run(main())
+
+
+@pytest.mark.chaos
+@pytest.mark.skipif(not can_trace(), reason="strace is not here, or may not trace processes")
+def test_a_member_with_a_slow_disk_can_be_paused(
+    run: Run, lines: Any, carried_out: Any, tmp_path: Path
+) -> None:
+    faults = known_faults()
+    slow = PlannedFault("f1", faults["slow-disk"], 0.0, 5.0, ONE | {"most_ms": 50})
+    pause = PlannedFault("f2", faults["pause"], 2.0, 2.5, ONE)
+
+    async def main() -> None:
+        async with create_target("reference", TargetOptions(tmp_path)) as target:
+            await carried_out(FaultPlan((Phase(0.0, (slow, pause)),)), target, lines)
+
+    run(main())
+    assert [(each["id"], each["evidence"]["took_effect"]) for each in lines.lines] == [
+        ("f2", True),
+        ("f1", True),
+    ]

@@ -14,6 +14,7 @@ from gauntlet.harness.faults import Fault, FaultSpecError, known_faults, make_pl
 from gauntlet.harness.faults.fault import LEADER
 from gauntlet.harness.faults.registry import GROUPS
 from gauntlet.harness.targets import NETWORK
+from gauntlet.harness.targets.base import PACKETS, PEER_PACKETS
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -51,6 +52,18 @@ def test_names_and_groups() -> None:
     assert {FAULTS[name].kind for name in names("process")} == {"process", "recovery"}
     assert names("network") == names("peer,client")
     assert not set(GROUPS) & set(FAULTS)
+
+
+def test_who_may_not_lose_packets_gets_the_same_plan_without_that() -> None:
+    lost = 0
+    for seed in map(str, range(100)):
+        roots, others = (
+            make_plan(FAULTS.values(), members(3), seed, 20.0, capabilities).faults
+            for capabilities in (ALL, ALL - {PACKETS, PEER_PACKETS})
+        )
+        assert [each for each in roots if "packet" not in each.fault.name()] == list(others)
+        lost += len(roots) - len(others)
+    assert lost > 10
 
 
 def test_a_fault_of_ones_own() -> None:

@@ -116,7 +116,7 @@ def test_what_may_not_pass_is_unknown(
 def test_a_fault_that_the_harness_could_not_make_is_not_held_against_the_members(
     write_run: WriteRun, operation: Operation, waited: bool, shown: list[str]
 ) -> None:
-    members = {"faults_broke_off": "for some reason", "waited_in_vain": waited}
+    members = {"faults_broke_off": "for some reason", "broke_off_unserved": waited}
     results = judge(RunDirectory.open(write_run(good_history(operation), members)))
     assert (results["verdict"], [each.label for each in symptoms(results, {})]) == ("unknown", shown)
 

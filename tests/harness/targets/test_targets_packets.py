@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import socket
 import time
@@ -9,7 +10,7 @@ from collections.abc import Callable
 
 import pytest
 import support
-from gauntlet.harness.targets.packets import End, can_lose_packets, lose, lose_none, sending_again
+from gauntlet.harness.targets.packets import End, Sender, can_lose_packets, lose, lose_none, senders
 
 pytestmark = pytest.mark.skipif(not can_lose_packets(), reason="sockets may not be given a filter here")
 
@@ -30,14 +31,32 @@ def test_what_is_lost_at_one_end_arrives_when_that_is_over(accepted: bool) -> No
         server.accept()[0] as taken,
     ):
         sender, receiver = (dialled, taken) if accepted else (taken, dialled)
-        here, there = [End(server.getsockname(), accepted)], [End(server.getsockname(), not accepted)]
-        assert list(lose(ours, here, 100).values()) == [0]
+        end = End(server.getsockname(), accepted)
+
+        def sent() -> Sender:
+            (one,) = senders(ours, [end.other]).values()
+            return one
+
+        lose(ours, [end], 100)
+        assert sent() == Sender(lost=0, waits=False)
         sender.sendall(b"whole")
-        until(lambda: sending_again(ours, there))
-        assert all(lose(ours, here, 100).values())
+        until(lambda: sent().waits)
         with pytest.raises(BlockingIOError):
             receiver.recv(5, socket.MSG_DONTWAIT)
-        lose_none(ours, [*here, *there])
+        lose_none(ours, [end, end.other])
         receiver.settimeout(support.DEADLINE)
         assert receiver.recv(5) == b"whole"
-        until(lambda: not sending_again(ours, there))
+        until(lambda: not sent().waits)
+        assert sent().lost > 0
+
+
+def test_sockets_that_cannot_be_had_are_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Or a filter would stay, and nobody be told."""
+
+    def full(**_: int) -> None:
+        raise OSError(errno.EMFILE, "Too many open files")
+
+    with socket.socket(), monkeypatch.context() as patch:
+        patch.setattr(socket, "socket", full)
+        with pytest.raises(OSError, match="Too many open files"):
+            lose_none([os.getpid()], [])

@@ -7,7 +7,7 @@ from typing import Final
 
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused
-from gauntlet.harness.targets.base import PROCESS, TargetError
+from gauntlet.harness.targets.base import PROCESS, NotServing
 
 HEAL_SECONDS: Final = 30.0  # until the alarm is off: that takes a quorum, which other faults may have broken
 KEY: Final = "/gauntlet/space"
@@ -61,7 +61,7 @@ class NoSpace(Fault):
                 self._asked = False
             except RpcError as error:
                 if asyncio.get_running_loop().time() > deadline:
-                    raise TargetError(f"the alarm of {self.who} is still on: {error}") from error
+                    raise NotServing(f"the alarm of {self.who} is still on: {error}") from error
                 await asyncio.sleep(0.2)
 
     async def _alarm(self, action: str, through: str) -> None:

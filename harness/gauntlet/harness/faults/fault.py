@@ -56,8 +56,7 @@ _MEANS: Final = {
     CLOCK: "members that are processes on Linux, x86-64",
     FILES: "members that are processes and take etcd's flags",
     OPEN_FILES: "members that are processes",
-    PACKETS: "a Toxiproxy that is a process of ours, and root on Linux",
-    PEER_PACKETS: "a Toxiproxy that is a process of ours, and root on Linux",
+    **dict.fromkeys((PACKETS, PEER_PACKETS), "Toxiproxy as a process of ours, and the right to filter TCP"),
     POWER: "strace, and the right to use it on processes of ours",
     TRACED: "strace, and the right to use it on processes of ours",
 }
@@ -123,6 +122,8 @@ class Fault(ABC):
     """A kind of faults that it outlasts within a phase, because it cannot heal under them."""
     first: ClassVar[bool] = False
     """Whether a plan begins with it, because it finds the most."""
+    joins: ClassVar[bool] = False
+    """Whether it is added to the phases of the others, which then are the same where it cannot be done."""
 
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
         self.id = id

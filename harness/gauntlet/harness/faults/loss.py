@@ -10,15 +10,15 @@ from typing import Any, Final, TypeVar
 
 from gauntlet.harness.faults.fault import Fault, FaultContext, Params
 from gauntlet.harness.targets import packets
-from gauntlet.harness.targets.base import PACKETS, PEER_PACKETS
+from gauntlet.harness.targets.base import PACKETS, PEER_PACKETS, TargetError
 from gauntlet.harness.targets.links import CLIENT, PEER
 from gauntlet.harness.targets.packets import End
 from gauntlet.harness.tasks import ended, shielded
 
 T = TypeVar("T")
 
-AGAIN: Final = 0.2  # seconds until connections that are new lose packets too
-CAUGHT_UP: Final = 20.0  # seconds until TCP has sent everything again, at the most
+LOOK_SECONDS: Final = 0.2  # from one look at the sockets to the next: new connections lose packets too
+CATCH_UP_SECONDS: Final = 20.0  # for TCP to send again what was lost
 
 
 class PacketLoss(Fault):
@@ -29,12 +29,13 @@ class PacketLoss(Fault):
     whom = "one minority all"
     least_members = 2
     seconds = (1.0, 4.0)
+    joins = True  # a seed of root's means the same to everybody else
     on = PEER
 
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
         super().__init__(id, params, context)
         self._ends: set[End] = set()  # that lose what arrives
-        self._before: dict[int, int] = {}  # what each socket had dropped when it was first seen
+        self._before: dict[int, int] = {}  # what each sender had lost when it was first seen
         self._now: dict[int, int] = {}
         self._task: asyncio.Task[None] | None = None
 
@@ -60,20 +61,23 @@ class PacketLoss(Fault):
 
     async def _again(self) -> None:
         while True:
-            await asyncio.sleep(AGAIN)
+            await asyncio.sleep(LOOK_SECONDS)
             await self._lose()
 
     async def _lose(self) -> None:
-        dropped = await self._to_sockets(packets.lose, self._ends, float(self.params["percent"]))
-        self._before = dropped | self._before
-        self._now |= dropped
+        senders = await self._to_sockets(packets.senders, {end.other for end in self._ends})
+        lost = {inode: each.lost for inode, each in senders.items()}
+        self._before = lost | self._before
+        self._now |= lost
+        await self._to_sockets(packets.lose, self._ends, float(self.params["percent"]))
 
     async def took_effect(self) -> bool:
+        """Did anything have to be sent again? Nobody feels an acknowledgement that the next one replaces."""
         if self._task is not None and self._task.done():
             self._task.result()
         await self._lose()
         before, now = sum(self._before.values()), sum(self._now.values())
-        self.proof = [f"{len(self._now)} sockets had dropped {before} packets before, and {now} then"]
+        self.proof = [f"{len(self._now)} connections had lost {before} packets before, and {now} then"]
         return now > before
 
     async def heal(self) -> None:
@@ -81,15 +85,19 @@ class PacketLoss(Fault):
         if self._task is not None:
             await ended(self._task)
         await self._to_sockets(packets.lose_none, self._ends)
-        both = {End(end.address, accepted) for end in self._ends for accepted in (True, False)}
-        for _ in range(round(CAUGHT_UP / AGAIN)):
-            if not await self._to_sockets(packets.sending_again, both):
-                break
-            await asyncio.sleep(AGAIN)
+        both = self._ends | {end.other for end in self._ends}
+        for _ in range(round(CATCH_UP_SECONDS / LOOK_SECONDS)):
+            if not any(each.waits for each in (await self._to_sockets(packets.senders, both)).values()):
+                return
+            await asyncio.sleep(LOOK_SECONDS)
+        self.proof.append(f"{CATCH_UP_SECONDS:g} s later something was still being sent again")
 
     async def _to_sockets(self, do: Callable[..., T], *arguments: Any) -> T:
         """To its end, so that no filter is put on after the healing."""
-        return await shielded(asyncio.to_thread(do, self.target.links.processes, *arguments))
+        try:
+            return await shielded(asyncio.to_thread(do, self.target.links.processes, *arguments))
+        except OSError as error:
+            raise TargetError(f"the sockets of the links cannot be had: {error}") from error
 
     def words(self) -> str:
         way = self.params["way"].replace("both", "to and from")

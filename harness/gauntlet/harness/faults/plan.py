@@ -18,6 +18,7 @@ import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from random import Random
+from statistics import fmean
 from typing import Any
 
 from gauntlet.harness.faults.fault import Fault
@@ -104,7 +105,12 @@ def make_plan(
     usable = [kind for kind, reason in reasons.items() if reason is None]
     if not usable:
         return FaultPlan((), refused)
-    return FaultPlan(tuple(_Drawing(usable, members, Random(f"{seed}:faults")).draw(duration)), refused)
+    others = [kind for kind in usable if not kind.joins] or usable
+    drawing = _Drawing(others, members, Random(f"{seed}:faults"))
+    phases = drawing.draw(duration)
+    for kind in (kind for kind in usable if kind not in others):
+        phases = [drawing.joined(phase, kind) for phase in phases]
+    return FaultPlan(tuple(phases), refused)
 
 
 class _Drawing:
@@ -128,6 +134,16 @@ class _Drawing:
             phases.append(Phase(quiet, tuple(burst)))
             left -= quiet + max(fault.end for fault in burst) + _SERVES_AGAIN
 
+    def joined(self, phase: Phase, kind: type[Fault]) -> Phase:
+        """With this fault too, about as often as a phase has any other. It becomes no longer by that."""
+        comes = self._random.random() < fmean(_BURSTS) / len(self._kinds)
+        candidate = self._candidate(kind, first=False)
+        end = min(candidate.end, max((each.end for each in phase.faults), default=0.0))
+        if not comes or len(phase.faults) >= max(_BURSTS) or end - candidate.start < kind.seconds[0]:
+            return phase
+        self._count += 1
+        return replace(phase, faults=(*phase.faults, replace(candidate, end=end)))
+
     def _burst(self, room: float) -> list[PlannedFault]:
         burst: list[PlannedFault] = []
         self._deck.sort(key=lambda kind: kind in self._owed)
@@ -142,13 +158,8 @@ class _Drawing:
         found = None
         for _ in range(_TRIES):
             kind = self._deal()
-            start = round(self._random.uniform(0.1, 1.2), 3) if burst else 0.0
-            shortest, longest = kind.seconds
-            length = shortest * (longest / shortest) ** self._random.random()
-            end = round(start + length, 3)
-            params = kind.draw(self._random, self._members)
-            candidate = PlannedFault(f"f{self._count + 1}", kind, start, end, params)
-            if end <= room and self._fits(candidate, burst):
+            candidate = self._candidate(kind, first=not burst)
+            if candidate.end <= room and self._fits(candidate, burst):
                 found = candidate
                 self._owed.discard(kind)
                 self._count += 1
@@ -156,6 +167,13 @@ class _Drawing:
             put_back.append(kind)
         self._deck = put_back + self._deck
         return found
+
+    def _candidate(self, kind: type[Fault], first: bool) -> PlannedFault:
+        start = 0.0 if first else round(self._random.uniform(0.1, 1.2), 3)
+        shortest, longest = kind.seconds
+        length = shortest * (longest / shortest) ** self._random.random()
+        params = kind.draw(self._random, self._members)
+        return PlannedFault(f"f{self._count + 1}", kind, start, round(start + length, 3), params)
 
     def _deal(self) -> type[Fault]:
         if not self._deck:

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused
-from gauntlet.harness.targets.base import PROCESS, PROGRAMS, Member, TargetError
+from gauntlet.harness.targets.base import PROCESS, PROGRAMS, Member, NotServing, TargetError
 from gauntlet.harness.targets.programs import FOLLOWS, REFERENCE
 
 AGREED_SECONDS: Final = 60.0  # until the cluster can go back to an older release: it looks every four
@@ -283,7 +283,7 @@ class Downgrade(Restart):
                 return await ask()
             except (RpcError, TargetError) as error:
                 if asyncio.get_running_loop().time() > deadline:
-                    raise TargetError(f"the cluster does not go back to {self._older}: {error}") from error
+                    raise NotServing(f"the cluster does not go back to {self._older}: {error}") from error
                 await asyncio.sleep(0.5)
 
 

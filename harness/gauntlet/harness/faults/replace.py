@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.faults.fault import FaultContext
 from gauntlet.harness.faults.process import until_it_serves
-from gauntlet.harness.targets.base import Member, TargetError
+from gauntlet.harness.targets.base import Member, NotServing
 from gauntlet.harness.targets.programs import release
 
 if TYPE_CHECKING:
@@ -42,7 +42,7 @@ class Replacement:
             await until_it_serves(self._member, SECONDS)
             if not self._member.turned_away:
                 return
-        raise TargetError(f"{self._member.name} was turned away {JOINS} times")
+        raise NotServing(f"{self._member.name} was turned away {JOINS} times")
 
     async def _remove(self) -> None:
         from gauntlet.api.messages import etcdserverpb as pb  # lists of faults do without
@@ -105,6 +105,6 @@ class Replacement:
                 return await change()
             except RpcError as error:
                 if asyncio.get_running_loop().time() > deadline:
-                    raise TargetError(f"{self._member.name} cannot be replaced: {error}") from error
+                    raise NotServing(f"{self._member.name} cannot be replaced: {error}") from error
                 self._turn += 1  # clients may be cut off from one of them
                 await asyncio.sleep(0.5)

@@ -66,7 +66,7 @@ class TargetSpecError(TargetError):
 
 
 class NotServing(TargetError):
-    """A member does not serve, although it was waited for."""
+    """A member does not serve, or does not do what it was asked, although it was waited for."""
 
 
 class MemberDied(TargetError):

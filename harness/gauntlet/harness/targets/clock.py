@@ -24,7 +24,7 @@ import signal
 import struct
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
@@ -99,20 +99,18 @@ class Clock:
     def right(self) -> bool:
         return (self.ahead, self.rate) == (0.0, 1.0)
 
-    async def show(self, pid: int) -> None:
-        """Makes the process read it; TargetError when that is gone."""
+    async def show(self, pid: int, paused: Callable[[], bool] = lambda: False) -> None:
+        """Makes the process read it; TargetError when that is gone. It stands still meanwhile, and afterwards
+        if somebody has it `paused` then."""
         vdso = _vdso()
         if vdso is None:
             raise TargetError("clocks cannot be changed here")
-        stood = stands(pid)
         try:
-            if not stood:
-                os.kill(pid, signal.SIGSTOP)
             try:
                 await _until_outside(pid, vdso)
                 self._write(pid, vdso)
             finally:
-                if not stood:
+                if not paused():
                     os.kill(pid, signal.SIGCONT)
         except (OSError, StopIteration) as error:
             raise TargetError(f"the clock of process {pid} cannot be changed: {error}") from error
@@ -153,13 +151,14 @@ def of_threads(pid: int, file: str) -> Iterator[str]:
 async def _until_outside(pid: int, vdso: _Vdso) -> None:
     """Until all threads stand, and none within what is about to change."""
     deadline = time.monotonic() + _SECONDS
+    os.kill(pid, signal.SIGSTOP)
     while not stands(pid) or _within(pid, vdso):
         if time.monotonic() > deadline:
             raise TargetError(f"process {pid} does not stand still")
         if stands(pid):
             os.kill(pid, signal.SIGCONT)
             await asyncio.sleep(0.001)
-            os.kill(pid, signal.SIGSTOP)
+        os.kill(pid, signal.SIGSTOP)  # also when a pause has just ended
         await asyncio.sleep(0.001)
 
 

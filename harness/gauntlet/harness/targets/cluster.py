@@ -141,7 +141,8 @@ class LocalMember(Member):
         self.version = self.runs.version or self.version
 
     def state(self, pid: int) -> str | None:
-        return process_state(pid)
+        state = process_state(pid)
+        return "T" if state == "t" and self._paused else state  # as it is spelled under strace
 
     def start(self) -> None:
         options = self._cluster.options
@@ -188,7 +189,16 @@ class LocalMember(Member):
         self._paused = True
         await child.begun()  # a launcher that is stopped too early would not end with the harness
         child.signal(signal.SIGSTOP)
-        await _until_state(child.pid, "T", 5.0)
+        await self._until_stopped(child.pid, 5.0)
+
+    async def _until_stopped(self, pid: int, timeout: float) -> None:
+        """Waits until /proc says so; where there is no /proc the signal alone must do."""
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + timeout
+        while (now := self.state(pid)) not in (None, "T"):
+            if loop.time() > deadline:
+                raise TargetError(f"process {pid} is in state {now}, not T, after {timeout:.0f} s")
+            await asyncio.sleep(0.002)
 
     async def resume(self) -> None:
         child = self._living()
@@ -290,7 +300,7 @@ class LocalMember(Member):
         """To the process; one that ends meanwhile needs none."""
         await child.begun()
         try:
-            await self._clock.show(child.pid)
+            await self._clock.show(child.pid, lambda: self._paused)
         except TargetError:
             if child.returncode is None:
                 raise
@@ -536,13 +546,3 @@ class LocalCluster(Target):
         for result in results:
             if isinstance(result, BaseException):
                 raise TargetError(f"{self.name} did not stop cleanly: {result}") from result
-
-
-async def _until_state(pid: int, state: str, timeout: float) -> None:
-    """Waits until /proc says so; where there is no /proc the signal alone must do."""
-    loop = asyncio.get_running_loop()
-    deadline = loop.time() + timeout
-    while (now := process_state(pid)) is not None and now != state:
-        if loop.time() > deadline:
-            raise TargetError(f"process {pid} is in state {now}, not {state}, after {timeout:.0f} s")
-        await asyncio.sleep(0.002)

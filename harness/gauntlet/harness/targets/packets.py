@@ -11,6 +11,7 @@ Rules:
 from __future__ import annotations
 
 import ctypes
+import errno
 import os
 import socket
 import struct
@@ -20,17 +21,17 @@ from contextlib import suppress
 from functools import cache
 from typing import Final, NamedTuple
 
-from gauntlet.harness.targets.proc import descriptors
-
 Address = tuple[str, int]
 
 _PIDFD_OPEN, _PIDFD_GETFD = 434, 438  # system calls
-_ATTACH_FILTER, _DETACH_FILTER, _MEMINFO = 26, 27, 55  # options of sockets
+_ATTACH_FILTER, _DETACH_FILTER = 26, 27  # options of sockets
 _LOAD, _JUMP_UNLESS_BELOW, _RETURN = 0x20, 0x35, 0x06  # instructions of filters
 _RANDOM: Final = 0xFFFFF038  # the place from which they load 32 random bits
 _INSTRUCTION: Final = struct.Struct("HBBI")
-_DROPS: Final = struct.Struct("32xI")  # in what _MEMINFO gives
-_UNANSWERED: Final = struct.Struct("2xB")  # in TCP_INFO: how often the oldest packet has been sent again
+# In TCP_INFO: how often the oldest packet that is not acknowledged has been sent again; how many were sent
+# again in all; and how many of those the other end had already.
+_INFO: Final = struct.Struct("=2xB97xI112xI")
+_GONE: Final = (errno.ENOENT, errno.ESRCH, errno.EBADF, errno.ENOTSOCK)
 
 
 class End(NamedTuple):
@@ -39,16 +40,23 @@ class End(NamedTuple):
     address: Address
     accepted: bool
 
+    @property
+    def other(self) -> End:
+        return End(self.address, not self.accepted)
 
-def lose(processes: Iterable[int], ends: Collection[End], percent: float) -> dict[int, int]:
-    """Of the packets that arrive at these ends, in the connections that there are now. Gives how many each
-    socket has dropped in its life, by its inode."""
-    dropped = {}
+
+class Sender(NamedTuple):
+    """What a socket knows of the packets that it has sent."""
+
+    lost: int  # in its life: they had to be sent again
+    waits: bool  # to send one again; TCP waits twice as long after each loss
+
+
+def lose(processes: Iterable[int], ends: Collection[End], percent: float) -> None:
+    """Of the packets that arrive at these ends, in the connections that there are now. OSError, here and
+    below, when the sockets cannot be had."""
     for each in _sockets(processes, ends):
         _filter(each, percent)
-        (count,) = _DROPS.unpack(each.getsockopt(socket.SOL_SOCKET, _MEMINFO, _DROPS.size))
-        dropped[os.fstat(each.fileno()).st_ino] = count
-    return dropped
 
 
 def lose_none(processes: Iterable[int], ends: Collection[End]) -> None:
@@ -57,10 +65,15 @@ def lose_none(processes: Iterable[int], ends: Collection[End]) -> None:
             each.setsockopt(socket.SOL_SOCKET, _DETACH_FILTER, 0)
 
 
-def sending_again(processes: Iterable[int], ends: Collection[End]) -> int:
-    """How many of these ends wait to repeat a packet. TCP waits twice as long after each loss."""
-    infos = (each.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 8) for each in _sockets(processes, ends))
-    return sum(_UNANSWERED.unpack_from(info) != (0,) for info in infos)
+def senders(processes: Iterable[int], ends: Collection[End]) -> dict[int, Sender]:
+    """The sockets at these ends, by their inodes."""
+    found = {}
+    for each in _sockets(processes, ends):
+        waits, again, needless = _INFO.unpack(
+            each.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _INFO.size)
+        )
+        found[os.fstat(each.fileno()).st_ino] = Sender(again - needless, waits > 0)
+    return found
 
 
 @cache
@@ -87,13 +100,15 @@ def _filter(where: socket.socket, percent: float) -> None:
 
 
 def _sockets(processes: Iterable[int], ends: Collection[End]) -> Iterator[socket.socket]:
-    for process in processes:
-        for pid, path in descriptors(process):
+    for pid in processes:
+        for name in os.listdir(f"/proc/{pid}/fd"):
             try:
-                if not os.readlink(path).startswith("socket:"):
+                if not os.readlink(f"/proc/{pid}/fd/{name}").startswith("socket:"):
                     continue
-                each = _borrowed(pid, int(os.path.basename(path)))
-            except OSError:  # closed meanwhile
+                each = _borrowed(pid, int(name))
+            except OSError as error:
+                if error.errno not in _GONE:
+                    raise
                 continue
             with each:
                 if any(end in ends for end in _could_be(each)):
