@@ -216,6 +216,22 @@ def test_faults_of_packets(
     run(main())
 
 
+@pytest.mark.chaos
+@pytest.mark.skipif(not can_lose_packets(), reason="sockets may not be given a filter here")
+def test_a_link_loses_packets_by_one_fault_at_a_time(
+    run: Run, lines: Any, carried_out: Any, tmp_path: Path
+) -> None:
+    loss, told = known_faults()["packet-loss"], ONE | {"way": "to", "percent": 5}
+    first, beside, later = (PlannedFault(f"f{number}", loss, 0.0, 0.5, told) for number in (1, 2, 3))
+
+    async def main() -> None:
+        async with create_target("reference", TargetOptions(tmp_path)) as target:
+            await carried_out(FaultPlan((Phase(0.0, (first, beside)), Phase(0.0, (later,)))), target, lines)
+
+    run(main())
+    assert [each["id"] for each in lines.lines if each["evidence"].get("refused")] == ["f2"]
+
+
 # ---- members ----
 
 

@@ -51,6 +51,7 @@ def test_the_plan_of_the_page(tmp_path: Path) -> None:
         ("[[phase]]\n[[phase.fault]]\nname = 'client-mute'\nlost = 'request'", "one of answers, requests"),
         ("[[phase]]\n[[phase.fault]]\nname = 'latency'\nlatency_ms = -5", "is -5, not a number above 0"),
         ("[[phase]]\n[[phase.fault]]\nname = 'latency'\nlatency_ms = true", "is True, not like"),
+        ("[[phase]]\n[[phase.fault]]\nname = 'latency'\nlatency_ms = 0.5", "is 0.5, not a whole number"),
         ("[[phase]]\n[[phase.fault]]\nname = 'kill'\nmembers = [['m1'], ['m2']]", "not like"),
         ("[[phase]]\n[[phase.fault]]\nname = 'kill'\nmembers = ['leader', 'm1', 'm2', 'm3']", "at most 3"),
         ("[[phase]]\n[[phase.fault]]\nname = 'bandwidth'\npercent = 500", "is 500, not at most 100"),

@@ -8,10 +8,10 @@ from collections.abc import Callable, Sequence
 from random import Random
 from typing import Any, Final, TypeVar
 
-from gauntlet.harness.faults.fault import Fault, FaultContext, Params
+from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused
 from gauntlet.harness.targets import packets
 from gauntlet.harness.targets.base import PACKETS, PEER_PACKETS, TargetError
-from gauntlet.harness.targets.links import CLIENT, PEER
+from gauntlet.harness.targets.links import CLIENT, PEER, Link
 from gauntlet.harness.targets.packets import End
 from gauntlet.harness.tasks import ended, shielded
 
@@ -34,6 +34,8 @@ class PacketLoss(Fault):
 
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
         super().__init__(id, params, context)
+        self._hit: set[Link] = set()
+        self._over = False  # at its time, and not because the run ends
         self._ends: set[End] = set()  # that lose what arrives
         self._before: dict[int, int] = {}  # what each sender had lost when it was first seen
         self._now: dict[int, int] = {}
@@ -46,14 +48,19 @@ class PacketLoss(Fault):
 
     async def start(self) -> None:
         await super().start()
-        for link in self.target.links.all(self.on):
-            ways = {True: (link.dialer, link.target), False: (link.target, link.dialer)}
-            ends = {End(link.listen, accepted) for accepted, way in ways.items() if self._loses(*way)}
-            if ends:
-                self.links.append(f"{link.dialer}>{link.target}")
-                self._ends |= ends
+        hit = {link: ends for link in self.target.links.all(self.on) if (ends := self._ends_of(link))}
+        if not self.target.links.lossy.isdisjoint(hit):
+            raise Refused("another fault loses packets on one of its links")
+        self._hit = set(hit)
+        self.target.links.lossy |= self._hit
+        self._ends = set().union(*hit.values())
+        self.links = [f"{link.dialer}>{link.target}" for link in hit]
         await self._lose()
         self._task = asyncio.create_task(self._again())
+
+    def _ends_of(self, link: Link) -> set[End]:
+        ways = {True: (link.dialer, link.target), False: (link.target, link.dialer)}
+        return {End(link.listen, accepted) for accepted, way in ways.items() if self._loses(*way)}
 
     def _loses(self, sender: str, receiver: str) -> bool:
         hit = {"to": {receiver}, "from": {sender}, "both": {sender, receiver}}[self.params["way"]]
@@ -76,15 +83,21 @@ class PacketLoss(Fault):
         if self._task is not None and self._task.done():
             self._task.result()
         await self._lose()
+        self._over = True
         before, now = sum(self._before.values()), sum(self._now.values())
         self.proof = [f"{len(self._now)} connections had lost {before} packets before, and {now} then"]
         return now > before
 
     async def heal(self) -> None:
-        """It lasts until what was lost has arrived."""
         if self._task is not None:
             await ended(self._task)
         await self._to_sockets(packets.lose_none, self._ends)
+        self.target.links.lossy -= self._hit
+        if self._over:
+            await self._until_caught_up()
+
+    async def _until_caught_up(self) -> None:
+        """The fault lasts until what was lost has arrived."""
         both = self._ends | {end.other for end in self._ends}
         for _ in range(round(CATCH_UP_SECONDS / LOOK_SECONDS)):
             if not any(each.waits for each in (await self._to_sockets(packets.senders, both)).values()):

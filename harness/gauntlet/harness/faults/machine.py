@@ -28,6 +28,7 @@ from gauntlet.harness.targets.base import (
     Member,
     TargetError,
 )
+from gauntlet.harness.tasks import shielded
 
 DECIDED_SECONDS: Final = 60.0  # until a member with damaged files serves or has ended
 STALLED_KEY: Final = "/gauntlet/stalled"
@@ -354,7 +355,7 @@ class Clock(Fault):
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
         super().__init__(id, params, context)
         self._before = 0.0
-        self._moved = False
+        self._moved = self._felt = False
 
     @classmethod
     def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
@@ -373,9 +374,13 @@ class Clock(Fault):
         try:
             self._before = await self._ahead()
         except OSError as error:
-            raise Refused(str(error)) from error
-        self._moved = True
+            raise Refused(f"{self.who} does not say what time it is") from error
+        await shielded(self._move(member))
+        self._felt = await self._look()
+
+    async def _move(self, member: Member) -> None:
         await member.set_clock(float(self.params["ahead_seconds"]), float(self.params["rate"]))
+        self._moved = True
 
     async def heal(self) -> None:
         if self._moved:
@@ -384,12 +389,16 @@ class Clock(Fault):
             self._moved = False
 
     async def took_effect(self) -> bool:
+        """Another fault may have kept the member from answering at first."""
+        return self._felt or await self._look()
+
+    async def _look(self) -> bool:
         try:
             ahead = await self._ahead() - self._before
-        except OSError as error:
-            self.proof.append(str(error))
+        except OSError:
+            self.proof = [f"{self.who} did not say what time it is"]
             return False
-        self.proof.append(f"its clock is {ahead:+.1f} s from where it was")
+        self.proof = [f"its clock is {ahead:+.1f} s from where it was"]
         return abs(ahead) > abs(float(self.params["ahead_seconds"])) / 2
 
     async def _ahead(self) -> float:

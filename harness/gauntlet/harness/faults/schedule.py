@@ -118,7 +118,7 @@ class Schedule:
                 await asyncio.wait(outlasted)
             evidence["took_effect"] = await fault.took_effect()
         except Refused as refusal:
-            evidence["refused"] = str(refusal)
+            evidence["refused"] = str(refusal) or "it gave no reason"
         except asyncio.CancelledError:
             evidence["cut short"] = True
             raise

@@ -107,7 +107,7 @@ class Clock:
             raise TargetError("clocks cannot be changed here")
         try:
             try:
-                await _until_outside(pid, vdso)
+                await _until_outside(pid, vdso, rewritten=not self.right)
                 self._write(pid, vdso)
             finally:
                 if not paused():
@@ -148,11 +148,12 @@ def of_threads(pid: int, file: str) -> Iterator[str]:
             yield path.read_text(encoding="utf-8", errors="replace")
 
 
-async def _until_outside(pid: int, vdso: _Vdso) -> None:
-    """Until all threads stand, and none within what is about to change."""
+async def _until_outside(pid: int, vdso: _Vdso, rewritten: bool) -> None:
+    """Until all threads stand, and none within what is about to change. Unless our code is `rewritten` they
+    may stand in it: under strace they nearly always do, at its system call."""
     deadline = time.monotonic() + _SECONDS
     os.kill(pid, signal.SIGSTOP)
-    while not stands(pid) or _within(pid, vdso):
+    while not stands(pid) or _within(pid, vdso, rewritten):
         if time.monotonic() > deadline:
             raise TargetError(f"process {pid} does not stand still")
         if stands(pid):
@@ -162,11 +163,12 @@ async def _until_outside(pid: int, vdso: _Vdso) -> None:
         await asyncio.sleep(0.001)
 
 
-def _within(pid: int, vdso: _Vdso) -> bool:
+def _within(pid: int, vdso: _Vdso, ours_too: bool) -> bool:
     start, end = _place(pid)
     for thread in of_threads(pid, "syscall"):
         counter = thread.split()[-1]
         at = int(counter, 16) - start if counter.startswith("0x") else 0
-        if vdso.room <= at < end - start or any(begin < at < begin + _JUMP.size for begin in vdso.functions):
+        in_a_jump = any(begin < at < begin + _JUMP.size for begin in vdso.functions)
+        if in_a_jump or (ours_too and vdso.room <= at < end - start):
             return True
     return False

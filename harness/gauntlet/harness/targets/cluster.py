@@ -291,10 +291,15 @@ class LocalMember(Member):
         return 0 if self.pid is None else open_files(self.pid)
 
     async def set_clock(self, ahead: float, rate: float) -> None:
+        before = self._clock.ahead, self._clock.rate
         self._clock.ahead += ahead
         self._clock.rate = rate
-        if self._child is not None and self._child.returncode is None:
-            await shielded(self._show_clock(self._child))
+        try:
+            if self._child is not None and self._child.returncode is None:
+                await shielded(self._show_clock(self._child))
+        except TargetError:
+            self._clock.ahead, self._clock.rate = before  # whoever tries again moves it once
+            raise
 
     async def _show_clock(self, child: Child) -> None:
         """To the process; one that ends meanwhile needs none."""

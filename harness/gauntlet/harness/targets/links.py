@@ -100,6 +100,8 @@ class Links:
         """tls: what members ask of those who connect to them."""
         self.processes: list[int] = []
         """Those that hold the ends of the links' connections, where they are ours."""
+        self.lossy: set[Link] = set()
+        """Those on which a fault loses packets. A socket takes one filter."""
         self._api = api
         self._tls = tls
         self._redirected: dict[str, Tls | None] = {}
