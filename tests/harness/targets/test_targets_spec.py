@@ -16,7 +16,7 @@ from gauntlet.harness.targets import (
     TargetSpecError,
     create_target,
 )
-from gauntlet.harness.targets.base import COMMANDS
+from gauntlet.harness.targets.base import COMMANDS, PACKETS
 from gauntlet.harness.targets.endpoints import parse_endpoints
 
 
@@ -31,7 +31,7 @@ def test_capabilities(anywhere: TargetOptions) -> None:
         assert target.capabilities >= {NETWORK, PEER_NETWORK, PROCESS}  # and disks, where there is strace
         assert target.member_names == ["m1", "m2", "m3", "m4", "m5"]
     target = create_target("endpoints:10.0.0.1:2379,10.0.0.2:2379", anywhere)
-    assert target.capabilities == {NETWORK, COMMANDS}
+    assert target.capabilities - {PACKETS} == {NETWORK, COMMANDS}  # and packets, where sockets take filters
     assert target.member_names == ["m1", "m2"]
 
 
