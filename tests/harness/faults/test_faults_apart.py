@@ -56,7 +56,7 @@ REAL: dict[str, Case] = {
     "kill": ({}, {"ended"}),
     "pause": ({}, {"stands still"}),
     "slow-disk": ({"most_ms": 50}, {"writes delayed"}),
-    "stalled-disk": ({}, {"waits for its log"}),
+    "stalled-disk": ({"holds": "log"}, {"waits for its log"}),
     "stalled-database": ({"sync_ms": 600_000}, {"waits for its database"}),
     "unread-log": ({}, {"waits for its output"}),
     "crowd": ({"clients": 1200}, {"holds many files"}),
@@ -347,7 +347,6 @@ class Threads:
         self._since: dict[tuple[Path, str], float] = {}
 
     def stuck(self) -> str:
-        """A member whose log stalls may wait for its database too."""
         now = time.monotonic()
         self._since = {stop: self._since.get(stop, now) for stop in self._stops()}
         files = " ".join(file for (_, file), since in self._since.items() if now - since > STUCK_SECONDS)

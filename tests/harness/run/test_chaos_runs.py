@@ -107,14 +107,14 @@ def test_locks_and_leadership_change_hands(tmp_path: Path, workload: str, times:
         return details
 
     def they_did(result: RunResult) -> bool:
-        return bool(found(result)[times] > 2 * found(result)[places])
+        details = found(result)
+        checked = {name for name, each in details["guarantees"].items() if each["checked"]}
+        return bool(details[times] > 2 * details[places]) and {"kept", "fencing"} <= checked
 
     plan = dataclasses.replace(SHORT, workload=workload, faults="none")
     result = conclusive_run(plan, tmp_path, enough=they_did)
     result.check()
     assert they_did(result)
-    guarantees = found(result)["guarantees"]
-    assert {"kept", "fencing"} <= {name for name, each in guarantees.items() if each["checked"]}
 
 
 async def count_keys(endpoint: str) -> int:

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import support
 from gauntlet.harness import cli, run
 from gauntlet.harness.rundir import RunDirectory
 from support import free_port
@@ -213,7 +214,7 @@ def test_a_signal_leaves_no_process(tmp_path: Path, number: signal.Signals) -> N
     )
     try:
         history = tmp_path / "out" / "history.jsonl"
-        deadline = time.monotonic() + 40
+        deadline = time.monotonic() + 2 * support.DEADLINE
         while not (history.exists() and history.stat().st_size > 0):
             assert process.poll() is None, process.communicate()[1]
             assert time.monotonic() < deadline
@@ -221,9 +222,10 @@ def test_a_signal_leaves_no_process(tmp_path: Path, number: signal.Signals) -> N
         children = psutil.Process(process.pid).children(recursive=True)
         assert len(children) >= 4
         process.send_signal(number)
-        _, error = process.communicate(timeout=30)
+        _, error = process.communicate(timeout=support.DEADLINE)
     finally:
-        process.kill()
+        with process:  # closes its pipes, and waits
+            process.kill()
     assert process.returncode == 3
     assert error.count("\n") == 1
     assert "interrupted" in error
