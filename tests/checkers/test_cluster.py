@@ -305,7 +305,7 @@ def test_a_store_may_lose_its_last_key_while_it_is_compacted(revision: int, stor
     compacted = call("KV/Compact", 2, {"revision": 2}, answer(2))
     told = call("Maintenance/Alarm", 3, {}, answer(revision, alarms=[{"memberID": 1, "alarm": "CORRUPT"}]))
     result = check_cluster(of([*emptied(), compacted, told]))
-    assert f"member calls {store} corrupt" in result.details["labels"]
+    assert [*result.details["labels"]] == [f"member calls {store} corrupt"]
 
 
 def test_a_promotion_that_was_refused_makes_no_voter_of_one_that_never_started() -> None:

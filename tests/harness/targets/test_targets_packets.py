@@ -5,21 +5,12 @@ from __future__ import annotations
 import errno
 import os
 import socket
-import time
-from collections.abc import Callable
 
 import pytest
 import support
 from gauntlet.harness.targets.packets import End, Sender, can_lose_packets, lose, lose_none, senders
 
 pytestmark = pytest.mark.skipif(not can_lose_packets(), reason="sockets may not be given a filter here")
-
-
-def until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + support.DEADLINE
-    while not condition():
-        assert time.monotonic() < deadline
-        os.sched_yield()
 
 
 @pytest.mark.parametrize("accepted", [True, False])
@@ -40,13 +31,13 @@ def test_what_is_lost_at_one_end_arrives_when_that_is_over(accepted: bool) -> No
         lose(ours, [end], 100)
         assert sent() == Sender(lost=0, waits=False)
         sender.sendall(b"whole")
-        until(lambda: sent().waits)
+        support.wait_until(lambda: sent().waits)
         with pytest.raises(BlockingIOError):
             receiver.recv(5, socket.MSG_DONTWAIT)
         lose_none(ours, [end, end.other])
         receiver.settimeout(support.DEADLINE)
         assert receiver.recv(5) == b"whole"
-        until(lambda: not sent().waits)
+        support.wait_until(lambda: not sent().waits)
         assert sent().lost > 0
 
 

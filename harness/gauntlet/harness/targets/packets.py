@@ -21,7 +21,7 @@ from contextlib import suppress
 from functools import cache
 from typing import Final, NamedTuple
 
-Address = tuple[str, int]
+from gauntlet.harness.targets.dialer import Address
 
 _PIDFD_OPEN, _PIDFD_GETFD = 434, 438  # system calls
 _ATTACH_FILTER, _DETACH_FILTER = 26, 27  # options of sockets
