@@ -49,12 +49,14 @@ async def says(log: Path, line: str) -> None:
 
 
 @asynccontextmanager
-async def writing(folder: Path, *others: Path) -> AsyncIterator[tuple[Disk, Child, Path]]:
+async def writing(
+    folder: Path, *others: Path, program: str = PROGRAM
+) -> AsyncIterator[tuple[Disk, Child, Path]]:
     """The program at work on a file of its disk, and on others; and where it prints."""
     data, log = folder / "data", folder / "log"
     data.mkdir()
     disk = Disk(data, folder / "m1.strace")
-    child = spawn([sys.executable, "-c", PROGRAM, str(data / "db"), *map(str, others)], log)
+    child = spawn([sys.executable, "-c", program, str(data / "db"), *map(str, others)], log)
     try:
         yield disk, child, log
     finally:
@@ -74,6 +76,39 @@ def test_writes_fail_until_they_are_left_alone(tmp_path: Path) -> None:
             await disk.slow(child.pid, 10)
             while not disk.counts().slowed:
                 await says(log, "ok ok")
+
+    asyncio.run(main())
+
+
+# Writes without a pause, and says when one fails, and when one no longer does.
+RESTLESS = """
+import os, sys
+file = os.open(sys.argv[1], os.O_CREAT | os.O_WRONLY)
+failing = True
+while True:
+    try:
+        os.pwrite(file, b"x", 0)
+        if failing:
+            print("ok", flush=True)
+        failing = False
+    except OSError:
+        print("refused", flush=True)
+        failing = True
+"""
+
+
+def test_a_write_that_fails_as_the_disk_is_mended_is_counted(tmp_path: Path) -> None:
+    """A member that ends of a write that nobody counted would be blamed for it."""
+
+    async def main() -> None:
+        async with writing(tmp_path, program=RESTLESS) as (disk, child, log):
+            for _ in range(30):  # one time in six it is in the middle of one
+                await support.until(lambda: said(log)[-1:] == ["ok"], "a write")
+                await disk.fail(child.pid, errno.EIO)
+                await says(log, "refused")
+                await disk.undisturbed()
+            await support.until(lambda: said(log)[-1:] == ["ok"], "a write")
+            assert disk.counts().refused == said(log).count("refused")
 
     asyncio.run(main())
 

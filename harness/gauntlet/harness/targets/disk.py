@@ -46,17 +46,18 @@ class Disk:
         self._data = data
         self._trace = trace
         self._held = trace.with_suffix(".held")
+        self._refused = trace.with_suffix(".refused")
         self._strace: Child | None = None
         self._slow = False  # is it only that?
         self._changing = asyncio.Lock()  # a process has one tracer, and faults overlap
 
     async def fail(self, pid: int, error: int) -> None:
         """Every write and sync of the process gives this errno."""
-        await self._inject(pid, f"error={errno.errorcode[error]}")
+        await self._inject(pid, self._refused, self._files(), _CALLS, f"error={errno.errorcode[error]}")
 
     async def slow(self, pid: int, ms: int) -> None:
         """Every other write and sync takes so much longer."""
-        await self._inject(pid, f"delay_enter={ms * 1000}:when=1+2")
+        await self._inject(pid, self._trace, self._files(), _CALLS, f"delay_enter={ms * 1000}:when=1+2")
         self._slow = True
 
     async def stall(self, pid: int, spared: Path | None = None) -> None:
@@ -73,8 +74,7 @@ class Disk:
         self._slow = True
 
     async def _hold(self, pid: int, files: Sequence[Path], calls: str, us: int = _HELD) -> None:
-        options = "-f", "-qq", "-A", "-o", str(self._held), "-e", f"trace={calls}"
-        await self._attach(pid, files, *options, "-e", f"inject={calls}:delay_enter={us}")
+        await self._inject(pid, self._held, files, calls, f"delay_enter={us}")
 
     async def not_slow(self) -> None:
         """Whatever else is wrong with it stays."""
@@ -112,15 +112,14 @@ class Disk:
         return in_words(fates)
 
     def counts(self) -> DiskCounts:
-        """Since the start."""
-        there = (trace for trace in (self._trace, self._held) if trace.exists())
-        text = {trace: trace.read_text(encoding="utf-8", errors="replace") for trace in there}
-        disk, held = text.get(self._trace, ""), text.get(self._held, "")
-        return DiskCounts(disk.count("(INJECTED)"), disk.count("(DELAYED)"), len(_BEGUN.findall(held)))
+        """Since the start. A call is refused once it has begun: if strace lets go in the middle of it, it
+        fails with ENOSYS, and strace writes down no result."""
+        refused, slowed, held = map(_read, (self._refused, self._trace, self._held))
+        return DiskCounts(len(_BEGUN.findall(refused)), slowed.count("(DELAYED)"), len(_BEGUN.findall(held)))
 
-    async def _inject(self, pid: int, what: str) -> None:
-        options = "-f", "-qq", "-A", "-o", str(self._trace), "-e", f"trace={_CALLS}"
-        await self._attach(pid, self._files(), *options, "-e", f"inject={_CALLS}:{what}")
+    async def _inject(self, pid: int, record: Path, files: Sequence[Path], calls: str, what: str) -> None:
+        options = "-f", "-qq", "-A", "-o", str(record), "-e", f"trace={calls}"
+        await self._attach(pid, files, *options, "-e", f"inject={calls}:{what}")
 
     def _files(self, spared: Path | None = None) -> list[Path]:
         """That the process has now: what it opens later is left alone."""
@@ -138,6 +137,10 @@ class Disk:
             await _until(lambda: started.returncode is not None or _is_traced(pid), holds)
         if started.returncode is not None and _lives(pid):  # else it has ended of its first write
             raise TargetError(holds)
+
+
+def _read(record: Path) -> str:
+    return record.read_text(encoding="utf-8", errors="replace") if record.exists() else ""
 
 
 def _only(files: Sequence[Path]) -> list[str]:
