@@ -134,12 +134,16 @@ class Auth(Workload):
 
     @step(1)
     async def change_a_password(self) -> None:
-        """Another member is asked at once, with this password or another."""
+        """Another member is asked at once, with the password of before and with the new one."""
         self.only(root=True)
-        new, tried = (self.pick("one", "two", FORGETFUL) for _ in range(2))
+        old = self.place.shared.get("password", FORGETFUL)
+        new = self.place.shared["password"] = self.pick(*(each for each in ("one", "two") if each != old))
         change = pb.AuthUserChangePasswordRequest(name=FORGETFUL, password=new)
         await self.administer("UserChangePassword", change)
-        await self.elsewhere.call("Auth/Authenticate", pb.AuthenticateRequest(name=FORGETFUL, password=tried))
+        for tried in self.random.sample((old, new), 2):
+            with suppress(RpcError):
+                login = pb.AuthenticateRequest(name=FORGETFUL, password=tried)
+                await self.elsewhere.call("Auth/Authenticate", login)
 
     @step(0.5)
     async def come_and_go(self) -> None:
