@@ -3,8 +3,9 @@
     python scripts/hunt_mutants.py                          all of them, and the node as it is
     python scripts/hunt_mutants.py stale-reads control
 
-Each gets the runs of `gauntlet hunt`, on real processes, until the first finding. The exit code is 1 when a
-mutant is not found in time, or the control shows anything.
+Each gets the runs of `gauntlet hunt`, on real processes, until a finding fits its safeguard. The runs behind
+all findings stay, to be read. The exit code is 1 when a mutant is not found in time, or the control shows
+anything.
 """
 
 from __future__ import annotations
@@ -15,14 +16,17 @@ import os
 import shlex
 import sys
 import time
+from contextlib import closing
 from itertools import count, islice
 from pathlib import Path
 from zlib import crc32
 
 from gauntlet.harness.cli_hunt import PER_CORE, SECONDS
+from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.hunt.draw import drawn, settable
-from gauntlet.harness.hunt.findings import Finding
+from gauntlet.harness.hunt.findings import Finding, Findings
 from gauntlet.harness.hunt.search import Search
+from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.hunt.workers import Workers
 from gauntlet.harness.plan import MUTANTS
 from gauntlet.harness.tasks import ended
@@ -48,6 +52,9 @@ SAFEGUARDS = {
     "membership": "newcomers_left_out learner_promoted_unready",
 }
 GUARDED = {name: what for what, names in SAFEGUARDS.items() for name in names.split()}
+# The check that has to tell, where a safeguard has one of its own.
+TOLD_BY = {what: what for what in ("watch", "lease", "lock", "election", "auth")} | {"membership": "cluster"}
+MAY_END_MEMBERS = ("raft", "log", "restart")
 
 
 def say(line: str) -> None:
@@ -61,36 +68,50 @@ def started_by(name: str) -> tuple[str, dict[str, str]]:
     return f"command:{shlex.join((sys.executable, str(OF_TESTS), name))} {{flags}}", {}
 
 
-async def hunt(name: str, jobs: int, seconds: float) -> bool:
+def fits(name: str, symptom: Symptom) -> bool:
+    """Can it come of the mutant? Else it is a bug of the node as it is, or of the harness."""
+    safeguard = GUARDED[name]
+    if safeguard in TOLD_BY:
+        return symptom.check == TOLD_BY[safeguard]
+    return symptom.proven and (symptom.check not in ("members", "logs") or safeguard in MAY_END_MEMBERS)
+
+
+def catch(name: str, findings: Findings) -> tuple[Symptom, Finding] | None:
+    shown = ((symptom, each) for each in findings.new() for symptom in (each.symptom, *each.besides))
+    return next((each for each in shown if name == CONTROL or fits(name, each[0])), None)
+
+
+async def hunt(name: str, jobs: int, seconds: float, out: Path) -> bool:
     """Prints its row, and says whether that is as it should be. Each begins at a seed of its own."""
     target, given = started_by(name)
     settings = settable("reference", say)
     plans = (drawn(seed, target, given, settings) for seed in count(crc32(name.encode()) % 100_000))
-    async with Workers(jobs) as workers:
-        search, began = Search(workers, say), time.monotonic()
-        findings = search.findings
-        taken = islice(plans, CONTROL_SEEDS if name == CONTROL else None)
-        seeking = asyncio.create_task(search.seek(taken, lambda: True))
-        while not (
-            seeking.done() or findings.new() or (name != CONTROL and time.monotonic() > began + seconds)
-        ):
-            await asyncio.wait([seeking], timeout=0.2)
-        took = time.monotonic() - began
-        await ended(seeking)
+    asked = {"given": given, "seconds": seconds, "settings": settings}
+    with closing(HuntDirectory.create(out / name, asked)) as directory:
+        async with Workers(jobs) as workers:
+            search, began = Search(workers, say, directory), time.monotonic()
+            findings = search.findings
+            taken = islice(plans, CONTROL_SEEDS if name == CONTROL else None)
+            seeking = asyncio.create_task(search.seek(taken, lambda: True))
+            while not (
+                seeking.done()
+                or catch(name, findings)
+                or (name != CONTROL and time.monotonic() > began + seconds)
+            ):
+                await asyncio.wait([seeking], timeout=0.2)
+            took = time.monotonic() - began
+            await ended(seeking)
     for line in (*findings.describe(), *findings.describe_undecided()):
         say(f"{name}: {line}")
-    found = next(iter(findings.new()), None)
-    print(
-        f"| {GUARDED.get(name, '')} | `{name}` | {cells(found)} | {findings.runs} | {took:.0f} |", flush=True
-    )
-    return not findings.failed and (found is None) == (name == CONTROL)
+    caught = catch(name, findings)
+    row = cells(*caught) if caught else "nothing | |"
+    print(f"| {GUARDED.get(name, '')} | `{name}` | {row} | {findings.runs} | {took:.0f} |", flush=True)
+    return not findings.failed and (caught is None) == (name == CONTROL)
 
 
-def cells(found: Finding | None) -> str:
-    if found is None:
-        return "nothing | |"
-    plan = found.first.plan
-    return f"{found.symptom.bare[:70]} | {plan.workload} | {plan.faults.replace(',', ', ')}"
+def cells(symptom: Symptom, finding: Finding) -> str:
+    plan = finding.first.plan
+    return f"{symptom.bare[:70]} | {plan.workload} | {plan.faults.replace(',', ', ')}"
 
 
 def main() -> int:
@@ -98,11 +119,12 @@ def main() -> int:
     parser.add_argument("names", nargs="*", default=[*GUARDED, CONTROL], metavar="MUTANT")
     parser.add_argument("--seconds", type=float, default=SECONDS, help=f"for each ({SECONDS:.0f})")
     parser.add_argument("--jobs", type=int, default=PER_CORE * len(os.sched_getaffinity(0)))
+    parser.add_argument("--out", type=Path, default=time.strftime("gauntlet-runs/mutants-%Y%m%d-%H%M%S"))
     asked = parser.parse_args()
     if unknown := set(asked.names) - {*GUARDED, CONTROL}:
         parser.error(f"no such mutant: {', '.join(sorted(unknown))}")
-    print("| safeguard | mutant | first finding | workload | faults | runs | seconds |\n" + "|---" * 7 + "|")
-    done = [asyncio.run(hunt(name, asked.jobs, asked.seconds)) for name in asked.names]
+    print("| safeguard | mutant | finding | workload | faults | runs | seconds |\n" + "|---" * 7 + "|")
+    done = [asyncio.run(hunt(name, asked.jobs, asked.seconds, asked.out)) for name in asked.names]
     return 0 if all(done) else 1
 
 
