@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import errno
-from contextlib import suppress
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -13,7 +14,9 @@ import pytest
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
-from gauntlet.harness.targets.base import MemberDied, TargetOptions
+from gauntlet.harness.faults.network import both_ways
+from gauntlet.harness.targets.base import MemberDied, NotServing, TargetOptions
+from gauntlet.harness.targets.links import PEER
 from gauntlet.reference.driver import Driver
 from gauntlet.reference.node import Node
 from gauntlet.reference.server.member import Member
@@ -115,6 +118,48 @@ def test_a_member_that_is_back_at_once_gets_another_snapshot(monkeypatch: pytest
             behind.lose_power()
             behind.start()
             await target.wait_healthy(15)
+
+    asyncio.run(main())
+
+
+@asynccontextmanager
+async def far_behind(away: str) -> AsyncIterator[SimulatedTarget]:
+    """m3 has missed 120 entries, and gets five of them in a second."""
+    one_by_one = Options(max_raft_message=1, max_inflight=1)
+    async with SimulatedTarget("simulated", TargetOptions(Path(), seed=1), one_by_one, keep=False) as target:
+        member, links = target.members["m3"], target.links
+        around = [link for link in links.all(PEER) if "m3" in (link.dialer, link.target)]
+        await (member.kill() if away == "killed" else links.block("cut", around))
+        await asyncio.sleep(5)
+        async with EtcdClient(target.members["m1"].direct, dial=target.dial) as client:
+            for _ in range(120):
+                await client.put(b"key", b"value")
+        await links.poison("slow", around, both_ways("latency", latency=100, jitter=0))
+        await (member.restart() if away == "killed" else links.release("cut"))
+        yield target
+
+
+@pytest.mark.parametrize("away", ["killed", "cut off"])
+def test_a_member_that_is_catching_up_is_waited_for(away: str) -> None:
+    async def main() -> None:
+        async with far_behind(away) as target:
+            began = asyncio.get_running_loop().time()
+            await target.wait_healthy(10)
+            assert asyncio.get_running_loop().time() > began + 20
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("away", ["killed", "cut off"])
+def test_it_is_not_waited_for_without_end_nor_when_it_stands_still(away: str) -> None:
+    async def main() -> None:
+        async with far_behind(away) as target:
+            with pytest.raises(NotServing, match="m3 does not serve after 4 s"):
+                await target.wait_healthy(1)
+            for other in ("m1", "m2"):
+                await target.links.cut("again", other, "m3")
+            with pytest.raises(NotServing, match="m3 does not serve after 2 s"):
+                await target.wait_healthy(2)
 
     asyncio.run(main())
 

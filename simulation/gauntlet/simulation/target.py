@@ -187,6 +187,9 @@ class SimulatedMember(Member):
     def disk_counts(self) -> DiskCounts:
         return DiskCounts(self.process.files.refused, self.process.slowed)
 
+    def log_mark(self) -> object:
+        return self.process.files.syncs
+
     async def set_clock(self, ahead: float, rate: float) -> None:
         self.process.clock.jump(ahead)
         self.process.clock.run_at(rate)

@@ -332,6 +332,22 @@ def test_faults_of_a_simulated_member(
     asyncio.run(main())
 
 
+def test_slow_members_make_a_recovery_take_longer(lines: Any, carried_out: Any) -> None:
+    """It once gave up after 30 s, when the others had not written enough."""
+
+    async def main() -> None:
+        async with simulated() as target:
+            for name in ("m1", "m2"):
+                await target.members[name].slow_disk(1000)
+            told = ONE | {"by": "cut", "more_entries": 300}
+            await carried_out(alone("snapshot-recovery", told, 1.0), target, lines)
+
+    asyncio.run(main())
+    (record,) = lines.lines
+    assert record["evidence"]["took_effect"], record
+    assert record["end_ns"] - record["start_ns"] > 40e9
+
+
 async def has_alarm(member: Member) -> bool:
     host, _, port = member.direct.rpartition(":")
     with suppress(OSError):
@@ -395,10 +411,8 @@ def test_faults_of_a_real_member(name: str, run: Run, lines: Any, carried_out: A
                 }
                 return Look(counts, states)
 
-            assert (
-                await signs_of(carried_out(alone(name, ONE | told, 4.0), target, lines), look, target)
-                == signs
-            )
+            seen = await signs_of(carried_out(alone(name, ONE | told, 4.0), target, lines), look, target)
+            assert seen == signs, lines.lines
 
     run(main())
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused
 from gauntlet.harness.faults.process import wake
-from gauntlet.harness.targets.base import PEER_NETWORK, Member
+from gauntlet.harness.targets.base import PATIENCE, PEER_NETWORK, Member
 from gauntlet.harness.targets.links import PEER
 from gauntlet.harness.tasks import ended
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from gauntlet.workloads.client import Client
 
 MOST_ENTRIES: Final = 20_000  # that a log may hold: to write more takes too long
-AWAY_SECONDS: Final = 30.0  # until enough is written
+AWAY_SECONDS: Final = 30.0  # until enough is written, or at least something more
 BACK_SECONDS: Final = 20.0  # until the member has caught up
 WRITERS: Final = (10, 40)  # the least and the most: one for every hundred entries
 KEYS: Final = "/gauntlet/missed"
@@ -122,13 +122,17 @@ class SnapshotRecovery(Fault):
         self._away = False
 
     async def _write(self, others: Sequence[Member], entries: int) -> int:
-        """Until so many entries have been committed, or too long; gives how many."""
+        """Until so many entries have been committed, or no more are; gives how many."""
         least, most = WRITERS
         numbers = range(min(max(least, entries // 100), most))
         clients = [self.context.connect(others[number % len(others)].name) for number in numbers]
         writers = [asyncio.create_task(self._put(client, entries)) for client in clients]
         try:
-            await asyncio.wait(writers, timeout=AWAY_SECONDS)
+            for _ in range(PATIENCE):
+                before = self._missed()
+                _, writing = await asyncio.wait(writers, timeout=AWAY_SECONDS)
+                if not writing or self._missed() == before:
+                    break
         finally:
             await ended(*writers)
         return self._missed()

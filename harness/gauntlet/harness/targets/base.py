@@ -43,6 +43,8 @@ FAILPOINTS = "failpoints"  # members can end or wait at named places of their co
 
 FEW_FILES = 1024  # that a process may open under systemd and in most shells, until it asks for more
 DIRECT_DIAL_SECONDS = 10.0  # past the links no fault swallows a dial, and a busy machine can make it slow
+PATIENCE = 4  # times its time, for what is slow but gets on
+WATCHED_SECONDS = 3.0  # to see whether a member gets on
 
 # Lines of ours in a member's log. Between them it may refuse its files as loudly as it likes.
 DAMAGED, MENDED = "gauntlet: a bit of this member's files is flipped", "gauntlet: that fault is over"
@@ -262,6 +264,10 @@ class Member:
         """The counters of disk faults. An error if the target does not control the member's disk."""
         raise self._no_machine()
 
+    def log_mark(self) -> object:
+        """Changes whenever it writes its write-ahead log; None where that cannot be seen."""
+        return None
+
     def open_files(self) -> int:
         """How many files and connections its processes hold now; 0 if it has ended."""
         raise self._no_machine()
@@ -306,13 +312,20 @@ class Member:
 
     async def received_snapshots(self) -> int:
         """How many snapshots this process has had from other members; 0 when it does not say."""
+        return await self._metric(b"etcd_network_snapshot_receive_success")
+
+    async def applied_index(self) -> int:
+        """The last entry of the log that it has carried out; 0 when it does not say."""
+        return await self._metric(b"etcd_server_proposals_applied_total")
+
+    async def _metric(self, name: bytes) -> int:
+        """The sum over all labels."""
         host, _, port = self.direct.rpartition(":")
         try:
             page = (await http.request(host.strip("[]"), int(port), "/metrics", 3.0, tls=self.tls)).body
         except OSError:
             return 0
-        counts = re.findall(rb"^etcd_network_snapshot_receive_success\S* (\S+)$", page, re.MULTILINE)
-        return round(sum(map(float, counts)))
+        return round(sum(map(float, re.findall(rb"^%b\S* (\S+)$" % name, page, re.MULTILINE))))
 
     async def ask_version(self) -> str:
         """Empty when it does not say."""
@@ -443,28 +456,41 @@ class Target(ABC):
         return
 
     async def wait_healthy(self, timeout: float) -> None:
-        """Every member serves, directly and through its client link; TargetError after so many seconds."""
-        deadline = asyncio.get_running_loop().time() + timeout
-        await asyncio.gather(
-            *(self._wait_member(member, deadline, timeout) for member in self.members.values())
-        )
+        """Every member serves, directly and through its client link; TargetError after so many seconds. A
+        member that is catching up then gets more."""
+        began = asyncio.get_running_loop().time()
+        await asyncio.gather(*(self._wait_member(member, began, timeout) for member in self.members.values()))
 
-    async def _wait_member(self, member: Member, deadline: float, timeout: float) -> None:
-        loop = asyncio.get_running_loop()
+    async def _wait_member(self, member: Member, began: float, timeout: float) -> None:
+        loop, allowed = asyncio.get_running_loop(), timeout
         self.waiting.add(member.name)
         try:
             for through_link in (False, True):
                 while not await self._serves(member, through_link):
                     self.check()
-                    if loop.time() > deadline:
+                    if loop.time() <= began + allowed:
+                        await asyncio.sleep(0.05)
+                    elif allowed < PATIENCE * timeout and await self._catches_up(member):
+                        allowed += timeout
+                    elif not await self._serves(member, through_link):  # else it caught up as we watched
                         where = " through its client link" if through_link else ""
                         raise NotServing(
-                            f"{self.name}: {member.name} does not serve{where} after {timeout:.0f} s",
+                            f"{self.name}: {member.name} does not serve{where} after {allowed:.0f} s",
                             detail="\n".join(member.log_tail()),
                         )
-                    await asyncio.sleep(0.05)
         finally:
             self.waiting.discard(member.name)
+
+    async def _catches_up(self, member: Member) -> bool:
+        """Does it carry entries out, seconds behind another member? One that keeps up has no excuse. One
+        that was started again says nothing until it has caught up, but it writes its log."""
+        furthest = max(await asyncio.gather(*(each.applied_index() for each in self.members.values())))
+        applied, mark = await member.applied_index(), member.log_mark()
+        if applied >= furthest:
+            return False
+        await asyncio.sleep(WATCHED_SECONDS)
+        now = await member.applied_index()
+        return applied < now < furthest if now else member.log_mark() != mark
 
     async def _serves(self, member: Member, through_link: bool) -> bool:
         return await member.is_healthy(3.0, through_link)

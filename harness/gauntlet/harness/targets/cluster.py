@@ -51,7 +51,15 @@ from gauntlet.harness.targets.base import (
     TargetOptions,
 )
 from gauntlet.harness.targets.clock import Clock, can_set_clock
-from gauntlet.harness.targets.data import DATABASE, Flipped, data_of, flip_bit, remove_data, shorten_data
+from gauntlet.harness.targets.data import (
+    DATABASE,
+    Flipped,
+    data_of,
+    flip_bit,
+    log_of,
+    remove_data,
+    shorten_data,
+)
 from gauntlet.harness.targets.disk import Disk, can_trace
 from gauntlet.harness.targets.failpoints import PANIC, VARIABLE, Failpoints
 from gauntlet.harness.targets.links import CLIENT, PEER, Links
@@ -286,6 +294,11 @@ class LocalMember(Member):
 
     def disk_counts(self) -> DiskCounts:
         return self._disk.counts()
+
+    def log_mark(self) -> object:
+        with suppress(FileNotFoundError):  # it has just dropped an old part
+            return log_of(self.plan.data)
+        return object()
 
     def open_files(self) -> int:
         return 0 if self.pid is None else open_files(self.pid)

@@ -48,7 +48,7 @@ class Flipped:
 
     def turn_back(self) -> bool:
         """Unless the member has written to its log since then: False."""
-        if _log_of(self.data) != self.log:
+        if log_of(self.data) != self.log:
             return False
         self.file.write_bytes(self.content)
         return True
@@ -70,10 +70,10 @@ def flip_bit(data: Path, random: Random) -> Flipped | None:
     with file.open("r+b") as disk:
         disk.seek(at)
         disk.write(bytes([content[at] ^ bit]))
-    return Flipped(data, file, content, at, bit, _log_of(data))
+    return Flipped(data, file, content, at, bit, log_of(data))
 
 
-def _log_of(data: Path) -> dict[Path, tuple[int, int]]:
+def log_of(data: Path) -> dict[Path, tuple[int, int]]:
     files = {path: path.stat() for path in data.glob("member/wal/*")}
     return {path: (stat.st_size, stat.st_mtime_ns) for path, stat in files.items()}
 
