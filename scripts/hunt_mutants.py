@@ -24,11 +24,10 @@ from zlib import crc32
 from gauntlet.harness.cli_hunt import PER_CORE, SECONDS
 from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.hunt.draw import drawn, settable
-from gauntlet.harness.hunt.findings import Finding, Findings
 from gauntlet.harness.hunt.search import Search
 from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.hunt.workers import Workers
-from gauntlet.harness.plan import MUTANTS
+from gauntlet.harness.plan import MUTANTS, Plan
 from gauntlet.harness.tasks import ended
 
 OF_TESTS = Path(__file__).resolve().parent.parent / "tests" / "mutants" / "one_member.py"
@@ -71,13 +70,16 @@ def started_by(name: str) -> tuple[str, dict[str, str]]:
 def fits(name: str, symptom: Symptom) -> bool:
     """Can it come of the mutant? Else it is a bug of the node as it is, or of the harness."""
     safeguard = GUARDED[name]
+    if symptom.known or not symptom.proven:
+        return False
     if safeguard in TOLD_BY:
         return symptom.check == TOLD_BY[safeguard]
-    return symptom.proven and (symptom.check not in ("members", "logs") or safeguard in MAY_END_MEMBERS)
+    return symptom.check not in ("members", "logs") or safeguard in MAY_END_MEMBERS
 
 
-def catch(name: str, findings: Findings) -> tuple[Symptom, Finding] | None:
-    shown = ((symptom, each) for each in findings.new() for symptom in (each.symptom, *each.besides))
+def catch(name: str, directory: HuntDirectory) -> tuple[Symptom, Plan] | None:
+    """The first run that shows the mutant; of the control, anything."""
+    shown = ((symptom, each.plan) for each in directory.outcomes for symptom in each.symptoms)
     return next((each for each in shown if name == CONTROL or fits(name, each[0])), None)
 
 
@@ -95,7 +97,7 @@ async def hunt(name: str, jobs: int, seconds: float, out: Path) -> bool:
             seeking = asyncio.create_task(search.seek(taken, lambda: True))
             while not (
                 seeking.done()
-                or catch(name, findings)
+                or catch(name, directory)
                 or (name != CONTROL and time.monotonic() > began + seconds)
             ):
                 await asyncio.wait([seeking], timeout=0.2)
@@ -103,14 +105,13 @@ async def hunt(name: str, jobs: int, seconds: float, out: Path) -> bool:
             await ended(seeking)
     for line in (*findings.describe(), *findings.describe_undecided()):
         say(f"{name}: {line}")
-    caught = catch(name, findings)
+    caught = catch(name, directory)
     row = cells(*caught) if caught else "nothing | |"
     print(f"| {GUARDED.get(name, '')} | `{name}` | {row} | {findings.runs} | {took:.0f} |", flush=True)
     return not findings.failed and (caught is None) == (name == CONTROL)
 
 
-def cells(symptom: Symptom, finding: Finding) -> str:
-    plan = finding.first.plan
+def cells(symptom: Symptom, plan: Plan) -> str:
     return f"{symptom.bare[:70]} | {plan.workload} | {plan.faults.replace(',', ', ')}"
 
 

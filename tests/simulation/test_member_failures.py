@@ -164,6 +164,23 @@ def test_it_is_not_waited_for_without_end_nor_when_it_stands_still(away: str) ->
     asyncio.run(main())
 
 
+def test_members_that_all_start_slowly_are_waited_for() -> None:
+    """None of them says how far it is."""
+
+    async def main() -> None:
+        async with SimulatedTarget(
+            "simulated", TargetOptions(Path(), seed=1), Options(), keep=False
+        ) as target:
+            for member in target.members.values():
+                await member.kill()
+                await member.slow_disk(500)
+            for member in target.members.values():
+                await member.restart()
+            await target.wait_healthy(1)
+
+    asyncio.run(main())
+
+
 def test_a_broken_disk_excuses_no_defect(monkeypatch: pytest.MonkeyPatch) -> None:
     async def main() -> None:
         async with one_member() as target:

@@ -26,7 +26,8 @@ _BAD: Final = re.compile(
     r'"level":"(?:panic|fatal)"|^panic: |^fatal error: |^\[signal SIG|WARNING: DATA RACE'
     rf'|(?:^|": ?"){re.escape(_TRACEBACK)}'
 )
-_DISK_FAILED: Final = re.compile("no space left on device|input/output error", re.IGNORECASE)
+# The last of these is what a write gets that is under way when the disk is mended.
+_DISK_FAILED: Final = re.compile("(?i)no space left on device|input/output error|function not implemented")
 # Said by an etcd that is removed as it starts. Whether it had a reason to end, the check `members` asks.
 _ON_ITS_WAY_OUT: Final = '"msg":"listener failed","error":"server is stopping"'
 _LEADS: Final = re.compile(r"([0-9a-f]+) became leader at term (\d+)")

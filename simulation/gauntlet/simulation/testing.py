@@ -98,7 +98,7 @@ class SimulatedCluster:
         await self._target.links.release(FAULT)
 
     async def healthy(self, timeout: float = 30.0) -> None:
-        """Returns when every member serves; TargetError after so many seconds."""
+        """Returns when every member serves; TargetError after so many seconds, unless it is catching up."""
         await self._target.wait_healthy(timeout)
 
     def log(self, member: str) -> str:

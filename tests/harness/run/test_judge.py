@@ -1,6 +1,8 @@
 from __future__ import annotations
 
+import errno
 import json
+import os
 import subprocess
 import sys
 from collections.abc import Callable
@@ -296,6 +298,14 @@ def test_an_exception_that_our_node_survives_is_a_finding(form: str, tmp_path: P
     found = check_logs(tmp_path)
     assert found.verdict is Verdict.INVALID
     assert "ZeroDivisionError: division by zero" in found.summary
+
+
+@pytest.mark.parametrize("error", [errno.EIO, errno.ENOSPC, errno.ENOSYS, errno.EBADF])
+def test_a_member_may_end_of_what_a_failing_disk_tells_it(error: int) -> None:
+    line = json.dumps(
+        {"level": "fatal", "msg": "cannot save", "error": os.strerror(error).lower()}, separators=(",", ":")
+    )
+    assert len([*findings("m1", [line])]) == (error == errno.EBADF)
 
 
 def test_a_member_may_refuse_damaged_files() -> None:

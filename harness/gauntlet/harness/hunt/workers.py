@@ -28,10 +28,11 @@ from gauntlet.harness.hunt.findings import Finding
 from gauntlet.harness.hunt.report import write_report
 from gauntlet.harness.hunt.script import MEMBERS, write_script
 from gauntlet.harness.plan import Plan
+from gauntlet.harness.targets.base import PATIENCE
 from gauntlet.harness.tasks import readable, shielded
 from gauntlet.harness.tools.launcher import end_with
 
-LONGEST: Final = 300.0  # seconds that a run may take beside its load
+LONGEST: Final = 300.0  # seconds that a run may take beside its load, unless members are slow
 YOUNG_OBJECTS: Final = 50_000  # between two collections; a run keeps most of what it does not free at once
 
 
@@ -76,7 +77,7 @@ class Workers:
     async def attempt(self, plan: Plan, place: Path) -> Outcome:
         """The run stays in the place."""
         outcome: Outcome = await self._do(
-            plan.duration + LONGEST, outcome_of, plan, place, heals=plan.foreign
+            plan.duration + PATIENCE * LONGEST, outcome_of, plan, place, heals=plan.foreign
         )
         return outcome
 

@@ -486,7 +486,7 @@ class Target(ABC):
         that was started again says nothing until it has caught up, but it writes its log."""
         furthest = max(await asyncio.gather(*(each.applied_index() for each in self.members.values())))
         applied, mark = await member.applied_index(), member.log_mark()
-        if applied >= furthest:
+        if applied and applied >= furthest:
             return False
         await asyncio.sleep(WATCHED_SECONDS)
         now = await member.applied_index()
