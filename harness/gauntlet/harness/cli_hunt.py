@@ -126,10 +126,13 @@ async def _go(directory: HuntDirectory, fail_fast: bool, workers: Workers) -> tu
     loop, stop = asyncio.get_running_loop(), Stop()
     search = Search(workers, _say, directory, bool(directory.asked["given"].get("strict")))
     findings, until = search.findings, directory.asked["seconds"]
+    before = findings.runs
 
     def more() -> bool:
         enough = findings.hopeless or (fail_fast and findings.new(search.strict))
-        return directory.seconds < until and not enough
+        # The first runs are made even where getting ready has taken all the time.
+        seconds = directory.spent if findings.runs == before else directory.seconds
+        return seconds < until and not enough
 
     def left() -> float:
         return 0.0 if search.broken else until * (1 + AFTERWARDS) - directory.seconds

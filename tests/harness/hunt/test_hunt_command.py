@@ -39,7 +39,8 @@ def test_a_hunt_finds_a_mutant_reports_it_and_goes_on(tmp_path: Path) -> None:
 
     runs = (out / "runs.jsonl").read_text().splitlines()
     (out / "runs.jsonl").write_text("\n".join([*runs, runs[0][:50]]))  # killed in the middle of a line
-    assert run(*BROKEN, "hunt", "--out", out, "--for", "0.1", "--jobs", "1").returncode == 1
+    briefly = ["--for", "0.001", "--jobs", "1"]  # over before it has begun, and yet it makes a run
+    assert run(*BROKEN, "hunt", "--out", out, *briefly).returncode == 1
     more = [json.loads(line) for line in (out / "runs.jsonl").read_text().splitlines()]
     assert [line["outcome"]["plan"]["seed"] for line in more] == list(range(3, len(runs) + 4))
 
