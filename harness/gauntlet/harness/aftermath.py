@@ -16,6 +16,7 @@ from typing import Any
 
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.client import EtcdClient
+from gauntlet.harness.targets.base import PATIENCE
 from gauntlet.workloads.client import Client
 from gauntlet.workloads.workload import Workload
 
@@ -73,10 +74,11 @@ async def compare_hashes(
 
     Members that were told to compact do so in their own time, and one that was down has entries to catch up
     with, so a first disagreement says nothing. Members that never reach the same revision are compared at
-    the last one that all have; that can show only that they differ.
+    the last one that all have; that can show only that they differ. The seconds begin again while the answers
+    for one revision change: etcd's hash of a store without keys does until its compaction is over.
     """
     loop = asyncio.get_running_loop()
-    deadline = loop.time() + seconds
+    deadline, latest = loop.time() + seconds, loop.time() + PATIENCE * seconds
 
     async def at(revision: int) -> Hashes:
         answers = await asyncio.gather(*(_hash(client, revision, keys) for client in clients.values()))
@@ -84,10 +86,12 @@ async def compare_hashes(
         found.judge()
         return found
 
-    newest = 0
+    newest, found = 0, Hashes()
     while True:
         reached = await asyncio.gather(*map(_revision, clients.values()))
-        found = await at(newest := max(newest, *reached))
+        before, found = found, await at(newest := max(newest, *reached))
+        if found.revision == before.revision and found != before:
+            deadline = min(loop.time() + seconds, latest)
         if found.equal or loop.time() >= deadline:
             break
         await asyncio.sleep(_ASK_AGAIN)

@@ -1,6 +1,8 @@
 from __future__ import annotations
 
+import asyncio
 import errno
+import itertools
 import json
 import os
 import subprocess
@@ -8,14 +10,17 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
-from gauntlet.harness.aftermath import Hashes
+from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.harness.aftermath import Hashes, compare_hashes
 from gauntlet.harness.hunt.symptoms import NOT_AGAIN, Symptom, symptoms
 from gauntlet.harness.judge import check_hashes, check_members, judge, summarize_faults
 from gauntlet.harness.member_logs import check_logs, findings
 from gauntlet.harness.rundir import RunDirectory, RunDirectoryError
 from gauntlet.harness.targets.base import DAMAGED, MENDED
+from gauntlet.simulation.testing import simulated_cluster
 from porcupine.search import Verdict
 
 Operation = Callable[..., dict[str, Any]]
@@ -242,6 +247,25 @@ def test_hashes(hashes: Hashes, equal: bool | None, verdict: Verdict) -> None:
     check = check_hashes({"hashes": hashes.to_json()}, interrupted=False)
     assert check.verdict is verdict
     assert (check.explanation is not None) == (verdict is Verdict.INVALID)
+
+
+@pytest.mark.parametrize(("changes", "equal"), [(250, True), (10_000, False)])
+def test_a_hash_that_still_changes_is_waited_for(changes: int, equal: bool) -> None:
+    """Seed 806138 on 3.6.17: its compaction took longer than the comparison. Each member is asked ten times a
+    second."""
+
+    def member(*first: int) -> Any:
+        header, hashes = pb.ResponseHeader(revision=7), itertools.chain(first, itertools.repeat(0))
+        answers = (pb.HashKVResponse(header=header, hash=each, hash_revision=7) for each in hashes)
+        status = AsyncMock(return_value=pb.StatusResponse(header=header))
+        return AsyncMock(status=status, hash_kv=AsyncMock(side_effect=answers))
+
+    async def main() -> None:
+        async with simulated_cluster(members=1):  # for its time
+            found = await compare_hashes({"m1": member(), "m2": member(*range(1, changes))}, 10.0)
+        assert found.equal is equal
+
+    asyncio.run(main())
 
 
 def test_members_that_nobody_looked_at_are_unknown(tmp_path: Path) -> None:
