@@ -28,6 +28,7 @@ from gauntlet.harness.hunt.search import Search
 from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.hunt.workers import Workers
 from gauntlet.harness.plan import MUTANTS, Plan
+from gauntlet.harness.rundir import RUNS
 from gauntlet.harness.tasks import ended
 
 OF_TESTS = Path(__file__).resolve().parent.parent / "tests" / "mutants" / "one_member.py"
@@ -120,7 +121,7 @@ def main() -> int:
     parser.add_argument("names", nargs="*", default=[*GUARDED, CONTROL], metavar="MUTANT")
     parser.add_argument("--seconds", type=float, default=SECONDS, help=f"for each ({SECONDS:.0f})")
     parser.add_argument("--jobs", type=int, default=PER_CORE * len(os.sched_getaffinity(0)))
-    parser.add_argument("--out", type=Path, default=time.strftime("gauntlet-runs/mutants-%Y%m%d-%H%M%S"))
+    parser.add_argument("--out", type=Path, default=RUNS / time.strftime("mutants-%Y%m%d-%H%M%S"))
     asked = parser.parse_args()
     if unknown := set(asked.names) - {*GUARDED, CONTROL}:
         parser.error(f"no such mutant: {', '.join(sorted(unknown))}")

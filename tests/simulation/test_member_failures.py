@@ -30,6 +30,10 @@ def one_member() -> SimulatedTarget:
     return SimulatedTarget("simulated", TargetOptions(Path(), nodes=1, seed=1), keep=False)
 
 
+def three_members(options: Options) -> SimulatedTarget:
+    return SimulatedTarget("simulated", TargetOptions(Path(), seed=1), options, keep=False)
+
+
 def test_a_storm_is_ended_and_is_a_finding(monkeypatch: pytest.MonkeyPatch) -> None:
     async def main() -> None:
         monkeypatch.setattr("gauntlet.simulation.loop.CALLBACKS", 2000)
@@ -97,9 +101,7 @@ def test_a_member_that_is_back_at_once_gets_another_snapshot(monkeypatch: pytest
 
     async def main() -> None:
         short_log = Options(snapshot_count=5, catch_up_entries=1)
-        async with SimulatedTarget(
-            "simulated", TargetOptions(Path(), seed=1), short_log, keep=False
-        ) as target:
+        async with three_members(short_log) as target:
             behind = target.cluster.processes["m3"]
             with monkeypatch.context() as patch:
                 # The leader's streams from it were not up yet either: it would notice their silence.
@@ -126,7 +128,7 @@ def test_a_member_that_is_back_at_once_gets_another_snapshot(monkeypatch: pytest
 async def far_behind(away: str) -> AsyncIterator[SimulatedTarget]:
     """m3 has missed 120 entries, and gets five of them in a second."""
     one_by_one = Options(max_raft_message=1, max_inflight=1)
-    async with SimulatedTarget("simulated", TargetOptions(Path(), seed=1), one_by_one, keep=False) as target:
+    async with three_members(one_by_one) as target:
         member, links = target.members["m3"], target.links
         around = [link for link in links.all(PEER) if "m3" in (link.dialer, link.target)]
         await (member.kill() if away == "killed" else links.block("cut", around))
@@ -168,9 +170,7 @@ def test_members_that_all_start_slowly_are_waited_for() -> None:
     """None of them says how far it is."""
 
     async def main() -> None:
-        async with SimulatedTarget(
-            "simulated", TargetOptions(Path(), seed=1), Options(), keep=False
-        ) as target:
+        async with three_members(Options()) as target:
             for member in target.members.values():
                 await member.kill()
                 await member.slow_disk(500)
@@ -240,9 +240,7 @@ def test_a_leader_whose_disk_stalls_is_replaced() -> None:
     """And it knows: etcd's goes on saying that it leads (its issue 13527)."""
 
     async def main() -> None:
-        async with SimulatedTarget(
-            "simulated", TargetOptions(Path(), seed=1), Options(), keep=False
-        ) as target:
+        async with three_members(Options()) as target:
             leads = {
                 each.member.node.is_leader: name
                 for name, each in target.cluster.processes.items()
