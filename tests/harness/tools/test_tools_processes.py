@@ -61,6 +61,23 @@ def test_no_orphan_when_the_harness_ends(tmp_path: Path, number: signal.Signals)
     wait_until(lambda: not alive(pid))
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")
+def test_a_child_in_the_middle_of_an_exec_has_not_begun(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Launchers that were paused then outlived the harness."""
+    read, lines = Path.read_bytes, [b""]
+    monkeypatch.setattr(Path, "read_bytes", lambda path: lines.pop() if lines else read(path))
+
+    async def main() -> None:
+        child = spawn(SLEEPER, tmp_path / "log")
+        await child.begun()
+        assert read(Path(f"/proc/{child.pid}/cmdline")).decode().split("\0")[:-1] == SLEEPER
+        await child.stop(grace=0)
+
+    asyncio.run(main())
+
+
 def test_a_child_lives_and_ends(tmp_path: Path) -> None:
     async def main() -> None:
         log = tmp_path / "deep" / "log"

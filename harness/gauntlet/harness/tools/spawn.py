@@ -62,7 +62,7 @@ class Child:
 
     async def begun(self) -> None:
         """Until the launcher has become the program, or has ended."""
-        while self.returncode is None and str(_LAUNCHER).encode() in _command_line(self.pid):  # noqa: ASYNC110
+        while self.returncode is None and _launching(self.pid):  # noqa: ASYNC110
             await asyncio.sleep(0.002)
 
     async def wait(self, timeout: float) -> int:
@@ -115,11 +115,13 @@ class Child:
             self._ended.set_result(code)
 
 
-def _command_line(pid: int) -> bytes:
+def _launching(pid: int) -> bool:
+    """In the middle of an exec, also of the launcher's own, a process has no command line."""
     try:
-        return Path(f"/proc/{pid}/cmdline").read_bytes()
+        line = Path(f"/proc/{pid}/cmdline").read_bytes()
     except OSError:
-        return b""
+        return False
+    return not line or bytes(_LAUNCHER) in line
 
 
 def spawn(
