@@ -7,7 +7,7 @@ from hashlib import sha256
 from typing import Any
 
 import pytest
-from gauntlet.checkers.cluster import NOT_READY, check_cluster
+from gauntlet.checkers.cluster import AFTER_A_REFUSAL, NOT_READY, check_cluster
 from gauntlet.checkers.history import Run
 from history_lines import SECOND, Line, answer, call, kv, message, run_of, stream, watcher
 from porcupine.search import Verdict
@@ -149,10 +149,17 @@ WRONG = {
         members("MemberList", 1, ONE, linearizable=True),
     ],
 }
+HERE, MOVED = ({**ONE, "peerURLs": [url]} for url in ("http://here", "http://there"))
+MOVE = {"ID": 1, "peerURLs": MOVED["peerURLs"]}
+NOT_MOVED = call("Cluster/MemberUpdate", 1, MOVE, error="etcdserver: Peer URLs already exists")
+BEFORE, AFTER = (members("MemberList", at, each, linearizable=True) for at, each in ((0, HERE), (3, MOVED)))
+WRONG["refused update was carried out"] = [BEFORE, NOT_MOVED, AFTER]
 NOT_FOUND = {"code": "UNIMPLEMENTED", "message": "Not Found"}
 BY_JSON = {**call("Maintenance/HashKV", 1, {}, error="Not Found"), "gateway": True, "error": NOT_FOUND}
 WRONG["not offered by the gateway"] = [hashed(0, 7, 5), BY_JSON]
 RIGHT = {
+    "an update that was refused once": [BEFORE, NOT_MOVED, call("Cluster/MemberUpdate", 2, MOVE), AFTER],
+    "a refused update that would have changed nothing": [NOT_MOVED, AFTER],
     "what the member does not offer at all": [BY_JSON, hashed(0, 7, 5) | {"member": "m2"}],
     "one answer overtook another": [told(0, revision=9), told(0.05, revision=8)],
     "a machine that joins again": [on("m4", at, member_id=id) for at, id in enumerate((7, 8, 9))],
@@ -253,6 +260,13 @@ def test_who_starts_anew_may_have_forgotten_the_last_revisions() -> None:
         assert check_cluster(run).verdict is verdict
     run.faults = [{**run.faults[0], "name": "pause", "only_holds": True}]
     assert check_cluster(run).verdict is Verdict.INVALID
+
+
+@pytest.mark.parametrize(("restart", "after"), [(0.5, ""), (2, AFTER_A_REFUSAL), (4, "")])
+def test_a_wrong_list_says_whether_a_refused_update_was_read_again(restart: float, after: str) -> None:
+    run = of([ADDED, NOT_MOVED, BEFORE | {"call_ns": 3 * SECOND, "return_ns": 3 * SECOND}])
+    run.faults = [{"kind": "process", "start_ns": int(restart * SECOND), "end_ns": int(restart * SECOND)}]
+    assert check_cluster(run).details["labels"] == {f"not told of a member{after}": 1}
 
 
 @pytest.mark.parametrize(("then", "verdict"), [(8, Verdict.VALID), (7, Verdict.INVALID)])

@@ -12,7 +12,8 @@
    had acknowledged before it was asked. But at the revision of a compaction etcd tells the hash that this
    compaction found, with the compaction before it: upstream's own tests demand that.
 6. members: a list of members, linearizable or in the answer to a change, has all that had been added and none
-   that had been removed, and the change itself. An id is never used again.
+   that had been removed, and the change itself. An id is never used again. An update that was refused
+   changes nothing.
 7. alarms: one that was raised is told until it is lowered. While a member has NOSPACE, no key is put and no
    lease granted ("only accepts key reads and deletes", etcd's guide to maintenance).
 8. snapshots: a copy of the store is as long as it was said to be, and its digest is that of its content.
@@ -64,6 +65,9 @@ GUARANTEES: Final = (
 )
 PROCESS: Final = "process"  # the object of an operation that starts a member; its key is the peer URL
 NOT_READY: Final = "can only promote a learner member which is in sync"
+UPDATE: Final = "Cluster/MemberUpdate"
+URLS_TAKEN: Final = "Peer URLs already exists"  # a refusal that comes after the change was written to the log
+AFTER_A_REFUSAL: Final = " after a refused update and a restart"
 OF_LINKS: Final = ("network", "client")  # faults that leave the members running
 WAITING: Final = frozenset({"Lock/Lock", "Election/Campaign"})  # for others, as long as it takes
 GIVEN_UP: Final = frozenset({"DEADLINE_EXCEEDED", "UNAVAILABLE", "CANCELLED"})
@@ -83,7 +87,7 @@ def check_cluster(run: Run) -> CheckResult:
     _identity(run.headers, run.direct, tally)
     _learners(run, tally)
     _compaction(run.history, tally)
-    _members(run.history, run.direct, tally)
+    _members(run, tally)
     _alarms(run, tally)
     _snapshots(run, tally)
     if run.direct:
@@ -176,10 +180,15 @@ class _Highest:
         return told[place - 1]
 
 
-def _never_back(run: Run, tally: Tally) -> None:
-    restarts = Windows(
+def _restarts(run: Run) -> Windows:
+    """In which members may have started anew."""
+    return Windows(
         [each for each in run.faults if each.get("kind") not in OF_LINKS and not each.get("only_holds")]
     )
+
+
+def _never_back(run: Run, tally: Tally) -> None:
+    restarts = _restarts(run)
     terms, revisions = _Highest(restarts), _Highest(restarts)
     statuses = {operation.id: status for operation, _, status in run.answered("Maintenance/Status")}
     for header in run.headers:
@@ -254,7 +263,7 @@ def _learners(run: Run, tally: Tally) -> None:
     for operation, call in asked:
         number = call.request.get("ID", 0)
         # A follower asks the leader again and again, so of one that serves an earlier try may yet succeed.
-        refused = number not in started and NOT_READY in str(error_of(operation).get("message"))
+        refused = number not in started and NOT_READY in _error(operation)
         if call.rpc == "Cluster/MemberPromote" and (operation.is_ok or operation.is_unknown) and not refused:
             promoted.setdefault(number, operation.call_time_ns)
     for operation, call in sorted(answered, key=lambda pair: _returned(pair[0])):
@@ -301,12 +310,11 @@ def _of_cluster(history: Iterable[Operation]) -> list[tuple[Operation, Other]]:
     ]
 
 
-def _members(history: Iterable[Operation], ours: bool, tally: Tally) -> None:
-    """ours: does nobody else add members?"""
-    asked = _of_cluster(history)
+def _members(run: Run, tally: Tally) -> None:
+    asked = _of_cluster(run.history)
     there: dict[int, Presence] = defaultdict(Presence)
     lists: list[tuple[Operation, set[int]]] = []
-    lost = NEVER if ours else BEGINNING.call  # since when there may be members of whom nobody knows how
+    lost = NEVER if run.direct else BEGINNING.call  # since when there may be members whom others added
     for operation, call in asked:
         response: Any = operation.response
         if call.rpc == "Cluster/MemberAdd" and operation.is_ok:
@@ -324,16 +332,55 @@ def _members(history: Iterable[Operation], ours: bool, tally: Tally) -> None:
             there[number].given.append(BEGINNING)
         else:
             del there[number]
+    if run.direct:  # else others may update them too
+        _refused_updates(asked, [operation for operation, _ in lists], tally)
+    refused = min(
+        (each.call_time_ns for each, call in asked if call.rpc == UPDATE and URLS_TAKEN in _error(each)),
+        default=NEVER,
+    )
+    restarts = _restarts(run)
     for operation, listed in lists:
         begun, back = operation.call_time_ns, _returned(operation)
+        after = AFTER_A_REFUSAL if refused < back and restarts.touches(refused, back) else ""
         for number, presence in there.items():
             tally.saw("members")
             if number in listed and not presence.possible(begun, back):
                 text = f"{_who(operation)} was told of {number:x}, which had been removed"
-                _fail(tally, "members", "told of a removed member", text, operation)
+                _fail(tally, "members", f"told of a removed member{after}", text, operation)
             elif number not in listed and presence.certain(begun, back):
                 text = f"{_who(operation)} was not told of {number:x}, which was there"
-                _fail(tally, "members", "not told of a member", text, operation)
+                _fail(tally, "members", f"not told of a member{after}", text, operation)
+
+
+def _refused_updates(
+    asked: Sequence[tuple[Operation, Other]], lists: Sequence[Operation], tally: Tally
+) -> None:
+    """A member has the peer URLs with which it was first listed, or those of an update that may have been
+    carried out."""
+    refused: dict[tuple[int, frozenset[str]], Operation] = {}
+    given: set[tuple[int, frozenset[str]]] = set()
+    for operation, call in asked:
+        if call.rpc == UPDATE and (operation.is_ok or operation.is_unknown):
+            given.add(_with_urls(call.request))
+        elif call.rpc == UPDATE:
+            refused.setdefault(_with_urls(call.request), operation)
+    first: dict[int, int] = {}  # member -> when somebody was first told of it
+    for operation in sorted(lists, key=_returned):
+        response: Any = operation.response
+        for told in map(_with_urls, response.get("members", ())):
+            number, urls = told
+            if operation.call_time_ns <= first.setdefault(number, _returned(operation)):
+                given.add(told)
+            elif told in refused and told not in given:
+                text = (
+                    f"{_who(refused[told])} refused to give {number:x} the peer URLs "
+                    f"{', '.join(sorted(urls))}; {_who(operation)} told that it has them"
+                )
+                _fail(tally, "members", "refused update was carried out", text, refused[told], operation)
+
+
+def _with_urls(member: Fields) -> tuple[int, frozenset[str]]:
+    return member.get("ID", 0), frozenset(member.get("peerURLs", ()))
 
 
 def _has_its_change(operation: Operation, call: Other, response: Any, tally: Tally) -> None:
@@ -569,6 +616,10 @@ def _gateway(kinds: Mapping[tuple[Any, str], Sequence[Operation]], tally: Tally)
         if unknown and any(each.is_ok and not each.tags.get("gateway") for each in operations):
             text = f"{_who(unknown[0])} knew no {kind}, which the same member answers by gRPC"
             _fail(tally, "service", "not offered by the gateway", text, unknown[0])
+
+
+def _error(operation: Operation) -> str:
+    return str(error_of(operation).get("message"))
 
 
 def _returned(operation: Operation) -> int:

@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any, Final
 
 from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.checkers.cluster import AFTER_A_REFUSAL
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.guarantees import Finding
 from google.protobuf.message import Message
@@ -479,6 +480,15 @@ KNOWN_BUGS: Final = (
         "a member panics at its start, over the update of a member that was removed since",
         {"3.5": (0, 16), "3.6": (0, 0)},  # 3.5.36 has a guard; the releases between were not looked at
         _log(r"UpdateRaftAttributes"),
+    ),
+    KnownBug(
+        "refused update",
+        "a MemberUpdate that was refused takes effect at the next start: lists of members differ",
+        {"3.7": (0, None)},
+        _label(
+            "refused update was carried out",
+            *(f"{label}{AFTER_A_REFUSAL}" for label in ("not told of a member", "told of a removed member")),
+        ),
     ),
     KnownBug(
         "etcd#9173",
