@@ -6,12 +6,13 @@ import shutil
 import subprocess
 from collections.abc import Callable, Coroutine
 from pathlib import Path
+from random import Random
 from typing import Any
 
 import pytest
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.targets import Target, TargetOptions, create_target
-from gauntlet.harness.targets.data import data_of, shorten_data
+from gauntlet.harness.targets.data import data_of, flip_bit, shorten_data
 from gauntlet.harness.tools import cache
 from gauntlet.reference.formats import wal
 from gauntlet.reference.raft.types import Entry
@@ -47,6 +48,21 @@ def test_only_what_is_reserved_is_cut(tmp_path: Path) -> None:
             written,
             written[:-500],
         ]
+
+
+def test_bits_flip_in_the_lengths_of_large_records_too(tmp_path: Path) -> None:
+    size = 4096
+    log = tmp_path / "member" / "wal" / "0000000000000000-0000000000000000.wal"
+    log.parent.mkdir(parents=True)
+    log.write_bytes(whole := ((size - 8).to_bytes(8, "little") + b"x" * (size - 8)) * 3)
+    hit = set()
+    for seed in range(60):
+        flipped = flip_bit(tmp_path, Random(seed))
+        assert flipped is not None
+        assert log.read_bytes() != whole
+        hit.add((flipped.at // size, flipped.at % size < 8))
+        log.write_bytes(whole)
+    assert hit == {(record, in_length) for record in range(3) for in_length in (True, False)}
 
 
 async def put(target: Target, key: bytes, value: bytes) -> None:

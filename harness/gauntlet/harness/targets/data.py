@@ -56,11 +56,13 @@ class Flipped:
 
 def flip_bit(data: Path, random: Random) -> Flipped | None:
     """In what a member keeps with a checksum: records of its log, snapshots, and the pages with which its
-    database begins. In the rest of a database nobody notices, nor does any etcd promise to."""
-    places: dict[Path, Sequence[int]] = {
-        log: range(_end_of_log(log)) for log in data.glob("member/wal/*.wal")
-    }
-    places |= {snapshot: range(snapshot.stat().st_size) for snapshot in data.glob("member/snap/*.snap")}
+    database begins. In the rest of a database nobody notices, nor does any etcd promise to.
+
+    In a log it is as often in the length of a record as anywhere else: those few bytes say where the checksum
+    is, so it does not protect them."""
+    logs, snapshots = data.glob("member/wal/*.wal"), data.glob("member/snap/*.snap")
+    places: dict[Path, Sequence[int]] = {log: _in_a_log(log, random) for log in sorted(logs)}
+    places |= {snapshot: range(snapshot.stat().st_size) for snapshot in snapshots}
     meta = [page + byte for page in (0, mmap.PAGESIZE) for byte in range(16, 80)]
     places |= dict.fromkeys(data.glob(DATABASE), meta)
     if not places:
@@ -71,6 +73,12 @@ def flip_bit(data: Path, random: Random) -> Flipped | None:
         disk.seek(at)
         disk.write(bytes([content[at] ^ bit]))
     return Flipped(data, file, content, at, bit, log_of(data))
+
+
+def _in_a_log(log: Path, random: Random) -> Sequence[int]:
+    with log.open("rb") as file:
+        lengths = [range(at - _LENGTH.size, at) for at, _ in _records(file.fileno())]
+    return random.choice(lengths) if lengths and random.random() < 0.5 else range(_end_of_log(log))
 
 
 def log_of(data: Path) -> dict[Path, tuple[int, int]]:
