@@ -94,6 +94,19 @@ def test_a_database_that_lost_a_page_is_not_defragmented() -> None:
     assert files.read(path) == damaged
 
 
+@pytest.mark.parametrize("page", [0, 1])
+def test_after_a_defragmentation_either_meta_page_may_be_lost(page: int) -> None:
+    """The older one once led to a file without its last bucket. That tells the index, so the whole log was
+    carried out a second time."""
+    machine = Machine()
+    machine.database.commit(state(1).take_changes())
+    assert machine.database.defragment() is None
+    files = machine.files
+    files.pwrite(files.open(machine.disk.snap_dir / "db"), bytes(PAGE_BYTES), page * PAGE_BYTES)
+    machine.database.close()
+    assert machine.database.load(0).view() == state(1).view()
+
+
 def test_a_defragmentation_without_room_leaves_nothing_behind() -> None:
     machine = Machine()
     machine.database.commit(state(1).take_changes())

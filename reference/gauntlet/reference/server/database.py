@@ -235,8 +235,8 @@ def fill(files: Files, fd: int, page_bytes: int, buckets: Mapping[str, Iterable[
     write_all(files, fd, [Write(0, empty_file(page_bytes))])
     database = Database(lambda offset, length: files.pread(fd, length, offset))
 
-    def add(name: str, batch: dict[bytes, bytes | None]) -> None:
-        commit = database.commit({name: batch})
+    def add(changes: Changes) -> None:
+        commit = database.commit(changes)
         write_all(files, fd, [*commit.pages, commit.meta])
 
     for name, pairs in buckets.items():
@@ -244,9 +244,10 @@ def fill(files: Files, fd: int, page_bytes: int, buckets: Mapping[str, Iterable[
         for key, value in pairs:
             batch[key] = value
             if len(batch) == _PAIRS_A_COMMIT:
-                add(name, batch)
+                add({name: batch})
                 batch = {}
-        add(name, batch)
+        add({name: batch})
+    add({})  # the older meta page counts when the newer is damaged: it must not lead to a part of this
 
 
 def write_all(files: Files, fd: int, writes: Iterable[Write]) -> None:
