@@ -13,6 +13,7 @@ import asyncio
 import json
 import os
 import re
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -381,6 +382,8 @@ def main(wanted: Sequence[str]) -> int:
         PAGE.write_text(page(rows), encoding="utf-8")
     if unknown:
         print("without a reason:", *unknown, sep="\n", file=sys.stderr)
+    else:
+        shutil.rmtree(folder)  # or the next time would tell the same, whatever has changed
     return bool(unknown)
 
 
