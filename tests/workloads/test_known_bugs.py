@@ -21,7 +21,7 @@ from porcupine.history import Operation
 
 def test_a_bug_belongs_to_versions() -> None:
     new, old = ({bug.reference for bug in affecting([version])} for version in ("3.7.4", "3.6.17"))
-    assert new - old == {"etcd#14758", "etcd#22209"}
+    assert new - old == {"etcd#14758", "etcd#22209", "refused update"}
     assert old - new == {"etcd#18667", "txn refused for its reads"}
     older = {bug.reference for bug in affecting(["3.6.8"])}
     assert older - old == {"CVE-2026-33343", "etcd#21681", "etcd#21694", "etcd#22140", "GHSA-xg4h-6gfc-h4m8"}

@@ -23,12 +23,12 @@ from gauntlet.checkers.registry import judge as judge_history
 from gauntlet.checkers.stats import LOAD, Load
 from gauntlet.checkers.verdict import EXIT_CODES, CheckResult, first_explanation, overall
 from gauntlet.harness.known import avoided, known_to
-from gauntlet.harness.member_logs import check_logs
+from gauntlet.harness.member_logs import check_logs, took_damage_for_an_end
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.rundir import INTERRUPTED, RunDirectory, RunDirectoryError
 from gauntlet.harness.undecided import why_undecided
 from gauntlet.harness.versions import gauntlet_version
-from gauntlet.workloads.known_bugs import recognise
+from gauntlet.workloads.known_bugs import CUT_LOG, recognise
 from gauntlet.workloads.maintenance import Maintenance
 from gauntlet.workloads.registry import checks, subjects, taken
 from gauntlet.workloads.workload import Workload
@@ -149,7 +149,9 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
         # What looks like a bug whose requests were never sent is another one.
         unasked = avoided(plan, versions)
         possible = (bug for bug in known_to(plan, versions) if bug not in unasked)
-        had = ("pause" if each.get("paused") else str(each.get("name")) for each in run.faults)
+        had = {"pause" if each.get("paused") else str(each.get("name")) for each in run.faults}
+        if "bit-flip" in had and took_damage_for_an_end(directory.members):
+            had.add(CUT_LOG)
         run.known = recognise(possible, had)
     run.leader_changes = directory.leader_changes()
     run.rivals = directory.rivals()

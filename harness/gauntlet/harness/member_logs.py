@@ -30,6 +30,7 @@ _BAD: Final = re.compile(
 _DISK_FAILED: Final = re.compile("(?i)no space left on device|input/output error|function not implemented")
 # Said by an etcd that is removed as it starts. Whether it had a reason to end, the check `members` asks.
 _ON_ITS_WAY_OUT: Final = '"msg":"listener failed","error":"server is stopping"'
+_CUT: Final = "repaired WAL"
 _LEADS: Final = re.compile(r"([0-9a-f]+) became leader at term (\d+)")
 _FRAME: Final = re.compile(
     r"^\s*(?:File \"[^\"]*/([^\"/]+\.py)\", line \d+, in (\S+)|([\w./\-]+\.\(?\*?[\w.()*]+)\()"
@@ -88,11 +89,26 @@ def findings(member: str, lines: Iterable[str]) -> Iterator[Finding]:
 
 def _without_refusals(lines: Iterable[str]) -> Iterator[str]:
     """etcd refuses damaged files by a fatal line or a panic. A traceback is a defect even then."""
+    for line, damaged in _with_damage(lines):
+        if not damaged or _TRACEBACK in line or not _BAD.search(line):
+            yield line
+
+
+def _with_damage(lines: Iterable[str]) -> Iterator[tuple[str, bool]]:
+    """Each line, and whether the member's files were damaged when it said that."""
     damaged = False
     for line in lines:
         damaged = DAMAGED in line or (damaged and MENDED not in line)
-        if not damaged or _TRACEBACK in line or not _BAD.search(line):
-            yield line
+        yield line, damaged
+
+
+def took_damage_for_an_end(members: Path) -> bool:
+    """Has a member cut its log where a bit was flipped, as it does with a write that was torn?"""
+    for log in members.glob("*.log"):
+        with log.open(encoding="utf-8", errors="replace") as lines:
+            if any(damaged and _CUT in line for line, damaged in _with_damage(lines)):
+                return True
+    return False
 
 
 def _of_a_crash(line: str, reading: Iterator[str]) -> tuple[str, list[str]]:

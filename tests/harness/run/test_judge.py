@@ -339,6 +339,30 @@ def test_a_member_may_refuse_damaged_files() -> None:
     assert list(findings("m3", [DAMAGED, "Traceback (most recent call last):\n", MENDED]))
 
 
+REPAIRED = '{"level":"info","msg":"repaired WAL"}'
+
+
+@pytest.mark.parametrize(
+    ("target", "log", "verdict"),
+    [
+        ("etcd:3.7.4", (DAMAGED, REPAIRED, MENDED), "valid"),
+        ("etcd:3.7.4", (DAMAGED, MENDED, REPAIRED), "invalid"),
+        ("reference", (DAMAGED, REPAIRED, MENDED), "invalid"),
+    ],
+)
+def test_only_an_etcd_that_cut_its_log_at_a_flipped_bit_is_known_to_forget(
+    write_run: WriteRun, operation: Operation, target: str, log: tuple[str, ...], verdict: str
+) -> None:
+    history = good_history(operation)
+    history[-1]["response"] = history[-3]["response"]
+    run = RunDirectory.open(write_run(history, target=target))
+    flip = {"name": "bit-flip", "kind": "machine", "start_ns": 0, "end_ns": 1}
+    run.faults_file.write_text(json.dumps(flip) + "\n")
+    (run.members / "m1.log").write_text("\n".join(log))
+    assert checks_of(judge(run))["etcd"] == verdict
+    assert checks_of(judge(run, strict=True))["etcd"] == "invalid"
+
+
 def test_runtime_errors_in_different_places_are_different_findings() -> None:
     def slug(function: str) -> str:
         crash = ["panic: runtime error: invalid memory address or nil pointer dereference\n"]

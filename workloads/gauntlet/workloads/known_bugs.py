@@ -232,7 +232,17 @@ def _without_the_right(inner: bool) -> Shows:
 ENDED_EARLY: Final = ("lease ended early", "key gone before its lease")
 ENDED_AFTER_A_PAUSE: Final = tuple(f"{label} after a leader's pause" for label in ENDED_EARLY)
 
+CUT_LOG: Final = "bit-flip, and a log that was cut there"
+
 KNOWN_BUGS: Final = (
+    # It stands first: what a store does that has forgotten its last entries looks like many another bug.
+    KnownBug(
+        "damage taken for the end of the log",
+        "a member cuts its log at a record whose length is damaged, and serves without the writes behind it",
+        {"3.4": (0, None), **NEWEST},
+        lambda _finding, _operations: True,
+        faults=(CUT_LOG,),
+    ),
     KnownBug(
         "CVE-2026-33343",
         "nobody asks whether a user may do what an inner txn does",
@@ -583,7 +593,7 @@ def recognise(
     bugs: Iterable[KnownBug], faults: Iterable[str] = ()
 ) -> Callable[[Finding, Sequence[Operation]], str | None]:
     """Gives the reference of the bug that a finding shows, for `Run.known`. faults: those of the run; any
-    that made a member stand still is called `pause`."""
+    that made a member stand still is called `pause`; see also CUT_LOG."""
     had = set(faults)
     there = [
         (bug.reference, bug.stalled if bug.stalled and "stalled-database" in had else bug.shows)
