@@ -18,6 +18,7 @@ from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Any, TypeVar
 
+from gauntlet.checkers.guarantees import Finding, Known
 from gauntlet.checkers.history import Run, read
 from gauntlet.checkers.registry import judge as judge_history
 from gauntlet.checkers.stats import LOAD, Load
@@ -41,6 +42,7 @@ from porcupine.search import Verdict
 T = TypeVar("T")
 
 CHECK_SECONDS = 120.0  # for each checker of the history
+NOT_AGAIN = "a member did not serve again after the faults"
 
 # What is judged beside the history, and what a valid verdict means.
 MEMBER_CHECKS = {
@@ -98,7 +100,7 @@ def judge(directory: RunDirectory, tell: Tell = quietly, strict: bool | None = N
         found.append(logs)
     found += [
         check_faults(faults, members),
-        check_members(members, logs),
+        check_members(members, logs, known),
         check_hashes(members, interrupted),
     ]
     verdict = overall(found, subjects(kinds) | {*plan.checks, "stats", *MEMBER_CHECKS} - {"logs"})
@@ -197,19 +199,24 @@ def check_faults(faults: Mapping[str, Any], members: Mapping[str, Any]) -> Check
     return CheckResult("faults", Verdict.VALID, summary, dict(faults))
 
 
-def check_members(members: Mapping[str, Any], logs: CheckResult) -> CheckResult:
+def check_members(members: Mapping[str, Any], logs: CheckResult, known: Known | None = None) -> CheckResult:
     """Invalid when a member ended by itself, unless a known bug explains it: then the run proves little.
     Unknown when one did not serve again."""
     died = members.get("died") or []
     unhealthy = members.get("unhealthy")
     details = {"died": died, "unhealthy": unhealthy, "recovery_seconds": members.get("recovery_seconds")}
     if died:
-        known = ", ".join(logs.details["known_bugs"])
-        verdict = Verdict.UNKNOWN if known else Verdict.INVALID
-        summary = f"{died[0]['error']} ({known})" if known else died[0]["error"]
+        bugs = ", ".join(logs.details["known_bugs"])
+        verdict = Verdict.UNKNOWN if bugs else Verdict.INVALID
+        summary = f"{died[0]['error']} ({bugs})" if bugs else died[0]["error"]
         return CheckResult("members", verdict, summary, details)
     if unhealthy:
-        return CheckResult("members", Verdict.UNKNOWN, unhealthy["error"], details)
+        summary = unhealthy["error"]
+        finding = Finding("members", NOT_AGAIN, summary)
+        if known is not None and (bug := known(finding, ())) is not None:
+            summary += f" ({bug})"
+            details["known_bugs"] = {bug: {"times": 1, "first": finding.to_json()}}
+        return CheckResult("members", Verdict.UNKNOWN, summary, details)
     if members.get("recovery_seconds") is None:
         return CheckResult("members", Verdict.UNKNOWN, "nobody looked whether all members recovered", details)
     return CheckResult("members", Verdict.VALID, "every member served at the end", details)

@@ -10,8 +10,9 @@ import pytest
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.findings import Findings
 from gauntlet.harness.hunt.search import Search
-from gauntlet.harness.hunt.symptoms import KNOWN, NOT_AGAIN, Symptom, symptoms
+from gauntlet.harness.hunt.symptoms import KNOWN, Symptom, symptoms
 from gauntlet.harness.hunt.workers import Workers
+from gauntlet.harness.judge import NOT_AGAIN
 from gauntlet.harness.plan import Plan
 from porcupine.search import Verdict
 

@@ -15,8 +15,8 @@ from unittest.mock import AsyncMock
 import pytest
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.aftermath import Hashes, compare_hashes
-from gauntlet.harness.hunt.symptoms import NOT_AGAIN, Symptom, symptoms
-from gauntlet.harness.judge import check_hashes, check_members, judge, summarize_faults
+from gauntlet.harness.hunt.symptoms import Symptom, symptoms
+from gauntlet.harness.judge import NOT_AGAIN, check_hashes, check_members, judge, summarize_faults
 from gauntlet.harness.member_logs import check_logs, findings
 from gauntlet.harness.rundir import RunDirectory, RunDirectoryError
 from gauntlet.harness.targets.base import DAMAGED, MENDED
@@ -355,11 +355,13 @@ def test_only_an_etcd_that_cut_its_log_at_a_flipped_bit_is_known_to_forget(
 ) -> None:
     history = good_history(operation)
     history[-1]["response"] = history[-3]["response"]
-    run = RunDirectory.open(write_run(history, target=target))
+    run = RunDirectory.open(write_run(history, {"unhealthy": {"error": "m1 does not serve"}}, target=target))
     flip = {"name": "bit-flip", "kind": "machine", "start_ns": 0, "end_ns": 1}
     run.faults_file.write_text(json.dumps(flip) + "\n")
     (run.members / "m1.log").write_text("\n".join(log))
-    assert checks_of(judge(run))["etcd"] == verdict
+    results = judge(run)
+    assert checks_of(results)["etcd"] == verdict
+    assert (Symptom("members", NOT_AGAIN) in symptoms(results, {})) == (verdict == "invalid")
     assert checks_of(judge(run, strict=True))["etcd"] == "invalid"
 
 

@@ -14,12 +14,12 @@ from zlib import crc32
 
 from gauntlet.checkers import cluster
 from gauntlet.harness import member_logs
+from gauntlet.harness.judge import NOT_AGAIN
 from porcupine.search import Verdict
 
 KNOWN: Final = "known bug"
 START: Final = "start"
 FINDINGS: Final = "findings"  # in results.json of a run that is shown: the explanations, by `Symptom.bare`
-NOT_AGAIN: Final = "a member did not serve again after the faults"
 _NUMBERS: Final = re.compile(r"(?=[a-f]*\d)[0-9a-f]{6,}|\d+")
 
 
@@ -86,14 +86,15 @@ def evidence(results: Mapping[str, Any]) -> Iterator[tuple[Symptom, dict[str, An
         *(met["first"]["label"] for met in told.get("known_bugs", {}).values()),
     ]
     alarmed = any(label.endswith(" corrupt") for label in labels)  # then no member serves, and that says why
+    explained = alarmed or checks.get("members", {}).get("details", {}).get("known_bugs")
     for name, check in checks.items():
         details = check["details"]
         for bug, met in (details.get("known_bugs") or {}).items():
             yield Symptom(KNOWN, bug), {**met["first"], "check": name}
         again = {"label": NOT_AGAIN, "check": name}
-        if name == "members" and details.get("unhealthy") and not alarmed:
+        if name == "members" and details.get("unhealthy") and not explained:
             yield Symptom(name, NOT_AGAIN), {**again, "text": details["unhealthy"]["error"]}
-        if name == "faults" and details.get("not_serving") and not alarmed:
+        if name == "faults" and details.get("not_serving") and not explained:
             yield Symptom("members", NOT_AGAIN), {**again, "text": details["not_serving"]}
         if check["verdict"] != Verdict.INVALID.value:
             continue
