@@ -100,6 +100,10 @@ def test_a_snapshot_becomes_a_directory(database: Path, tmp_path: Path, utl: Utl
     assert len(dict(found.pairs("members"))) == 2
     assert dict(found.pairs(KEY)) == dict(pages(database).pairs(KEY))
     assert "method=ConfChangeAddNode" in utl("dump-logs", data, "--start-index", 1)[1]
+    with (data / "member/snap/db").open("r+b") as file:  # the other meta page has the new cluster too
+        file.seek(found.meta.txid % 2 * PAGE)
+        file.write(bytes(PAGE))
+    assert len(dict(pages(data / "member/snap/db").pairs("members"))) == 2
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,6 @@ from gauntlet.api.messages import mvccpb
 from gauntlet.reference import backend as buckets
 from gauntlet.reference.backend import MemoryBackend
 from gauntlet.reference.bucket import Bucket
-from gauntlet.reference.formats.bolt.database import Database
 from gauntlet.reference.formats.bolt.pages import CorruptFileError, Pair
 from gauntlet.reference.formats.bolt.reader import Reader
 from gauntlet.reference.membership import ClusterConfigError
@@ -146,9 +145,7 @@ def migrate(data_dir: Path, target: str, force: bool, patience: float) -> None:
             print(f"migrating all the same: {error}", file=sys.stderr)
         # 3.5 does not know the field.
         version = None if wanted < (3, 6) else b"%d.%d.0" % wanted
-        file.carry_out(
-            Database(file.read, whole=reader).commit({buckets.META: {buckets.STORAGE_VERSION: version}})
-        )
+        file.change(reader, {buckets.META: {buckets.STORAGE_VERSION: version}})
     print(f"updated storage version: {target}", file=sys.stderr)
 
 

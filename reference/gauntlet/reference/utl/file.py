@@ -9,7 +9,8 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Self
 
-from gauntlet.reference.formats.bolt.database import Commit
+from gauntlet.reference.backend import Changes
+from gauntlet.reference.formats.bolt.database import Database
 from gauntlet.reference.formats.bolt.pages import Pair
 from gauntlet.reference.formats.bolt.reader import Reader
 from gauntlet.reference.server.database import fill, write_all
@@ -59,10 +60,13 @@ class DatabaseFile:
     def read(self, offset: int, length: int) -> bytes:
         return os.pread(self._fd, length, offset)
 
-    def carry_out(self, commit: Commit) -> None:
-        for writes in (commit.pages, [commit.meta]):
-            write_all(_FILES, self._fd, writes)
-            os.fdatasync(self._fd)
+    def change(self, reader: Reader, batch: Changes) -> None:
+        """Also for whoever falls back on the older meta page. reader: what has read the file."""
+        database = Database(self.read, whole=reader)
+        for commit in map(database.commit, (batch, {})):
+            for writes in (commit.pages, [commit.meta]):
+                write_all(_FILES, self._fd, writes)
+                os.fdatasync(self._fd)
 
     def fill(self, page_bytes: int, buckets: Mapping[str, Iterable[Pair]]) -> None:
         """Makes an empty file a database with these buckets, and syncs it."""

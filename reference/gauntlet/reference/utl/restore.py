@@ -16,7 +16,7 @@ from gauntlet.reference import membership
 from gauntlet.reference.apply import CONF_STATE, encode_conf_state
 from gauntlet.reference.backend import MemoryBackend
 from gauntlet.reference.cluster import Cluster
-from gauntlet.reference.formats.bolt.database import Changes, Database
+from gauntlet.reference.formats.bolt.database import Changes
 from gauntlet.reference.formats.bolt.reader import Reader
 from gauntlet.reference.membership import Member
 from gauntlet.reference.mvcc import revision
@@ -150,5 +150,5 @@ def _write_database(
         if bumped:
             batch[buckets.KEY] = {revision.key_of(bumped): b""}
             meta[SCHEDULED] = revision.key_of(bumped)
-        file.carry_out(Database(file.read, whole=reader).commit({**batch, buckets.META: meta}))
+        file.change(reader, {**batch, buckets.META: meta})
     return cluster, state
