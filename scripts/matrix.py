@@ -13,7 +13,6 @@ import asyncio
 import json
 import os
 import re
-import shutil
 import subprocess
 import sys
 import tempfile
@@ -383,7 +382,8 @@ def main(wanted: Sequence[str]) -> int:
     if unknown:
         print("without a reason:", *unknown, sep="\n", file=sys.stderr)
     else:
-        shutil.rmtree(folder)  # or the next time would tell the same, whatever has changed
+        for store in chosen:  # or the next time would tell the same, whatever has changed
+            (folder / f"{store.title}.json").unlink()
     return bool(unknown)
 
 

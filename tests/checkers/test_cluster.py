@@ -7,7 +7,7 @@ from hashlib import sha256
 from typing import Any
 
 import pytest
-from gauntlet.checkers.cluster import AFTER_A_REFUSAL, NOT_READY, check_cluster
+from gauntlet.checkers.cluster import AFTER_A_REFUSAL, NOT_READY, URLS_TAKEN, check_cluster
 from gauntlet.checkers.history import Run
 from history_lines import SECOND, Line, answer, call, kv, message, run_of, stream, watcher
 from porcupine.search import Verdict
@@ -265,8 +265,15 @@ def test_who_starts_anew_may_have_forgotten_the_last_revisions() -> None:
 @pytest.mark.parametrize(("restart", "after"), [(0.5, ""), (2, AFTER_A_REFUSAL), (4, "")])
 def test_a_wrong_list_says_whether_a_refused_update_was_read_again(restart: float, after: str) -> None:
     run = of([ADDED, NOT_MOVED, BEFORE | {"call_ns": 3 * SECOND, "return_ns": 3 * SECOND}])
-    run.faults = [{"kind": "process", "start_ns": int(restart * SECOND), "end_ns": int(restart * SECOND)}]
+    run.faults = [{"restarts": True, "start_ns": int(restart * SECOND), "end_ns": int(restart * SECOND)}]
     assert check_cluster(run).details["labels"] == {f"not told of a member{after}": 1}
+
+
+@pytest.mark.parametrize(("why", "after"), [(URLS_TAKEN, AFTER_A_REFUSAL), ("permission denied", "")])
+def test_a_restart_explains_only_an_update_that_came_into_the_log(why: str, after: str) -> None:
+    run = of([BEFORE, call("Cluster/MemberUpdate", 1, MOVE, error=f"etcdserver: {why}"), AFTER])
+    run.faults = [{"restarts": True, "start_ns": 2 * SECOND, "end_ns": 2 * SECOND}]
+    assert check_cluster(run).details["labels"] == {f"refused update was carried out{after}": 1}
 
 
 @pytest.mark.parametrize(("then", "verdict"), [(8, Verdict.VALID), (7, Verdict.INVALID)])

@@ -67,7 +67,7 @@ PROCESS: Final = "process"  # the object of an operation that starts a member; i
 NOT_READY: Final = "can only promote a learner member which is in sync"
 UPDATE: Final = "Cluster/MemberUpdate"
 URLS_TAKEN: Final = "Peer URLs already exists"  # a refusal that comes after the change was written to the log
-AFTER_A_REFUSAL: Final = " after a refused update and a restart"
+AFTER_A_REFUSAL: Final = " after a refusal and a restart"
 OF_LINKS: Final = ("network", "client")  # faults that leave the members running
 WAITING: Final = frozenset({"Lock/Lock", "Election/Campaign"})  # for others, as long as it takes
 GIVEN_UP: Final = frozenset({"DEADLINE_EXCEEDED", "UNAVAILABLE", "CANCELLED"})
@@ -180,15 +180,10 @@ class _Highest:
         return told[place - 1]
 
 
-def _restarts(run: Run) -> Windows:
-    """In which members may have started anew."""
-    return Windows(
+def _never_back(run: Run, tally: Tally) -> None:
+    restarts = Windows(
         [each for each in run.faults if each.get("kind") not in OF_LINKS and not each.get("only_holds")]
     )
-
-
-def _never_back(run: Run, tally: Tally) -> None:
-    restarts = _restarts(run)
     terms, revisions = _Highest(restarts), _Highest(restarts)
     statuses = {operation.id: status for operation, _, status in run.answered("Maintenance/Status")}
     for header in run.headers:
@@ -332,38 +327,36 @@ def _members(run: Run, tally: Tally) -> None:
             there[number].given.append(BEGINNING)
         else:
             del there[number]
+    restarts = Windows([each for each in run.faults if each.get("restarts")])
     if run.direct:  # else others may update them too
-        _refused_updates(asked, [operation for operation, _ in lists], tally)
-    refused = min(
-        (each.call_time_ns for each, call in asked if call.rpc == UPDATE and URLS_TAKEN in _error(each)),
-        default=NEVER,
-    )
-    restarts = _restarts(run)
+        _refused_updates(asked, [operation for operation, _ in lists], restarts, tally)
+    refused = [operation for operation, call in asked if call.rpc == UPDATE and not operation.is_ok]
     for operation, listed in lists:
         begun, back = operation.call_time_ns, _returned(operation)
-        after = AFTER_A_REFUSAL if refused < back and restarts.touches(refused, back) else ""
         for number, presence in there.items():
             tally.saw("members")
             if number in listed and not presence.possible(begun, back):
                 text = f"{_who(operation)} was told of {number:x}, which had been removed"
-                _fail(tally, "members", f"told of a removed member{after}", text, operation)
+                label = f"told of a removed member{_read_again(refused, operation, restarts)}"
+                _fail(tally, "members", label, text, operation)
             elif number not in listed and presence.certain(begun, back):
                 text = f"{_who(operation)} was not told of {number:x}, which was there"
-                _fail(tally, "members", f"not told of a member{after}", text, operation)
+                label = f"not told of a member{_read_again(refused, operation, restarts)}"
+                _fail(tally, "members", label, text, operation)
 
 
 def _refused_updates(
-    asked: Sequence[tuple[Operation, Other]], lists: Sequence[Operation], tally: Tally
+    asked: Sequence[tuple[Operation, Other]], lists: Sequence[Operation], restarts: Windows, tally: Tally
 ) -> None:
     """A member has the peer URLs with which it was first listed, or those of an update that may have been
     carried out."""
-    refused: dict[tuple[int, frozenset[str]], Operation] = {}
+    refused: dict[tuple[int, frozenset[str]], list[Operation]] = defaultdict(list)
     given: set[tuple[int, frozenset[str]]] = set()
     for operation, call in asked:
         if call.rpc == UPDATE and (operation.is_ok or operation.is_unknown):
             given.add(_with_urls(call.request))
         elif call.rpc == UPDATE:
-            refused.setdefault(_with_urls(call.request), operation)
+            refused[_with_urls(call.request)].append(operation)
     first: dict[int, int] = {}  # member -> when somebody was first told of it
     for operation in sorted(lists, key=_returned):
         response: Any = operation.response
@@ -372,11 +365,19 @@ def _refused_updates(
             if operation.call_time_ns <= first.setdefault(number, _returned(operation)):
                 given.add(told)
             elif told in refused and told not in given:
+                by = next((each for each in refused[told] if URLS_TAKEN in _error(each)), refused[told][0])
                 text = (
-                    f"{_who(refused[told])} refused to give {number:x} the peer URLs "
-                    f"{', '.join(sorted(urls))}; {_who(operation)} told that it has them"
+                    f"{_who(by)} refused to give {number:x} the peer URLs {', '.join(sorted(urls))}; "
+                    f"{_who(operation)} told that it has them"
                 )
-                _fail(tally, "members", "refused update was carried out", text, refused[told], operation)
+                label = f"refused update was carried out{_read_again([by], operation, restarts)}"
+                _fail(tally, "members", label, text, by, operation)
+
+
+def _read_again(refused: Iterable[Operation], told: Operation, restarts: Windows) -> str:
+    """For a label: may a member have read one of these updates from its log again before it told this?"""
+    logged = min((each.call_time_ns for each in refused if URLS_TAKEN in _error(each)), default=NEVER)
+    return AFTER_A_REFUSAL if logged < _returned(told) and restarts.touches(logged, _returned(told)) else ""
 
 
 def _with_urls(member: Fields) -> tuple[int, frozenset[str]]:

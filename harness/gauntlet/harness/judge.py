@@ -23,13 +23,12 @@ from gauntlet.checkers.history import Run, read
 from gauntlet.checkers.registry import judge as judge_history
 from gauntlet.checkers.stats import LOAD, Load
 from gauntlet.checkers.verdict import EXIT_CODES, CheckResult, first_explanation, overall
-from gauntlet.harness.known import avoided, known_to
-from gauntlet.harness.member_logs import check_logs, took_damage_for_an_end
+from gauntlet.harness.known import avoided, known_to, recogniser
+from gauntlet.harness.member_logs import check_logs
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.rundir import INTERRUPTED, RunDirectory, RunDirectoryError
 from gauntlet.harness.undecided import why_undecided
 from gauntlet.harness.versions import gauntlet_version
-from gauntlet.workloads.known_bugs import CUT_LOG, recognise
 from gauntlet.workloads.maintenance import Maintenance
 from gauntlet.workloads.registry import checks, subjects, taken
 from gauntlet.workloads.workload import Workload
@@ -150,11 +149,8 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
         versions = (stored.get("versions") or {}).get("members") or {}
         # What looks like a bug whose requests were never sent is another one.
         unasked = avoided(plan, versions)
-        possible = (bug for bug in known_to(plan, versions) if bug not in unasked)
-        had = {"pause" if each.get("paused") else str(each.get("name")) for each in run.faults}
-        if "bit-flip" in had and took_damage_for_an_end(directory.members):
-            had.add(CUT_LOG)
-        run.known = recognise(possible, had)
+        possible = [bug for bug in known_to(plan, versions) if bug not in unasked]
+        run.known = recogniser(possible, run.faults, directory.members)
     run.leader_changes = directory.leader_changes()
     run.rivals = directory.rivals()
     if plan.election_ms is not None:  # by the slowest clock that a member had
@@ -210,13 +206,14 @@ def check_members(members: Mapping[str, Any], logs: CheckResult, known: Known | 
         verdict = Verdict.UNKNOWN if bugs else Verdict.INVALID
         summary = f"{died[0]['error']} ({bugs})" if bugs else died[0]["error"]
         return CheckResult("members", verdict, summary, details)
-    if unhealthy:
-        summary = unhealthy["error"]
-        finding = Finding("members", NOT_AGAIN, summary)
-        if known is not None and (bug := known(finding, ())) is not None:
-            summary += f" ({bug})"
+    late = members.get("faults_broke_off") if members.get("broke_off_unserved") else None
+    if known is not None and (text := unhealthy["error"] if unhealthy else late):
+        finding = Finding("members", NOT_AGAIN, text)
+        if (bug := known(finding, ())) is not None:
             details["known_bugs"] = {bug: {"times": 1, "first": finding.to_json()}}
-        return CheckResult("members", Verdict.UNKNOWN, summary, details)
+            return CheckResult("members", Verdict.UNKNOWN, f"{text} ({bug})", details)
+    if unhealthy:
+        return CheckResult("members", Verdict.UNKNOWN, unhealthy["error"], details)
     if members.get("recovery_seconds") is None:
         return CheckResult("members", Verdict.UNKNOWN, "nobody looked whether all members recovered", details)
     return CheckResult("members", Verdict.VALID, "every member served at the end", details)

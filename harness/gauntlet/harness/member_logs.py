@@ -102,13 +102,12 @@ def _with_damage(lines: Iterable[str]) -> Iterator[tuple[str, bool]]:
         yield line, damaged
 
 
-def took_damage_for_an_end(members: Path) -> bool:
-    """Has a member cut its log where a bit was flipped, as it does with a write that was torn?"""
-    for log in members.glob("*.log"):
-        with log.open(encoding="utf-8", errors="replace") as lines:
-            if any(damaged and _CUT in line for line, damaged in _with_damage(lines)):
-                return True
-    return False
+def took_damage_for_an_end(log: Path) -> bool:
+    """Has this member cut its write-ahead log while it was damaged, as it does with a write that was torn?"""
+    if not log.exists():
+        return False
+    with log.open(encoding="utf-8", errors="replace") as lines:
+        return any(damaged and _CUT in line for line, damaged in _with_damage(lines))
 
 
 def _of_a_crash(line: str, reading: Iterator[str]) -> tuple[str, list[str]]:

@@ -46,6 +46,8 @@ def test_every_fault_takes_effect_and_is_healed(kind: str, lines: Any, carried_o
         stood_still = record["name"] in ("pause", "stale-leader") or record["params"].get("by") == "pause"
         assert bool(record["paused"]) == stood_still
         assert record["only_holds"] == fault.only_holds
+        assert not (record["restarts"] and stood_still)
+        assert record["restarts"] or record["name"] not in ("kill", "restart", "power", "stale-candidate")
         assert "m" in record["words"]
         assert len(record["words"]) < 60
 

@@ -343,25 +343,35 @@ REPAIRED = '{"level":"info","msg":"repaired WAL"}'
 
 
 @pytest.mark.parametrize(
-    ("target", "log", "verdict"),
+    ("change", "answer_excused", "silence_excused"),
     [
-        ("etcd:3.7.4", (DAMAGED, REPAIRED, MENDED), "valid"),
-        ("etcd:3.7.4", (DAMAGED, MENDED, REPAIRED), "invalid"),
-        ("reference", (DAMAGED, REPAIRED, MENDED), "invalid"),
+        ({}, True, True),
+        ({"target": "reference"}, False, False),
+        ({"log": (DAMAGED, MENDED, REPAIRED)}, False, False),
+        ({"file": "snap/db"}, False, False),
+        ({"start_ns": 10**12}, False, True),
+        ({"silent": "m2"}, True, False),
     ],
 )
-def test_only_an_etcd_that_cut_its_log_at_a_flipped_bit_is_known_to_forget(
-    write_run: WriteRun, operation: Operation, target: str, log: tuple[str, ...], verdict: str
+def test_a_log_that_etcd_cut_at_a_flipped_bit_excuses_what_can_follow_from_it(
+    write_run: WriteRun,
+    operation: Operation,
+    change: dict[str, Any],
+    answer_excused: bool,
+    silence_excused: bool,
 ) -> None:
     history = good_history(operation)
     history[-1]["response"] = history[-3]["response"]
-    run = RunDirectory.open(write_run(history, {"unhealthy": {"error": "m1 does not serve"}}, target=target))
-    flip = {"name": "bit-flip", "kind": "machine", "start_ns": 0, "end_ns": 1}
+    unhealthy = {"error": f"{change.get('silent', 'm1')} does not serve"}
+    path = write_run(history, {"unhealthy": unhealthy}, target=change.get("target", "etcd:3.7.4"))
+    run, at = RunDirectory.open(path), change.get("start_ns", 0)
+    proof = f"member/{change.get('file', 'wal/0-0.wal')}, byte 5, bit 0x01"
+    flip = {"name": "bit-flip", "targets": ["m1"], "start_ns": at, "end_ns": at, "evidence": {"proof": proof}}
     run.faults_file.write_text(json.dumps(flip) + "\n")
-    (run.members / "m1.log").write_text("\n".join(log))
+    (run.members / "m1.log").write_text("\n".join(change.get("log", (DAMAGED, REPAIRED, MENDED))))
     results = judge(run)
-    assert checks_of(results)["etcd"] == verdict
-    assert (Symptom("members", NOT_AGAIN) in symptoms(results, {})) == (verdict == "invalid")
+    assert (checks_of(results)["etcd"] == "valid") == answer_excused
+    assert (Symptom("members", NOT_AGAIN) not in symptoms(results, {})) == silence_excused
     assert checks_of(judge(run, strict=True))["etcd"] == "invalid"
 
 

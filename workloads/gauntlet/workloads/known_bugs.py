@@ -495,10 +495,7 @@ KNOWN_BUGS: Final = (
         "refused update",
         "a MemberUpdate that was refused takes effect at the next start: lists of members differ",
         {"3.7": (0, None)},
-        _label(
-            "refused update was carried out",
-            *(f"{label}{AFTER_A_REFUSAL}" for label in ("not told of a member", "told of a removed member")),
-        ),
+        lambda finding, _operations: finding.label.endswith(AFTER_A_REFUSAL),
     ),
     KnownBug(
         "etcd#9173",

@@ -152,6 +152,7 @@ class Schedule:
                 "targets": fault.links or fault.members,
                 "paused": fault.paused,
                 "only_holds": fault.only_holds,
+                "restarts": fault.takes_down and not (fault.only_holds or fault.paused),
                 "params": dict(fault.params),
                 "evidence": {**evidence, "proof": "; ".join(fault.proof)},
             }

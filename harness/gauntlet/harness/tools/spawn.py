@@ -116,12 +116,13 @@ class Child:
 
 
 def _launching(pid: int) -> bool:
-    """In the middle of an exec, also of the launcher's own, a process has no command line."""
+    """In the middle of an exec, also of the launcher's own, a process has no command line; nor has one whose
+    first thread has ended."""
     try:
         line = Path(f"/proc/{pid}/cmdline").read_bytes()
+        return bytes(_LAUNCHER) in line if line else b") Z " not in Path(f"/proc/{pid}/stat").read_bytes()
     except OSError:
         return False
-    return not line or bytes(_LAUNCHER) in line
 
 
 def spawn(
