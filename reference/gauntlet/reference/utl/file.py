@@ -9,8 +9,7 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Self
 
-from gauntlet.reference.backend import Changes
-from gauntlet.reference.formats.bolt.database import Database
+from gauntlet.reference.formats.bolt.database import Changes, Database
 from gauntlet.reference.formats.bolt.pages import Pair
 from gauntlet.reference.formats.bolt.reader import Reader
 from gauntlet.reference.server.database import fill, write_all
@@ -60,7 +59,7 @@ class DatabaseFile:
     def read(self, offset: int, length: int) -> bytes:
         return os.pread(self._fd, length, offset)
 
-    def change(self, reader: Reader, batch: Changes) -> None:
+    def change(self, reader: Reader, batch: Mapping[str, Changes]) -> None:
         """Also for whoever falls back on the older meta page. reader: what has read the file."""
         database = Database(self.read, whole=reader)
         for commit in map(database.commit, (batch, {})):
