@@ -253,6 +253,10 @@ def measure(store: Store, folder: Path) -> dict[str, Any]:
             verdict, said = _serve(shared, {**plan, "workload": name}, folder / "runs")
             print(f"{store.title}, {name}: {verdict.value} {said}", file=sys.stderr)
             keep(name, [verdict.value, said])
+    unexplained = explained(store, found)[1]
+    for case in (each for each in REGISTRY.all() if each.name in unexplained):
+        (result,) = _ask(alone, [case])  # on a new store: what other cases left may have made it slow
+        keep("cases", lines := lines | {case.name: _line(result)})
     return found
 
 
