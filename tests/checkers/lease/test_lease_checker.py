@@ -353,6 +353,18 @@ def test_a_time_to_live_by_a_member_that_stood_still_is_told_apart(paused: str, 
     assert list(judged(lines, faults=[pause]).details["labels"]) == [f"TTL too short{who}"]
 
 
+@pytest.mark.parametrize(
+    ("stalled", "elected", "named"), [("m1", 3, True), ("m2", 3, False), ("m1", 0.5, False)]
+)
+def test_so_is_one_by_a_leader_that_was_replaced_while_its_disk_stalled(
+    stalled: str, elected: float, named: bool
+) -> None:
+    stall = {"name": "stalled-disk", "targets": [stalled], "start_ns": SECOND, "end_ns": 5 * SECOND}
+    lines = operations(grant(0), [{**line, "member": "m3"} for line in keep(4)], left(4.9, -1))
+    (label,) = judge_leases(lines, [stall], [int(elected * SECOND)]).details["labels"]
+    assert label == "TTL too short" + named * " by a member that stood still"
+
+
 def test_a_change_of_members_is_named_where_a_lease_lives_too_long() -> None:
     update = call("Cluster/MemberUpdate", 3, {"ID": 1}, answer(0))
     too_long = "TTL too long"

@@ -73,7 +73,15 @@ def timelines(
         _leap(each) for each in faults if (each.get("kind"), each.get("name")) == ("machine", "clock")
     )
     woken = tuple(span for each in faults if (span := _woken(each, leader_changes or ())))
-    bounds = replace(bounds, leaps=leaps, woken=woken)
+    stalled = tuple(
+        (member, at - bounds.noticed, each["end_ns"])
+        for each in faults
+        if each.get("name") == "stalled-disk"
+        for member in each["targets"]
+        for at in leader_changes or ()
+        if each["start_ns"] < at < each["end_ns"]
+    )
+    bounds = replace(bounds, leaps=leaps, woken=woken, stalled=stalled)
     changes = [{"start_ns": at - bounds.noticed, "end_ns": at} for at in leader_changes or ()]
     windows = Windows([*faults, *changes])
     unsettled = Windows([*filter(_may_unseat, faults), *changes[1:]])  # the first leader deposed nobody

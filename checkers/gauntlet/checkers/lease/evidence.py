@@ -35,6 +35,7 @@ class Bounds:
     drift: by how much the clocks of client and member may run apart, as a share of the time.
     leaps: from when to when a member's clock ran slow, and by how much it jumped ahead as it was put right.
     woken: from when to when a member may have gone on that stood still while another became the leader.
+    stalled: who waited for its disk from when to when, after another had become the leader.
     least_ttl: in seconds, the most to which servers raise a shorter TTL: one and a half election time-outs.
     """
 
@@ -46,6 +47,7 @@ class Bounds:
     drift: float = 0.01
     leaps: tuple[tuple[int, int, int], ...] = ()
     woken: tuple[tuple[int, int], ...] = ()
+    stalled: tuple[tuple[str, int, int], ...] = ()
 
 
 @dataclass(slots=True)
@@ -172,7 +174,8 @@ def _lease_call(
     answer: Any = operation.response if operation.is_ok else None
     begin, back = operation.call_time_ns, back_of(operation, bounds)
     near = windows.touches(begin - bounds.settle, back)
-    slept = asleep.get(str(operation.tags.get("member")))
+    member = str(operation.tags.get("member"))
+    slept = asleep.get(member)
     late = slept is not None and slept.touches(begin, back)
     match call:
         case c.Grant():
@@ -209,7 +212,9 @@ def _lease_call(
             if answer.granted_ttl or answer.ttl > 0:
                 lease.alive.append(Observation(operation, begin, back, not near))
                 lease.answers.append(operation)
-                if late:
+                if late or any(
+                    who == member and since <= back and begin <= until for who, since, until in bounds.stalled
+                ):
                     lease.overslept.add(operation.id)
             elif answer.ttl < 0:
                 lease.gone.append(Observation(operation, begin, back, not near))
