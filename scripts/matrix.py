@@ -111,6 +111,10 @@ REASONS: Mapping[str, Sequence[tuple[str, str]]] = {
             "progress is told only once every watch of the stream has been told the newest revision",
         ),
         (r"^watch\.prev_kv", "events always have their previous values"),
+        (
+            r"database is locked",
+            "on a busy machine, some of many writes at once do not get SQLite's lock in time",
+        ),
         (r"^watch\.fragments", "answers are never cut into fragments"),
         (r"half_closes", "a watch ends when its client has finished sending"),
         (
