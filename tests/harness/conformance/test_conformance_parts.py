@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
+from dataclasses import replace
 from pathlib import Path
+from unittest.mock import AsyncMock, Mock
 
 import pytest
-from gauntlet.api.errors import COMPACTED, EMPTY_KEY
+from gauntlet.api.errors import COMPACTED, EMPTY_KEY, Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb
 from gauntlet.harness.conformance import cases
@@ -26,8 +29,8 @@ from gauntlet.harness.conformance.page import as_html
 from gauntlet.harness.conformance.random.paste import case_source, source
 from gauntlet.harness.conformance.random.steps import NOW, Step, resolve
 from gauntlet.harness.conformance.report import as_json, as_text
-from gauntlet.harness.conformance.runner import Outcome, Result, Status, compare, difference
-from gauntlet.harness.conformance.talk import Exchange, Talk
+from gauntlet.harness.conformance.runner import Outcome, Result, Status, compare, difference, run_case
+from gauntlet.harness.conformance.talk import Exchange, Place, Talk
 from gauntlet.harness.http1 import HttpAnswer
 
 assert cases.__name__
@@ -261,3 +264,17 @@ def test_the_document_shows_the_known_bugs() -> None:
         for entry in KNOWN
     }
     assert f"{len(REGISTRY.all())} named cases" in document
+
+
+@pytest.mark.parametrize(
+    ("said", "status"), [("lease keep alive is not supported", Status.NOT_OFFERED), ("broken", Status.FAIL)]
+)
+def test_a_store_may_say_at_any_step_that_it_has_no_such_call(
+    said: str, status: Status, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """kine ends a stream so, and sometimes before the first request is sent."""
+    monkeypatch.setattr(Talk, "revision", AsyncMock(return_value=1))
+    place = AsyncMock(return_value=Place({"m1": "127.0.0.1:1"}, (3, 7, 4)))
+    arena = Mock(version=(3, 7, 4), whole=False, place=place, after=AsyncMock(), crash=lambda _needs: "")
+    ends = replace(made(), body=AsyncMock(side_effect=RpcError(Code.UNKNOWN, said)))
+    assert asyncio.run(run_case(ends, arena, "1")).status is status

@@ -149,6 +149,7 @@ async def _attempt(case: Case, talk: Talk) -> str:
     except Mismatch as mismatch:
         return str(mismatch)
     except RpcError as error:
+        talk.note_lack(error)  # a stream may have ended before anything was sent on it
         last = f" (to {talk.record[-1].path} {talk.record[-1].request})" if talk.record else ""
         return f"expected an answer, got {words(error)}{last}"
     except TimeoutError:
