@@ -90,6 +90,12 @@ def test_a_frequent_finding_hides_no_rare_one() -> None:
     assert findings.add(run(STALE, LOST)) == []
 
 
+def test_a_rare_finding_does_not_explain_what_went_wrong_before_it() -> None:
+    findings = Findings()
+    findings.add(run(STALE))
+    assert [each.symptom for each in findings.add(run(LOST, STALE))] == [LOST]
+
+
 def test_different_data_explain_everything_else() -> None:
     differ = Symptom("cluster", "members hold different data", "hashes", "Maintenance/HashKV")
     findings = Findings()

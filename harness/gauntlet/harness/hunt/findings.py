@@ -6,13 +6,14 @@ One bug has many symptoms. So a run tells of as few findings as explain it:
 3. of all else, what shows a finding that there is already counts for that; otherwise the first that went
    wrong is a new one, or that members hold different data, for then much else is wrong. What the same runs
    showed besides is noted with it, until a run shows it alone;
-4. but a frequent finding hides no rare one: it does not explain a broken promise that its runs so far kept.
+4. but one finding hides no other: a broken promise that its runs so far kept, it explains only while it is
+   rare, and only if that came after it.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
 from gauntlet.harness.hunt.attempt import Outcome
@@ -60,9 +61,11 @@ class Finding:
         """Is it more than a slow machine?"""
         return self.symptom.proven or self.showed > 0 or self.first.plan.target == SIMULATED.target
 
-    def may_explain(self, symptom: Symptom) -> bool:
+    def may_explain(self, symptom: Symptom, shown: Sequence[Symptom]) -> bool:
+        """shown: both and all else of one run, in order."""
         broken = {(each.check, each.promise) for each in (self.symptom, *self.besides)}
-        return self.times < FREQUENT or (symptom.check, symptom.promise) in broken
+        follows = self.times < FREQUENT and shown.index(self.symptom) <= shown.index(symptom)
+        return follows or (symptom.check, symptom.promise) in broken
 
     def __str__(self) -> str:
         more = f", in {self.times} runs" if self.times > 1 else ""
@@ -168,6 +171,8 @@ class Findings:
         if panics or (there and differing):
             return [*known, *panics, *there]
         unexplained = [
-            each for each in differing or rest if not any(self.found[old].may_explain(each) for old in there)
+            each
+            for each in differing or rest
+            if not any(self.found[old].may_explain(each, rest) for old in there)
         ]
         return [*known, *(unexplained[:1] or there)]
