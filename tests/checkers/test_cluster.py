@@ -271,7 +271,9 @@ def test_a_wrong_list_says_whether_a_refused_update_was_read_again(restart: floa
 
 @pytest.mark.parametrize(("why", "after"), [(URLS_TAKEN, AFTER_A_REFUSAL), ("permission denied", "")])
 def test_a_restart_explains_only_an_update_that_came_into_the_log(why: str, after: str) -> None:
-    run = of([BEFORE, call("Cluster/MemberUpdate", 1, MOVE, error=f"etcdserver: {why}"), AFTER])
+    """Also one that came after the restart, where another had come before."""
+    earlier = NOT_MOVED | {"request": {"ID": 2, "peerURLs": ["http://here"]}}
+    run = of([BEFORE, earlier, call("Cluster/MemberUpdate", 2.5, MOVE, error=f"etcdserver: {why}"), AFTER])
     run.faults = [{"restarts": True, "start_ns": 2 * SECOND, "end_ns": 2 * SECOND}]
     assert check_cluster(run).details["labels"] == {f"refused update was carried out{after}": 1}
 

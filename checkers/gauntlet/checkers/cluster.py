@@ -370,7 +370,9 @@ def _refused_updates(
                     f"{_who(by)} refused to give {number:x} the peer URLs {', '.join(sorted(urls))}; "
                     f"{_who(operation)} told that it has them"
                 )
-                label = f"refused update was carried out{_read_again([by], operation, restarts)}"
+                # A member that has read one refused update again finds URLs taken that others do not.
+                causes = chain(*refused.values()) if URLS_TAKEN in _error(by) else ()
+                label = f"refused update was carried out{_read_again(causes, operation, restarts)}"
                 _fail(tally, "members", label, text, by, operation)
 
 
