@@ -35,6 +35,7 @@ KINDS = {
     "client": "Between clients and members: `--faults client`",
     "process": "To the members' processes: `--faults process`",
     "machine": "To the machines under them: `--faults machine`",
+    "admin": "By administrators: `--faults admin`",
 }
 
 

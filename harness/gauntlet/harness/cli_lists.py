@@ -39,6 +39,7 @@ def faults(as_json: bool) -> int:
         "client": "Between clients and members (--faults client)",
         "process": "To the members themselves (--faults process)",
         "machine": "To the machines under them (--faults machine)",
+        "admin": "By administrators (--faults admin)",
     }
     entries = [
         Entry(name, title, fault.about())

@@ -26,6 +26,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.aftermath import HASH_SECONDS, READ_ATTEMPTS, compare_hashes, final_reads
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.faults import FaultContext, FaultPlan, LeaderObserver, Schedule
+from gauntlet.harness.faults.fault import MEMBERS, ROOT, USERS
 from gauntlet.harness.known import avoided
 from gauntlet.harness.machine import machine
 from gauntlet.harness.observer import LOAD, Observer, Stop, Stopped, View
@@ -45,7 +46,6 @@ from gauntlet.workloads.registry import checks, taken
 from gauntlet.workloads.workload import Place, Settings, Workload
 
 CONNECT_SECONDS = 20.0
-ROOT = "root"  # the user, its role and its password, on clusters of ours
 HEALTHY_SECONDS = 30.0  # until every member serves after faults
 FOR_EACH_MEMBER = 10.0  # the same in a larger cluster: one that starts may wait for each other in turn
 SECOND_CHANCE = 5.0  # the same where the schedule has waited in vain
@@ -122,7 +122,13 @@ class Play:
             watch = asyncio.create_task(leader.run(), name="leader")
             stack.push_async_callback(ended, watch)
             self.view.leader = leader.current
-            context = FaultContext(self.target, leader.current, clients.connect)
+            context = FaultContext(
+                self.target,
+                leader.current,
+                clients.connect,
+                reserved=_changed_by(workloads),
+                as_root=clients.as_root,
+            )
             try:
                 await self._load(workloads, context, watch)
                 self.members["workload"] = {
@@ -424,15 +430,31 @@ class _Clients:
             if not_offered(error):
                 raise NotPossible(f"this store does not offer authentication: {error.message}") from error
             raise TargetError(f"authentication could not be turned on: {error}") from error
-        self._user = ROOT, ROOT
+        self.as_root(True)
+
+    def as_root(self, root: bool) -> None:
+        """Who all clients are from their next call on, those to come too: root, or nobody."""
+        self._user = (ROOT, ROOT) if root else None
         for client, _ in self._open:
-            client.be(*self._user)
+            if root:
+                client.be(ROOT, ROOT)
+            else:
+                client.logout()
 
     async def close(self) -> None:
         for client, connection in self._open:
             await client.close()
             if connection is not None:
                 await connection.close()
+
+
+def _changed_by(workloads: Sequence[Workload]) -> dict[str, str]:
+    """What faults have to leave to them."""
+    changed = {
+        MEMBERS: any(each.spares for each in workloads),
+        USERS: any(each.makes_users for each in workloads),
+    }
+    return {what: "the workload" for what, so in changed.items() if so}
 
 
 def settings_of(plan: Plan) -> Settings:

@@ -192,7 +192,7 @@ def target_options(plan: Plan, members: Path, observer: Observer | None = None) 
     def may_come(fault: type[Fault]) -> bool:
         return bool(plan.phases) or any(issubclass(kind, fault) for kind in parse_faults(plan.faults))
 
-    return TargetOptions(
+    options = TargetOptions(
         directory=members,
         seed=plan.seed,
         short_log=may_come(SnapshotRecovery),
@@ -211,6 +211,13 @@ def target_options(plan: Plan, members: Path, observer: Observer | None = None) 
         credentials=plan.credentials,
         start_timeout=START_SECONDS,
         say=observer.say if observer is not None else lambda _message: None,
+    )
+    faults = planned_faults(plan, create_target(plan.target, options)).faults
+    for_faults = (flag for each in faults if takes_flags(plan.target) for flag in each.fault.flags)
+    return dataclasses.replace(
+        options,
+        spares=max([options.spares, *(each.fault.spares(each.params) for each in faults)]),
+        flags=(*(flag for flag in dict.fromkeys(for_faults) if flag not in flags), *flags),
     )
 
 

@@ -12,7 +12,9 @@ from typing import Any, TypeVar
 import grpc
 import pytest
 from gauntlet.api.errors import RpcError
+from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.faults import FaultContext, FaultPlan, LeaderObserver, Schedule
+from gauntlet.harness.faults.fault import ROOT
 from gauntlet.harness.recorder import RunClock
 from gauntlet.harness.targets import Target
 from gauntlet.harness.tasks import ended
@@ -96,21 +98,30 @@ async def carry_out(plan: FaultPlan, target: Target, lines: Lines) -> None:
     connections = {name: target.connect(address, 5.0) for name, address in target.direct_endpoints.items()}
     clock, history = RunClock(asyncio.get_running_loop().time), Unread()
 
+    clients: dict[Client, EtcdClient] = {}
+
     def connect(member: str) -> Client:
-        return Client(history.number(), member, connections[member], history, 5.0)
+        connection = target.connect((target.members | target.spares)[member].direct, 5.0)
+        client = Client(history.number(), member, connection, history, 5.0)
+        clients[client] = connection
+        return client
+
+    def as_root(root: bool) -> None:
+        for client in clients if root else ():
+            client.be(ROOT, ROOT)
 
     observer = LeaderObserver(connections, clock, Lines())
     writers = (_put(connect(member)) for member in connections)  # a call that is lost holds up one of them
     beside = [asyncio.create_task(each) for each in (observer.run(), *writers)]
     try:
-        schedule = Schedule(plan, FaultContext(target, observer.current, connect), lines)
+        schedule = Schedule(plan, FaultContext(target, observer.current, connect, as_root=as_root), lines)
         await schedule.run(clock)
         assert schedule.active == []
         assert await target.links.unclean() == []
         target.check()
     finally:
         await ended(*beside)
-        for connection in connections.values():
+        for connection in (*connections.values(), *clients.values()):
             await connection.close()
 
 

@@ -19,10 +19,12 @@ from typing import Any, NamedTuple
 
 import pytest
 import support
-from gauntlet.api.errors import RpcError
+from gauntlet.api.errors import USER_EMPTY, RpcError
+from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.faults import FaultPlan, Phase, PlannedFault, known_faults
 from gauntlet.harness.targets import Target, TargetOptions, create_target, http
 from gauntlet.harness.targets.base import FEW_FILES, Member
+from gauntlet.harness.targets.data import DATABASE, data_of
 from gauntlet.harness.targets.disk import can_trace
 from gauntlet.harness.targets.links import PEER, Link
 from gauntlet.harness.targets.packets import can_lose_packets
@@ -30,6 +32,7 @@ from gauntlet.harness.targets.unsynced import File
 from gauntlet.harness.tasks import ended
 from gauntlet.simulation.options import Options
 from gauntlet.simulation.target import SimulatedMember, SimulatedTarget
+from gauntlet.workloads.client import PATHS
 
 Run = Callable[[Coroutine[Any, Any, None]], None]
 Case = tuple[Mapping[str, Any], set[str]]  # what the fault is told, and all that is to be seen of it
@@ -52,6 +55,14 @@ SIMULATED: dict[str, Case] = {
     "clock": ({}, {"tells another time"}),
     "no-space": ({}, {"has an alarm"}),
 }
+ADMIN: dict[str, Case] = {
+    "no-space": ({}, {"has an alarm"}),
+    "compact": ({}, {"forgot its past"}),
+    "defragment": ({}, {"wrote its database anew"}),
+    "move-leader": ({"members": MEMBERS}, {"follows another leader"}),
+    "grow": ({}, {"knows more voters", "knows more members"}),
+    "switch-auth": ({}, {"has a user", "wants a token"}),
+}
 REAL: dict[str, Case] = {
     "kill": ({}, {"ended"}),
     "pause": ({}, {"stands still"}),
@@ -59,6 +70,7 @@ REAL: dict[str, Case] = {
     "stalled-disk": ({"holds": "log"}, {"waits for its log"}),
     "stalled-database": ({"sync_ms": 600_000}, {"waits for its database"}),
     "unread-log": ({}, {"waits for its output"}),
+    "torn-file": ({"file": "database"}, {"ended", "has a shorter database"}),
     "crowd": ({"clients": 1200}, {"holds many files"}),
     "sleep-at": ({"point": POINT, "percent": 100, "sleep_ms": 2}, {"sleeps at a point"}),
     "crash-at": ({"point": "raftAfterSave"}, {"ended", "panicked"}),
@@ -86,10 +98,10 @@ def alone(name: str, told: Mapping[str, Any], seconds: float) -> FaultPlan:
 
 
 def test_every_fault_that_three_members_can_have_is_looked_at() -> None:
-    looked_at = {*OF_LINKS, *OF_PACKETS, *SIMULATED, *REAL, *RELEASES}
+    looked_at = {*OF_LINKS, *OF_PACKETS, *SIMULATED, *ADMIN, *REAL, *RELEASES}
     assert known_faults().keys() - looked_at == {"split", "bridge"}
     showing = defaultdict(set)
-    for name, (_, signs) in (*SIMULATED.items(), *REAL.items(), *RELEASES.items()):
+    for name, (_, signs) in (*SIMULATED.items(), *ADMIN.items(), *REAL.items(), *RELEASES.items()):
         showing[frozenset(signs)].add(name)
     assert [names for names in showing.values() if len(names) > 1] == []
 
@@ -122,9 +134,11 @@ def nameless(text: str) -> str:
     return "".join(letter for letter in text if not letter.isdigit())
 
 
-def simulated() -> SimulatedTarget:
+def simulated(spares: int = 0) -> SimulatedTarget:
     log = Options(snapshot_count=20, catch_up_entries=80)  # holds what a member misses in three seconds
-    return SimulatedTarget("simulated", TargetOptions(directory=Path(), seed=1), log, keep=False)
+    return SimulatedTarget(
+        "simulated", TargetOptions(directory=Path(), spares=spares, seed=1), log, keep=False
+    )
 
 
 def test_faults_of_links(lines: Any, carried_out: Any) -> None:
@@ -332,6 +346,41 @@ def test_faults_of_a_simulated_member(
     asyncio.run(main())
 
 
+@pytest.mark.parametrize("name", ADMIN)
+def test_faults_of_administrators(name: str, lines: Any, carried_out: Any) -> None:
+    told, signs = ADMIN[name]
+
+    async def main() -> None:
+        async with simulated(spares=2) as target, target.connect(target.members["m3"].direct, 5.0) as client:
+            member, pids, leaders = target.members["m3"], Distinct(), Distinct()
+
+            async def look() -> Look:
+                try:
+                    users = (await client.call(PATHS["Auth/UserList"], pb.AuthUserListRequest())).users
+                    members = (await client.call(PATHS["Cluster/MemberList"], pb.MemberListRequest())).members
+                    counts = {
+                        "ended": pids.with_this(member.pid),
+                        "forgot its past": (await client.hash_kv(0)).compact_revision,
+                        "wrote its database anew": await member.defragmentations(),
+                        "follows another leader": leaders.with_this((await client.status()).leader or None),
+                    }
+                except RpcError as error:
+                    return Look({}, dict.fromkeys(("wants a token", "has a user"), error == USER_EMPTY))
+                states = {
+                    "has a user": users,
+                    "has an alarm": await has_alarm(member),
+                    "knows more members": len(members) > len(MEMBERS),
+                    "knows more voters": sum(not each.isLearner for each in members) > len(MEMBERS),
+                }
+                return Look(counts, states)
+
+            fault = carried_out(alone(name, ONE | told, 1.5), target, lines)
+            assert await signs_of(fault, look, target) == signs
+            assert not any(spare.running for spare in target.spares.values())
+
+    asyncio.run(main())
+
+
 def test_slow_members_make_a_recovery_take_longer(lines: Any, carried_out: Any) -> None:
     """It once gave up after 30 s, when the others had not written enough."""
 
@@ -394,6 +443,7 @@ def test_faults_of_a_real_member(name: str, run: Run, lines: Any, carried_out: A
             member, pids = target.members["m3"], Distinct()
             log, threads = member.log, Threads(member)
             assert log is not None
+            database, sizes = data_of(tmp_path, "m3") / DATABASE, []
 
             async def look() -> Look:
                 counts = {
@@ -403,7 +453,9 @@ def test_faults_of_a_real_member(name: str, run: Run, lines: Any, carried_out: A
                     "writes delayed": member.disk_counts().slowed,
                 }
                 stuck = threads.stuck()
+                sizes.append(database.stat().st_size)
                 states = {
+                    "has a shorter database": sizes[-1] < sizes[0] and not counts["received a snapshot"],
                     "stands still": member.state(member.pid or 0) == "T",
                     f"waits for its {stuck}": stuck,
                     "holds many files": member.open_files() > FEW_FILES,

@@ -25,7 +25,10 @@ MEMBERS = ["m1", "m2", "m3", "m4", "m5"]
 @pytest.mark.parametrize(
     ("program", "kind", "toxiproxy"),
     [
-        *(("etcd", kind, "embedded") for kind in ("recovery", "network", "client", "process", "machine")),
+        *(
+            ("etcd", kind, "embedded")
+            for kind in ("recovery", "network", "client", "process", "machine", "admin")
+        ),
         *(("etcd", kind, "real") for kind in ("network", "client")),
         ("reference", "machine", "embedded"),
     ],
@@ -35,7 +38,13 @@ def test_every_fault_takes_effect(
 ) -> None:
     if toxiproxy == "real" and find_toxiproxy() is None:
         pytest.skip("there is no toxiproxy-server on PATH or in the cache")
-    options = TargetOptions(directory=tmp_path, nodes=len(MEMBERS), toxiproxy=toxiproxy, short_log=True)
+    options = TargetOptions(
+        directory=tmp_path,
+        nodes=len(MEMBERS),
+        toxiproxy=toxiproxy,
+        short_log=True,
+        spares=2 * (kind == "admin"),
+    )
     target = create_target(program if program == "reference" else f"etcd:{support.etcd()}", options)
     possible = [
         fault

@@ -18,9 +18,9 @@ MEMBERS = ["m1", "m2", "m3", "m4"]
 SHORT_LOG = Options(snapshot_count=10, catch_up_entries=5)
 
 
-@pytest.mark.parametrize("kind", ["recovery", "network", "client", "process", "machine"])
+@pytest.mark.parametrize("kind", ["recovery", "network", "client", "process", "machine", "admin"])
 def test_every_fault_takes_effect_and_is_healed(kind: str, lines: Any, carried_out: Any) -> None:
-    options = TargetOptions(directory=Path(), nodes=len(MEMBERS), seed=1)
+    options = TargetOptions(directory=Path(), nodes=len(MEMBERS), spares=2 * (kind == "admin"), seed=1)
     cluster = SimulatedTarget("simulated", options, SHORT_LOG, keep=False)
     faults = [
         fault
@@ -86,4 +86,5 @@ def test_which_faults_leave_members_their_processes_and_files() -> None:
     assert holding == {
         *("pause", "sleep-at", "stalled-disk", "stalled-database", "slow-disk"),
         *("unread-log", "clock", "crowd"),
+        *("compact", "defragment", "move-leader", "no-space", "grow", "switch-auth"),
     }

@@ -57,10 +57,9 @@ def test_bits_flip_in_the_lengths_of_large_records_too(tmp_path: Path) -> None:
     log.write_bytes(whole := ((size - 8).to_bytes(8, "little") + b"x" * (size - 8)) * 3)
     hit = set()
     for seed in range(60):
-        flipped = flip_bit(tmp_path, Random(seed))
-        assert flipped is not None
-        assert log.read_bytes() != whole
-        hit.add((flipped.at // size, flipped.at % size < 8))
+        assert flip_bit(tmp_path, Random(seed)) is not None
+        (at,) = (at for at, byte in enumerate(log.read_bytes()) if byte != whole[at])
+        hit.add((at // size, at % size < 8))
         log.write_bytes(whole)
     assert hit == {(record, in_length) for record in range(3) for in_length in (True, False)}
 

@@ -32,6 +32,7 @@ from gauntlet.harness.targets.base import (
     DISK,
     FAILPOINTS,
     FILES,
+    LOCAL_FILES,
     OPEN_FILES,
     PACKETS,
     PEER_PACKETS,
@@ -47,6 +48,9 @@ if TYPE_CHECKING:
 
 LEADER: Final = "leader"  # among the members in params
 LEADER_SECONDS: Final = 3.0  # until somebody leads
+ROOT: Final = "root"  # the user, its role and its password, on clusters of ours
+MEMBERS: Final = "members"
+USERS: Final = "users"
 # What makes a fault possible, where members are ours.
 _MEANS: Final = {
     PROGRAMS: "programs to go on with: --target etcd:3.6.17,3.6.17,3.6.17,3.7.4",
@@ -54,7 +58,7 @@ _MEANS: Final = {
     COMMANDS: "somebody's cluster: --target endpoints:HOST:PORT,...",
     DISK: "strace, and the right to use it on processes of ours",
     CLOCK: "members that are processes on Linux, x86-64",
-    FILES: "members that are processes and take etcd's flags",
+    **dict.fromkeys((FILES, LOCAL_FILES), "members that are processes and take etcd's flags"),
     OPEN_FILES: "members that are processes",
     **dict.fromkeys((PACKETS, PEER_PACKETS), "Toxiproxy as a process of ours, and the right to filter TCP"),
     POWER: "strace, and the right to use it on processes of ours",
@@ -76,6 +80,10 @@ def _no_client(_member: str) -> Client:
     raise Refused("there is no client to do it")
 
 
+def _no_clients(_root: bool) -> None:
+    """Nobody is there to log in."""
+
+
 def _going_on() -> asyncio.Event:
     event = asyncio.Event()
     event.set()
@@ -94,6 +102,10 @@ class FaultContext:
     """The run's clients rest while it is not set."""
     down: set[str] = field(default_factory=set)
     """Members that a fault of processes holds now."""
+    reserved: dict[str, str] = field(default_factory=dict)
+    """Who alone changes the cluster's `members` or `users` now: the id of a fault, or `the workload`."""
+    as_root: Callable[[bool], None] = _no_clients
+    """Tells all clients of the run to be root from their next call on, or nobody again."""
 
     def need_all_members(self) -> None:
         """Raises `Refused` while a fault holds any."""
@@ -105,7 +117,7 @@ class Fault(ABC):
     """One fault of one run. `id` is unique in the run and names its toxics."""
 
     kind: ClassVar[str]
-    """Its category, such as `network`, `client`, `process` or `machine`."""
+    """Its category, such as `network`, `client`, `process`, `machine` or `admin`."""
     needs: ClassVar[str]
     """The capability that the target must have, such as `peer network` or `process`."""
     whom: ClassVar[str] = "one"
@@ -118,12 +130,14 @@ class Fault(ABC):
     """Whether its members stop serving while it lasts."""
     only_holds: ClassVar[bool] = False
     """Whether it leaves its members their processes and files. Then it excuses nothing that they forget."""
-    heals_after: ClassVar[str] = ""
-    """A kind of faults that it outlasts within a phase, because it cannot heal under them."""
+    heals_after: ClassVar[tuple[str, ...]] = ()
+    """The kinds of faults that it outlasts within a phase, because it cannot heal under them."""
     first: ClassVar[bool] = False
     """Whether a plan begins with it, because it finds the most."""
     joins: ClassVar[bool] = False
     """Whether it is added to the phases of the others, which then are the same where it cannot be done."""
+    flags: ClassVar[tuple[str, ...]] = ()
+    """What members are started with, when a plan has it."""
 
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
         self.id = id
@@ -155,6 +169,11 @@ class Fault(ABC):
     def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
         """Chooses the `params` of one occurrence, as JSON values. By default only `members`."""
         return {"members": some_of(random, members, cls.whom)}
+
+    @classmethod
+    def spares(cls, params: Params) -> int:
+        """How many members have to stand by for this occurrence, in `target.spares`."""
+        return 0
 
     @classmethod
     def refusal(cls, capabilities: Iterable[str], members: Sequence[str]) -> str | None:
@@ -194,6 +213,11 @@ class Fault(ABC):
         """Makes a member stand still, and says so in the record: the checks have to know."""
         self.paused.append(name)
         await self.target.members[name].pause()
+
+    def reserve(self, what: str) -> None:
+        """Until it is healed, it alone changes the `members` or the `users`. `Refused` if another does."""
+        if (holder := self.context.reserved.setdefault(what, self.id)) != self.id:
+            raise Refused(f"{holder} changes the {what}")
 
     async def _meant(self) -> list[str]:
         """Where the leader is named beside itself, somebody else takes that place."""

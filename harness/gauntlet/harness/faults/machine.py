@@ -13,14 +13,16 @@ from random import Random
 from typing import Any, Final
 
 from gauntlet.api.errors import RpcError
-from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused
+from gauntlet.harness.faults.administrator import Administrator
+from gauntlet.harness.faults.fault import MEMBERS, Fault, FaultContext, Params, Refused
+from gauntlet.harness.faults.membership import Replacement
 from gauntlet.harness.faults.process import Kill, ProcessFault, until_it_serves
-from gauntlet.harness.faults.replace import Replacement
 from gauntlet.harness.targets.base import (
     CLOCK,
     DISK,
     FEW_FILES,
     FILES,
+    LOCAL_FILES,
     OPEN_FILES,
     POWER,
     TRACED,
@@ -118,31 +120,33 @@ class Replacing(ProcessFault):
     kind = "machine"
     needs = FILES
     whom = "one"
-    heals_after = "network"  # a new member that reaches no other ends at once
+    heals_after = ("network",)  # a new member that reaches no other ends at once
 
     async def start(self) -> None:
-        if self.target.spares:
-            # One that was added and never started counts too: without this one there may be no quorum left.
-            raise Refused("members come and go, and nobody could replace this one")
+        # One that was added and never started counts too: without this one there may be no quorum left.
+        self.reserve(MEMBERS)
         await super().start()
 
 
-class BitFlip(Replacing):
-    """While one member is down, one bit of its files is turned over.
+class Damaging(Replacing):
+    """Damages a file of one member while that is down.
 
-    A member that finds the damage refuses to start; then the bit is turned back, as by a disk that reads
+    A member that finds the damage refuses to start; then it gets the file back, as from a disk that reads
     right the second time. One that starts has to answer as if nothing had happened. One that ends later is
     replaced.
     """
 
     seconds = (2.0, 4.0)
 
+    @abstractmethod
+    async def damage(self, member: Member) -> str:
+        """Says what it did; nothing if there is no such file."""
+
     async def take_down(self, name: str) -> None:
         member = self.target.members[name]
         await member.kill()
-        flipped = await member.flip_bit()
-        if flipped:
-            self.proof.append(flipped)
+        if done := await self.damage(member):
+            self.proof.append(done)
         await member.restart()
 
     async def bring_back(self, name: str) -> None:
@@ -162,8 +166,34 @@ class BitFlip(Replacing):
     async def took_effect(self) -> bool:
         return bool(self.proof)
 
+
+class BitFlip(Damaging):
+    """While one member is down, one bit of its files is turned over."""
+
+    async def damage(self, member: Member) -> str:
+        return await member.flip_bit()
+
     def words(self) -> str:
         return f"a bit flipped on the disk of {self.who}"
+
+
+class TornFile(Damaging):
+    """While one member is down, its log gets half a record, or its snapshot or database loses its end.
+
+    Any crash can leave half a record, so that is no excuse for not starting.
+    """
+
+    needs = LOCAL_FILES
+
+    @classmethod
+    def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
+        return {**super().draw(random, members), "file": random.choice(("log", "snapshot", "database"))}
+
+    async def damage(self, member: Member) -> str:
+        return await member.tear_file(self.params["file"])
+
+    def words(self) -> str:
+        return f"{self.params['file']} of {self.who} torn"
 
 
 class LostDisk(Replacing):
@@ -321,16 +351,11 @@ class UnreadLog(Fault):
 
     async def _make_it_print(self, name: str) -> None:
         """Whoever is given the lead, or gives it away, says so."""
-        from gauntlet.api.messages import etcdserverpb as pb  # lists of faults do without
-
-        leader = self.context.leader() or name
-        client = self.context.connect(leader)
-        own = (
-            await self.context.connect(name).call("Maintenance/Status", pb.StatusRequest())
-        ).header.member_id
-        members = (await client.call("Cluster/MemberList", pb.MemberListRequest())).members
+        admin, leader = Administrator(self.context), self.context.leader() or name
+        own = await admin.id_of(name)
+        members = (await admin.ask("Cluster/MemberList", leader)).members
         heir = next((each.ID for each in members if (own == each.ID) == (name != leader)), 0)
-        await client.call("Maintenance/MoveLeader", pb.MoveLeaderRequest(targetID=heir))
+        await admin.ask("Maintenance/MoveLeader", leader, targetID=heir)
 
     async def took_effect(self) -> bool:
         held = self.target.members[self.members[0]].disk_counts().held - self._before

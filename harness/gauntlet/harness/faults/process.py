@@ -12,8 +12,9 @@ from random import Random
 from typing import Any, Final
 
 from gauntlet.api.errors import RpcError
+from gauntlet.harness.faults.administrator import Administrator, NotYet
 from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused
-from gauntlet.harness.targets.base import PROCESS, PROGRAMS, Member, NotServing, TargetError
+from gauntlet.harness.targets.base import PROCESS, PROGRAMS, Member, TargetError
 from gauntlet.harness.targets.programs import FOLLOWS, REFERENCE
 
 AGREED_SECONDS: Final = 60.0  # until the cluster can go back to an older release: it looks every four
@@ -204,6 +205,7 @@ class Downgrade(Restart):
 
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
         super().__init__(id, params, context)
+        self._admin = Administrator(context)
         self._older = ""
         self._agreed = self._asked = False
 
@@ -261,30 +263,16 @@ class Downgrade(Restart):
                 raise
 
     async def _downgrade(self, action: str) -> None:
-        from gauntlet.api.messages import etcdserverpb as pb  # lists of faults do without
-
         version = ".".join(map(str, (*_version(self._older)[:2], 0)))
-        request = pb.DowngradeRequest(
-            action=pb.DowngradeRequest.DowngradeAction.Value(action), version=version
-        )
-        await self.context.connect(next(iter(self.target.members))).call("Maintenance/Downgrade", request)
+        await self._admin.ask("Maintenance/Downgrade", action=action, version=version)
 
     async def _stored(self, name: str, release: tuple[int, ...]) -> None:
-        from gauntlet.api.messages import etcdserverpb as pb
-
-        status = await self.context.connect(name).call("Maintenance/Status", pb.StatusRequest())
+        status = await self._admin.ask("Maintenance/Status", name)
         if _version(status.storageVersion)[:2] != release:
-            raise TargetError(f"{name} stores what {status.storageVersion} reads")
+            raise NotYet(f"{name} stores what {status.storageVersion} reads")
 
     async def _until_done(self, ask: Callable[[], Awaitable[None]]) -> None:
-        deadline = asyncio.get_running_loop().time() + AGREED_SECONDS
-        while True:
-            try:
-                return await ask()
-            except (RpcError, TargetError) as error:
-                if asyncio.get_running_loop().time() > deadline:
-                    raise NotServing(f"the cluster does not go back to {self._older}: {error}") from error
-                await asyncio.sleep(0.5)
+        await self._admin.until_done(ask, f"the cluster does not go back to {self._older}", AGREED_SECONDS)
 
 
 def _version(program: str) -> tuple[int, ...]:

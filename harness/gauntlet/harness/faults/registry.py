@@ -7,7 +7,7 @@ from functools import cache
 from importlib.metadata import entry_points
 
 from gauntlet.harness.errors import unknown
-from gauntlet.harness.faults import alarm, failpoints, loss, machine, network, process, recovery
+from gauntlet.harness.faults import admin, failpoints, loss, machine, network, process, recovery
 from gauntlet.harness.faults.fault import Fault
 from gauntlet.harness.tools.cache import ToolError
 
@@ -18,23 +18,25 @@ BUILT_IN: tuple[type[Fault], ...] = (
     *(loss.PacketLoss, network.Firewall, network.StaleCandidate, network.StaleLeader),
     *(network.ClientCut, network.ClientMute, network.ClientLatency, network.ClientBandwidth),
     *(network.ClientSlice, network.ClientReset, network.ClientFlap, loss.ClientPacketLoss),
-    *(process.Kill, process.Pause, process.Restart, process.Upgrade, process.Downgrade, alarm.NoSpace),
+    *(process.Kill, process.Pause, process.Restart, process.Upgrade, process.Downgrade),
     *(failpoints.CrashAt, failpoints.CrashInRecovery, failpoints.SleepAt),
     recovery.SnapshotRecovery,
     *(machine.Power, machine.FailingDisk, machine.SlowDisk, machine.StalledDisk),
-    *(machine.StalledDatabase, machine.BitFlip, machine.LostDisk, machine.Clock),
+    *(machine.StalledDatabase, machine.BitFlip, machine.TornFile, machine.LostDisk, machine.Clock),
     *(machine.UnreadLog, machine.Crowd),
+    *(admin.Compact, admin.Defragment, admin.MoveLeader, admin.NoSpace, admin.Grow, admin.SwitchAuth),
 )
 
 # What --faults takes beside names, and the kinds of faults in it.
 GROUPS: dict[str, tuple[str, ...]] = {
-    "all": ("recovery", "network", "client", "process", "machine"),
+    "all": ("recovery", "network", "client", "process", "machine", "admin"),
     "none": (),
     "network": ("recovery", "network", "client"),
     "peer": ("recovery", "network"),
     "client": ("client",),
     "process": ("recovery", "process"),
     "machine": ("recovery", "machine"),
+    "admin": ("recovery", "admin"),
 }
 
 

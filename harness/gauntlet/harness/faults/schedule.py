@@ -141,6 +141,8 @@ class Schedule:
                     await asyncio.sleep(0.2)
         finally:
             del self._active[fault.id]
+            for what in [what for what, holder in self._context.reserved.items() if holder == fault.id]:
+                del self._context.reserved[what]
             record = {
                 "id": fault.id,
                 "name": fault.name(),
@@ -160,7 +162,9 @@ class Schedule:
 
 
 def _outlasts(one: PlannedFault, other: PlannedFault) -> bool:
-    return other.fault.kind == one.fault.heals_after != one.fault.kind and other.start < one.end + _HEALING
+    """Two that would wait for each other do not."""
+    waits = other.fault.kind in one.fault.heals_after and one.fault.kind not in other.fault.heals_after
+    return waits and other.start < one.end + _HEALING
 
 
 def _words(fault: Fault) -> str:

@@ -35,6 +35,7 @@ PROGRAMS = "programs"  # members can go on with another program: an upgrade, a d
 POWER = "power"
 DISK = "disk"  # writes and syncs can fail, or take long
 FILES = "files"  # what a member that is down has on its disk can be changed
+LOCAL_FILES = "local files"  # and that disk is one of this machine
 CLOCK = "clock"
 TRACED = "traced"  # somebody can hold what members do by themselves
 OPEN_FILES = "open files"  # members have a limit of them, and it can be seen how many they hold
@@ -47,7 +48,7 @@ PATIENCE = 4  # times its time, for what is slow but gets on
 WATCHED_SECONDS = 3.0  # to see whether a member gets on
 
 # Lines of ours in a member's log. Between them it may refuse its files as loudly as it likes.
-DAMAGED, MENDED = "gauntlet: a bit of this member's files is flipped", "gauntlet: that fault is over"
+DAMAGED, MENDED = "gauntlet: a file of this member is damaged", "gauntlet: that fault is over"
 # How a newcomer ends whose list of members is not the cluster's, or who gets no list or version from it.
 TURNED_AWAY = re.compile(
     "error validating peerURLs|cannot fetch cluster info|incompatible with current running cluster"
@@ -238,8 +239,13 @@ class Member:
         start."""
         raise self._no_machine()
 
+    async def tear_file(self, which: str) -> str:
+        """Tears the `log`, the newest `snapshot` or the `database` of a member that is down, and says how;
+        nothing if it has none. It has to start with a torn log, and may refuse the others."""
+        raise self._no_machine()
+
     async def mend_disk(self) -> bool:
-        """Ends what `break_disk` and `stall_disk` did; turns a flipped bit back, unless the member runs with
+        """Ends what `break_disk` and `stall_disk` did; puts a damaged file back, unless the member runs with
         it. False for one that has gone on with it and ended then: nobody can say what it promised, so it has
         to be replaced."""
         raise self._no_machine()
@@ -313,6 +319,10 @@ class Member:
     async def received_snapshots(self) -> int:
         """How many snapshots this process has had from other members; 0 when it does not say."""
         return await self._metric(b"etcd_network_snapshot_receive_success")
+
+    async def defragmentations(self) -> int:
+        """How often this process has written its database anew; 0 when it does not say."""
+        return await self._metric(b"etcd_disk_backend_defrag_duration_seconds_count")
 
     async def applied_index(self) -> int:
         """The last entry of the log that it has carried out; 0 when it does not say."""

@@ -32,6 +32,7 @@ from gauntlet.harness.targets.base import (
     FAILPOINTS,
     FEW_FILES,
     FILES,
+    LOCAL_FILES,
     MENDED,
     NETWORK,
     OPEN_FILES,
@@ -53,12 +54,14 @@ from gauntlet.harness.targets.base import (
 from gauntlet.harness.targets.clock import Clock, can_set_clock
 from gauntlet.harness.targets.data import (
     DATABASE,
-    Flipped,
+    Damage,
+    cut_short,
     data_of,
     flip_bit,
     log_of,
     remove_data,
     shorten_data,
+    tear_log,
 )
 from gauntlet.harness.targets.disk import Disk, can_trace
 from gauntlet.harness.targets.failpoints import PANIC, VARIABLE, Failpoints
@@ -119,7 +122,7 @@ class LocalMember(Member):
         self._disk = Disk(plan.data, log.with_suffix(".strace"))
         self._clock = Clock()
         self._random = Random(f"{cluster.options.seed}:{self.name}:disk")
-        self._flipped: Flipped | None = None
+        self._damage: Damage | None = None
         self._failpoints = None if plan.failpoint_port is None else Failpoints(_HOST, plan.failpoint_port)
 
     @property
@@ -256,11 +259,18 @@ class LocalMember(Member):
         return await shielded(self._disk.lose_power(child, syncs, self._random))
 
     async def flip_bit(self) -> str:
-        self._excused = True
-        self._flipped = flip_bit(self.plan.data, self._random)
-        if self._flipped is not None:
+        return self._damaged(flip_bit(self.plan.data, self._random))
+
+    async def tear_file(self, which: str) -> str:
+        if which == "log":
+            return tear_log(self.plan.data, self._random)
+        return self._damaged(cut_short(self.plan.data, which, self._random))
+
+    def _damaged(self, damage: Damage | None) -> str:
+        if damage is not None:
+            self._damage, self._excused = damage, True
             self._note(DAMAGED)
-        return str(self._flipped or "")
+        return str(damage or "")
 
     def _note(self, line: str) -> None:
         assert self.log is not None
@@ -270,10 +280,10 @@ class LocalMember(Member):
     async def mend_disk(self) -> bool:
         await self._disk.undisturbed()
         self._excused = False
-        flipped, self._flipped = self._flipped, None
-        if flipped is not None:
+        damage, self._damage = self._damage, None
+        if damage is not None:
             self._note(MENDED)
-        return flipped is None or self.pid is not None or flipped.turn_back()
+        return damage is None or self.pid is not None or damage.undo()
 
     async def slow_disk(self, ms: int) -> None:
         await (self._disk.slow(self._living().pid, ms) if ms else self._disk.not_slow())
@@ -373,6 +383,7 @@ class LocalCluster(Target):
             PROCESS: True,
             PROGRAMS: len(self._programs) > 1,
             FILES: True,
+            LOCAL_FILES: True,
             OPEN_FILES: True,
             DISK: traced,
             POWER: traced,

@@ -27,7 +27,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from gauntlet.harness.targets.base import FILES, TargetOptions, TargetSpecError
+from gauntlet.harness.targets.base import FILES, LOCAL_FILES, TargetOptions, TargetSpecError
 from gauntlet.harness.targets.cluster import LocalCluster, LocalMember
 from gauntlet.harness.targets.foreign import Foreign
 from gauntlet.harness.targets.programs import MemberPlan, Program
@@ -112,7 +112,9 @@ class CommandCluster(LocalCluster):
     @property
     def capabilities(self) -> frozenset[str]:
         """What its files mean, and how it joins others, is known of what takes etcd's flags."""
-        return super().capabilities - (frozenset() if "flags" in self._command.fields else {FILES})
+        return super().capabilities - (
+            frozenset() if "flags" in self._command.fields else {FILES, LOCAL_FILES}
+        )
 
     @property
     def spare_names(self) -> list[str]:

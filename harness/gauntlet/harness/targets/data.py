@@ -6,6 +6,7 @@ import mmap
 import os
 import shutil
 import struct
+import zlib
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -13,6 +14,9 @@ from random import Random
 
 DATABASE = "member/snap/db"  # in a data directory
 _LENGTH = struct.Struct("<Q")  # before each record of a log; the highest byte counts padding, to 8 bytes
+_SECTOR = 512
+_TORN_BYTES = 4096
+_TORN_HEAD = bytes.fromhex("0802 1001 1af91f")  # an entry; a checksum; 4,089 bytes of data follow
 
 
 def data_of(directory: Path, member: str) -> Path:
@@ -33,28 +37,27 @@ def shorten_data(directory: Path) -> None:
 
 
 @dataclass(frozen=True, slots=True)
-class Flipped:
-    """One bit of a file was turned over while its member was down."""
+class Damage:
+    """What was done to a file while its member was down."""
 
     data: Path
     file: Path
     content: bytes  # before
-    at: int
-    bit: int
-    log: dict[Path, tuple[int, int]]  # as the member found it
+    words: str
+    log: dict[Path, int]  # as the member found it
 
     def __str__(self) -> str:
-        return f"{self.file.relative_to(self.data)}, byte {self.at}, bit {self.bit:#04x}"
+        return f"{self.file.relative_to(self.data)}, {self.words}"
 
-    def turn_back(self) -> bool:
+    def undo(self) -> bool:
         """Unless the member has written to its log since then: False."""
-        if log_of(self.data) != self.log:
+        if _log_checksums(self.data) != self.log:
             return False
         self.file.write_bytes(self.content)
         return True
 
 
-def flip_bit(data: Path, random: Random) -> Flipped | None:
+def flip_bit(data: Path, random: Random) -> Damage | None:
     """In what a member keeps with a checksum: records of its log, snapshots, and the pages with which its
     database begins. In the rest of a database nobody notices, nor does any etcd promise to.
 
@@ -72,7 +75,36 @@ def flip_bit(data: Path, random: Random) -> Flipped | None:
     with file.open("r+b") as disk:
         disk.seek(at)
         disk.write(bytes([content[at] ^ bit]))
-    return Flipped(data, file, content, at, bit, log_of(data))
+    return Damage(data, file, content, f"byte {at}, bit {bit:#04x}", _log_checksums(data))
+
+
+def cut_short(data: Path, which: str, random: Random) -> Damage | None:
+    """The newest `snapshot`, anywhere; or the `database`, at a page that was written to. Half a page would be
+    read with zeros for the rest, and no etcd promises to notice that."""
+    pattern, unit = (DATABASE, mmap.PAGESIZE) if which == "database" else ("member/snap/*.snap", 1)
+    file = max(data.glob(pattern), default=None)
+    content = file.read_bytes() if file else b""
+    lengths = range(unit, len(content.rstrip(b"\0")), unit)
+    if file is None or not lengths:
+        return None
+    os.truncate(file, length := random.choice(lengths))
+    return Damage(data, file, content, f"{length} of {len(content)} bytes left", _log_checksums(data))
+
+
+def tear_log(data: Path, random: Random) -> str:
+    """Begins a record behind the last one, of which only the first sectors have reached the disk. Whole
+    records stay: a member that has lost what it acknowledged cannot know it, and raft allows for none."""
+    log = max(data.glob("member/wal/*.wal"), default=None)
+    if log is None:
+        return ""
+    with log.open("r+b") as file:
+        *_, (last, length) = (0, 0), *_records(file.fileno())
+        at = last + _padded(length)
+        record = _LENGTH.pack(_TORN_BYTES) + _TORN_HEAD + random.randbytes(_TORN_BYTES - len(_TORN_HEAD))
+        written = random.randint(1, 3) * _SECTOR - at % _SECTOR
+        file.seek(at)
+        file.write(record[:written])
+    return f"{log.relative_to(data)}, {written} of {len(record)} bytes of a record at byte {at}"
 
 
 def _in_a_log(log: Path, random: Random) -> Sequence[int]:
@@ -84,6 +116,15 @@ def _in_a_log(log: Path, random: Random) -> Sequence[int]:
 def log_of(data: Path) -> dict[Path, tuple[int, int]]:
     files = {path: path.stat() for path in data.glob("member/wal/*")}
     return {path: (stat.st_size, stat.st_mtime_ns) for path, stat in files.items()}
+
+
+def _log_checksums(data: Path) -> dict[Path, int]:
+    """Of the records alone: a member that only opens its log may reserve the space behind them anew."""
+    checksums = {}
+    for log in data.glob("member/wal/*.wal"):
+        with log.open("rb") as file:
+            checksums[log] = zlib.crc32(file.read(_end_of_log(log)).rstrip(b"\0"))
+    return checksums
 
 
 def _end_of_log(log: Path) -> int:

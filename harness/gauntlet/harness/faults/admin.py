@@ -1,0 +1,329 @@
+"""What administrators do to a cluster that is in use. Their calls are in the history, and are judged."""
+
+from __future__ import annotations
+
+import asyncio
+from abc import abstractmethod
+from collections.abc import Sequence
+from contextlib import suppress
+from random import Random
+from typing import Any, Final
+
+from gauntlet.api import errors
+from gauntlet.api.errors import RpcError
+from gauntlet.harness.faults.administrator import Administrator, NotYet
+from gauntlet.harness.faults.fault import MEMBERS, ROOT, USERS, Fault, FaultContext, Params, Refused
+from gauntlet.harness.faults.membership import Newcomer
+from gauntlet.harness.targets.base import FILES, PROCESS, NotServing
+from gauntlet.harness.tasks import ended
+
+KEY: Final = "/gauntlet/admin"
+MOST_NEWCOMERS: Final = 6  # a single member grows to seven, the most that etcd advises
+ASK_SECONDS: Final = 5.0
+
+
+class AdminFault(Fault):
+    """Is done by calls, on a cluster that is ours and has all of the API."""
+
+    kind = "admin"
+    needs = PROCESS
+    only_holds = True
+
+    def __init__(self, id: str, params: Params, context: FaultContext) -> None:
+        super().__init__(id, params, context)
+        self.admin = Administrator(context)
+
+    async def start(self) -> None:
+        if not self.target.whole:
+            raise Refused("this store offers only a part of etcd's API")
+        await super().start()
+
+
+class Repeated(AdminFault):
+    """Is done again and again while it lasts, and at least once. What it did stays: healing ends it."""
+
+    def __init__(self, id: str, params: Params, context: FaultContext) -> None:
+        super().__init__(id, params, context)
+        self._over = asyncio.Event()
+        self._task: asyncio.Task[bool] | None = None
+
+    @classmethod
+    def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
+        return {**super().draw(random, members), "every_seconds": random.choice((0.05, 0.3, 1.5))}
+
+    @abstractmethod
+    async def once(self) -> str:
+        """Does it, and says what has changed by that. RpcError or NotYet if nothing was seen to."""
+
+    async def start(self) -> None:
+        await super().start()
+        self._task = asyncio.create_task(self._repeat(), name=self.id)
+
+    async def took_effect(self) -> bool:
+        self._over.set()
+        return self._task is not None and await self._task
+
+    async def heal(self) -> None:
+        if self._task is not None:
+            await ended(self._task)
+
+    async def _repeat(self) -> bool:
+        tries, effects = 0, []
+        while not (tries and self._over.is_set()):
+            tries += 1
+            try:
+                effects.append(await self.once())
+            except (RpcError, NotYet) as error:
+                why_not = str(error)
+            self.proof = [f"{len(effects)} of {tries} tries", effects[-1] if effects else why_not]
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._over.wait(), float(self.params["every_seconds"]))
+        return bool(effects)
+
+
+class Compact(Repeated):
+    """The store is compacted at its newest revision, again and again: whoever is behind has no past left."""
+
+    @classmethod
+    def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
+        return {**super().draw(random, members), "physical": random.random() < 0.5}
+
+    async def once(self) -> str:
+        client = self.admin.client(self.members[0])
+        newest = (await client.range(KEY)).header.revision
+        if not await self._readable(newest - 1):
+            raise NotYet("nothing was written since the last compaction")
+        await client.compact(newest, physical=self.params["physical"])
+        if await self._readable(newest - 1):
+            raise NotYet(f"revision {newest - 1} can still be read")
+        return f"revision {newest - 1} could be read, and then no more"
+
+    async def _readable(self, revision: int) -> bool:
+        try:
+            await self.admin.client(self.members[0]).range(KEY, revision=revision)
+        except RpcError as error:
+            if error != errors.COMPACTED:
+                raise
+            return False
+        return revision > 0
+
+    def words(self) -> str:
+        return f"store compacted through {self.who}"
+
+
+class Defragment(Repeated):
+    """Members write their database anew, in turn and again and again; meanwhile they carry nothing out."""
+
+    whom = "one one all"
+    _turn = 0
+
+    async def once(self) -> str:
+        member = self.target.members[self.members[self._turn % len(self.members)]]
+        self._turn += 1
+        before = await member.defragmentations()
+        await self.admin.ask("Maintenance/Defragment", member.name)
+        after = await member.defragmentations()
+        if after <= before:
+            raise NotYet(f"{member.name} counted no defragmentation")
+        return f"{member.name} had counted {before} defragmentations, and then {after}"
+
+    def words(self) -> str:
+        return f"{self.who} defragmented"
+
+
+class MoveLeader(Repeated):
+    """The leader hands over to another member, who does the same, again and again."""
+
+    whom = "all"  # in the order in which they get the lead
+    least_members = 2
+    _turn = 0
+
+    async def once(self) -> str:
+        leader = self.context.leader()
+        others = [name for name in self.members if name != leader]
+        if leader is None or not others:
+            raise NotYet("nobody leads")
+        successor = others[self._turn % len(others)]
+        self._turn += 1
+        before = await self.admin.ask("Maintenance/Status", successor)
+        await self.admin.ask("Maintenance/MoveLeader", leader, targetID=before.header.member_id)
+        after = await self.admin.ask("Maintenance/Status", successor)
+        if not before.leader != after.leader == after.header.member_id:
+            raise NotYet(f"{successor} did not take over")
+        return f"{leader} led, and then {successor}"
+
+    def words(self) -> str:
+        return f"leadership moved among {self.who}"
+
+
+class NoSpace(AdminFault):
+    """A member says that its database is full, and nobody's writes are taken until the alarm is off."""
+
+    _member_id = 0  # once its alarm may be on
+
+    async def start(self) -> None:
+        await super().start()
+        try:
+            member_id = await self.admin.id_of(self.members[0])
+        except RpcError as error:
+            raise Refused(f"{self.who} does not answer: {error}") from error
+        # Another member would pass the request on, and one that stands still may do so much later: then the
+        # alarm would go on after it was healed.
+        leader = await self._leader()
+        if not self.target.members[leader].running:
+            raise Refused(f"{leader} leads and does not run")
+        self._member_id = member_id
+        try:
+            await self._alarm("ACTIVATE", leader)
+        except RpcError as error:
+            self.proof.append(str(error))
+
+    async def took_effect(self) -> bool:
+        try:
+            await self.admin.client(self.members[0]).put(KEY, self.id)
+        except RpcError as error:
+            self.proof.append(f"a put was answered: {error.message}")
+            return "space" in error.message
+        return False
+
+    async def heal(self) -> None:
+        if self._member_id:
+            still_on = f"the alarm of {self.who} is still on"
+            await self.admin.until_done(lambda: self._alarm("DEACTIVATE"), still_on)
+
+    async def _alarm(self, action: str, through: str = "") -> None:
+        fields = {"action": action, "memberID": self._member_id, "alarm": "NOSPACE"}
+        await self.admin.ask("Maintenance/Alarm", through, **fields)
+
+    def words(self) -> str:
+        return f"{self.who} out of space"
+
+
+class Grow(AdminFault):
+    """New members join one by one, as learners who then vote; afterwards the cluster shrinks again.
+
+    A single member grows to three or five. It shrinks when the other faults are over: the last of two that
+    forgot the removal of the other would wait for its vote for ever.
+    """
+
+    needs = FILES
+    heals_after = ("recovery", "network", "process", "machine", "admin")
+    seconds = (2.0, 4.0)  # and the shorter of these once all vote
+
+    def __init__(self, id: str, params: Params, context: FaultContext) -> None:
+        super().__init__(id, params, context)
+        self._newcomers: list[Newcomer] = []
+        self._grown = False
+
+    @classmethod
+    def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
+        return {"newcomers": random.choice((2, 4) if len(members) == 1 else (1, 2))}
+
+    @classmethod
+    def spares(cls, params: Params) -> int:
+        return min(int(params["newcomers"]), MOST_NEWCOMERS)
+
+    async def start(self) -> None:
+        await super().start()
+        wanted, spares = int(self.params["newcomers"]), list(self.target.spares.values())
+        if len(spares) < wanted:
+            raise Refused(f"the cluster was started with room for {len(spares)} more members, not {wanted}")
+        self.reserve(MEMBERS)
+        self.members = [each.name for each in spares[:wanted]]
+        try:
+            for spare in spares[:wanted]:
+                self._newcomers.append(newcomer := Newcomer(spare, self.context))
+                self.proof.append(f"{await newcomer.add()} voters with {spare.name}")
+                self._grown = True
+            await asyncio.sleep(self.seconds[0])
+        except NotServing as error:
+            self.proof.append(str(error))
+
+    async def took_effect(self) -> bool:
+        return self._grown
+
+    async def heal(self) -> None:
+        while self._newcomers:
+            await self._newcomers[-1].remove()
+            self._newcomers.pop()
+
+    def words(self) -> str:
+        return f"cluster grown to {len(self.target.members) + int(self.params['newcomers'])} members"
+
+
+class SwitchAuth(AdminFault):
+    """Authentication is switched on, or off where it is on, and back; clients log in when they are told to.
+
+    The user root that it makes goes again, so a request to switch on that arrives late is refused.
+    """
+
+    flags = ("--bcrypt-cost=4",)  # all clients log in at once
+    _was_on: bool | None = None
+
+    @classmethod
+    def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
+        return {}
+
+    async def start(self) -> None:
+        await super().start()
+        self.reserve(USERS)
+        try:
+            self._was_on = await self.admin.until_done(self._is_on, "no member answers", ASK_SECONDS)
+        except NotServing as error:
+            raise Refused(str(error)) from error
+        try:
+            await self.admin.until_done(self._off if self._was_on else self._on, "it was not switched")
+        except NotServing as error:
+            self.proof.append(str(error))
+
+    async def took_effect(self) -> bool:
+        try:
+            on = await self.admin.until_done(self._is_on, "no member answers", ASK_SECONDS)
+        except NotServing as error:
+            self.proof.append(str(error))
+            return False
+        before, after = ("refused" if each else "answered" for each in (self._was_on, on))
+        self.proof.append(f"a read without a token was {before}, and then {after}")
+        return on != self._was_on
+
+    async def heal(self) -> None:
+        if self._was_on is not None:
+            back = self._on if self._was_on else self._off
+            await self.admin.until_done(back, "authentication cannot be switched back")
+
+    async def _is_on(self) -> bool:
+        anonymous = self.context.connect(self.admin.client().member)
+        anonymous.logout()
+        try:
+            await anonymous.range(KEY)
+        except RpcError as error:
+            if error != errors.USER_EMPTY:
+                raise
+            return True
+        return False
+
+    async def _on(self) -> None:
+        if not self._was_on:
+            await self._unless(errors.USER_ALREADY_EXIST, "UserAdd", name=ROOT, password=ROOT)
+            await self._unless(errors.ROLE_ALREADY_EXIST, "RoleAdd", name=ROOT)
+            await self.admin.ask("Auth/UserGrantRole", user=ROOT, role=ROOT)
+            self.context.as_root(True)
+        await self.admin.ask("Auth/AuthEnable")
+
+    async def _off(self) -> None:
+        await self.admin.ask("Auth/AuthDisable")
+        if not self._was_on:
+            await self._unless(errors.USER_NOT_FOUND, "UserDelete", name=ROOT)
+            await self._unless(errors.ROLE_NOT_FOUND, "RoleDelete", role=ROOT)
+            self.context.as_root(False)
+
+    async def _unless(self, done: RpcError, call: str, **fields: str) -> None:
+        """done: the refusal that an earlier try has earned it."""
+        try:
+            await self.admin.ask(f"Auth/{call}", **fields)
+        except RpcError as error:
+            if error != done:
+                raise
+
+    def words(self) -> str:
+        return f"members' authentication switched {'off' if self._was_on else 'on'}"

@@ -1,0 +1,129 @@
+"""Changes of a cluster's members, as etcd's manual has them.
+
+An answer may be lost, so each step begins with the list of members, which says what is left to do.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from gauntlet.harness.faults.administrator import SECONDS, Administrator, NotYet
+from gauntlet.harness.faults.fault import FaultContext
+from gauntlet.harness.faults.process import until_it_serves
+from gauntlet.harness.targets.base import Member, NotServing
+from gauntlet.harness.targets.programs import release
+
+JOINS: Final = 20
+
+
+class _Change:
+    """Of one member, through the others."""
+
+    def __init__(self, member: Member, context: FaultContext) -> None:
+        self.member = member
+        self._target = context.target
+        self._admin = Administrator(context, without=member)
+
+    async def _members(self, through: str = "") -> Any:
+        return (await self._admin.ask("Cluster/MemberList", through, linearizable=True)).members
+
+    async def _listed(self) -> Any:
+        """Whoever has its address, or None."""
+        return next((each for each in await self._members() if self.member.peer_url in each.peerURLs), None)
+
+    async def _join(self) -> None:
+        """Starts it with an empty disk, once all others know it."""
+        from gauntlet.workloads.membership import cluster  # lists of faults do without
+
+        member = self.member
+        for other in self._admin.reachable:
+            members = await self._members(other)
+        for each in members:  # a cluster takes one URL twice for a member, and then nobody can join it
+            if len(urls := sorted(set(each.peerURLs))) < len(each.peerURLs):
+                await self._admin.ask("Cluster/MemberUpdate", ID=each.ID, peerURLs=urls)
+                each.peerURLs[:] = urls
+        # Without its last older member a cluster goes on to the next release, which that cannot join.
+        others = (each for each in self._target.members.values() if each is not member)
+        oldest = min(others, key=lambda each: release(each.version) or ())
+        older = () < (release(member.version) or ()) < (release(oldest.version) or ())
+        if older or (member.name in self._target.spares and member.program != oldest.program):
+            member.install(oldest.program)
+        await member.join(cluster(members, member))
+
+
+class Replacement(_Change):
+    """Of a member that is down, and whose data is lost for good: remove it, empty its disk, add it again."""
+
+    removed = 0  # its ID, once it is no member any more
+    _asked = 0  # its ID, once it may be removed
+
+    async def remove(self) -> None:
+        """NotServing when the others do not agree to it in time."""
+        await self._admin.until_done(self._remove, f"{self.member.name} cannot be replaced")
+
+    async def add(self) -> None:
+        """Starts it: as a new member, or with its data if it was not removed. Others may change the members
+        meanwhile: then it is turned away, and starts with the new list."""
+        for _ in range(JOINS):
+            await self._admin.until_done(self._add, f"{self.member.name} cannot be replaced")
+            await until_it_serves(self.member, SECONDS)
+            if not self.member.turned_away:
+                return
+        raise NotServing(f"{self.member.name} was turned away {JOINS} times")
+
+    async def _remove(self) -> None:
+        if listed := await self._listed():
+            self._asked = listed.ID
+            await self._admin.ask("Cluster/MemberRemove", ID=listed.ID)
+        self.removed = self._asked
+
+    async def _add(self) -> None:
+        listed = await self._listed()
+        if self._asked in (0, listed and listed.ID):
+            if self.member.pid is None:
+                await self.member.restart()
+            return
+        if listed is None:
+            await self._admin.ask("Cluster/MemberAdd", peerURLs=[self.member.peer_url])
+        await self._join()
+
+
+class Newcomer(_Change):
+    """A spare that joins as a learner, so that no quorum waits for it, and votes once it has caught up."""
+
+    _started = False
+
+    async def add(self) -> int:
+        """Gives the number of voters, once it is one. NotServing when that takes too long."""
+        return await self._admin.until_done(self._add, f"{self.member.name} did not become a voter")
+
+    async def remove(self) -> None:
+        """However far it has come. NotServing when the others do not agree to it in time."""
+        await self._admin.until_done(self._remove, f"{self.member.name} cannot be removed")
+        await self.member.leave()
+
+    async def _add(self) -> int:
+        from gauntlet.checkers.cluster import PROCESS
+
+        url, listed = self.member.peer_url, await self._listed()
+        if listed is None:
+            listed = (await self._admin.ask("Cluster/MemberAdd", peerURLs=[url], isLearner=True)).member
+        if not self._started or self.member.turned_away:
+            async with self._admin.client().operation(PROCESS, url, "start"):
+                await self._join()
+            self._started = True
+        if not listed.name:
+            raise NotYet("it has not served")
+        if listed.isLearner:
+            await self._admin.ask("Cluster/MemberPromote", ID=listed.ID)
+        return sum(not each.isLearner for each in await self._members())
+
+    async def _remove(self) -> None:
+        """Not while it leads: it could end before another has heard that it is removed."""
+        if listed := await self._listed():
+            status = await self._admin.ask("Maintenance/Status")
+            if status.leader == listed.ID:
+                await self._admin.ask(
+                    "Maintenance/MoveLeader", self.member.name, targetID=status.header.member_id
+                )
+            await self._admin.ask("Cluster/MemberRemove", ID=listed.ID)
