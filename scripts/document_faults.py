@@ -24,6 +24,7 @@ MEMBERS = ["m1", "m2", "m3", "m4", "m5"]
 TARGETS = {
     "reference": "reference",
     "etcd:VERSION": "etcd:3.7.4",
+    "etcd:OLD,...,NEW": "etcd:" + "3.6.17," * len(MEMBERS) + "3.7.4",
     "docker:IMAGE": "docker:image",
     "command:... {flags}": "command:program {flags}",
     "endpoints:...": "endpoints:a:1,b:1,c:1,d:1,e:1",

@@ -485,7 +485,7 @@ def _alarms(run: Run, tally: Tally) -> None:
             response: Any = operation.response
             told.append((operation, call.request, set(map(_alarm, response.get("alarms", ())))))
     asked_for = {alarm for alarm, presence in raised.items() if presence.given}
-    broken = any(each.get("kind") == "machine" and not each.get("only_holds") for each in run.faults)
+    broken = any(map(_may_corrupt, run.faults))
     for operation, request, alarms in told:
         for member, kind in sorted(alarms - asked_for):
             if kind == "CORRUPT" and not broken:
@@ -510,6 +510,14 @@ def _alarms(run: Run, tally: Tally) -> None:
         full = [span for (_, kind), each in raised.items() if kind == "NOSPACE" for span in each.spans()]
         others = [at for (_, kind), each in raised.items() if kind != "NOSPACE" for at in each.taken]
         _without_space(run.history, sorted(full), others, tally)
+
+
+def _may_corrupt(fault: Fields) -> bool:
+    """A file that is torn has to be repaired or refused."""
+    harmless = (
+        fault.get("only_holds") or fault.get("name") == "torn-file" or "refused" in fault.get("evidence", ())
+    )
+    return fault.get("kind") == "machine" and not harmless
 
 
 def _without_space(

@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from gauntlet.api.errors import RpcError
+from gauntlet.api.errors import PERMISSION_DENIED, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.aftermath import HASH_SECONDS, READ_ATTEMPTS, compare_hashes, final_reads
 from gauntlet.harness.client import EtcdClient
@@ -348,7 +348,7 @@ class _Witness:
         try:
             return await self.connection.status(timeout=timeout)
         except RpcError as error:
-            if error.message not in OLD_TOKEN:
+            if error.message not in OLD_TOKEN and error != PERMISSION_DENIED:
                 raise
         await self.client.log_in_again()
         return await self.connection.status(timeout=timeout)

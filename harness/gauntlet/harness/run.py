@@ -27,7 +27,7 @@ from gauntlet.checkers.story import in_words
 from gauntlet.harness.errors import RunFailed, unknown
 from gauntlet.harness.faults import FaultPlan, make_plan, parse_faults
 from gauntlet.harness.faults.fault import Fault
-from gauntlet.harness.faults.machine import Crowd
+from gauntlet.harness.faults.machine import Crowd, TornFile
 from gauntlet.harness.faults.plan_file import read_plan
 from gauntlet.harness.faults.recovery import SnapshotRecovery
 from gauntlet.harness.judge import Tell, judge, quietly
@@ -47,7 +47,7 @@ from gauntlet.workloads.workload import Swarm
 from porcupine.search import Verdict
 
 LAST_WORDS = 5  # lines of the log of a member that ended by itself
-GROWN = 5  # members, where a workload adds some
+GROWN = 5  # members, where a workload or a fault adds some
 START_SECONDS = 30.0  # until every member serves
 
 
@@ -166,7 +166,10 @@ def planned_faults(plan: Plan, target: Target) -> FaultPlan:
     return make_plan(parse_faults(plan.faults), members, seed, plan.duration, target.capabilities)
 
 
-def target_options(plan: Plan, members: Path, observer: Observer | None = None) -> TargetOptions:
+def target_options(
+    plan: Plan, members: Path, observer: Observer | None = None, *, any_seed: bool = False
+) -> TargetOptions:
+    """any_seed: the cluster is ready for all faults that the plan names, not only for those it draws."""
     kinds = taken(plan.workload, plan.clients, plan.seed)
     wanted = dict.fromkeys(kinds) if takes_flags(plan.target) else ()
     flags = [flag for kind in wanted for flag in kind.flags(Swarm(plan.seed))]
@@ -195,13 +198,12 @@ def target_options(plan: Plan, members: Path, observer: Observer | None = None) 
     options = TargetOptions(
         directory=members,
         seed=plan.seed,
-        short_log=may_come(SnapshotRecovery),
+        short_log=may_come(SnapshotRecovery) or may_come(TornFile),
         few_files=may_come(Crowd),
         story=observer is not None and observer.story,
         mutant=plan.mutant,
         failpoints=plan.failpoints,
         nodes=plan.nodes,
-        spares=max(kind.spares and max(kind.spares, GROWN - plan.nodes) for kind in kinds),
         toxiproxy=plan.toxiproxy,
         flags=tuple(flags),
         member_flags=member_flags,
@@ -212,12 +214,14 @@ def target_options(plan: Plan, members: Path, observer: Observer | None = None) 
         start_timeout=START_SECONDS,
         say=observer.say if observer is not None else lambda _message: None,
     )
-    faults = planned_faults(plan, create_target(plan.target, options)).faults
-    for_faults = (flag for each in faults if takes_flags(plan.target) for flag in each.fault.flags)
+    if any_seed and not plan.phases:
+        faults = parse_faults(plan.faults)
+    else:
+        faults = [each.fault for each in planned_faults(plan, create_target(plan.target, options)).faults]
+    spares = max([*(each.spares for each in kinds), *(each.spares for each in faults)])
+    for_faults = {flag for each in faults if takes_flags(plan.target) for flag in each.flags} - {*flags}
     return dataclasses.replace(
-        options,
-        spares=max([options.spares, *(each.fault.spares(each.params) for each in faults)]),
-        flags=(*(flag for flag in dict.fromkeys(for_faults) if flag not in flags), *flags),
+        options, spares=spares and max(spares, GROWN - plan.nodes), flags=(*sorted(for_faults), *flags)
     )
 
 

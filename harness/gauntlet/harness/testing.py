@@ -97,7 +97,7 @@ class ClusterUnderTest:
         self._prefix = on_keys_of_its_own(settings.plan).prefix
         self._read: dict[str, int] = {}  # bytes of each member's log that belong to earlier runs
         self.target: Target = create_target(
-            settings.plan.target, target_options(settings.plan, self.directory / "members")
+            settings.plan.target, target_options(settings.plan, self.directory / "members", any_seed=True)
         )
 
     @property
@@ -236,6 +236,6 @@ def _serves(standing: Plan, wanted: Plan) -> bool:
     do for runs that need none."""
     if standing.target != wanted.target:
         return False
-    has, wants = (target_options(plan, Path()) for plan in (standing, wanted))
+    has, wants = (target_options(plan, Path(), any_seed=True) for plan in (standing, wanted))
     alike = (replace(each, seed=0, short_log=False, say=print) for each in (has, wants))
     return has.short_log >= wants.short_log and next(alike) == next(alike)

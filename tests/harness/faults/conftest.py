@@ -88,8 +88,8 @@ class Unread:
 
 async def _put(client: Client) -> None:
     while True:
-        with suppress(RpcError):
-            await client.put("key", bytes(1000))
+        with suppress(RpcError, TimeoutError):  # a call that one fault has lost must not outlast the next
+            await asyncio.wait_for(client.put("key", bytes(1000)), 0.5)
         await asyncio.sleep(0.1)
 
 
@@ -111,7 +111,7 @@ async def carry_out(plan: FaultPlan, target: Target, lines: Lines) -> None:
             client.be(ROOT, ROOT)
 
     observer = LeaderObserver(connections, clock, Lines())
-    writers = (_put(connect(member)) for member in connections)  # a call that is lost holds up one of them
+    writers = (_put(connect(member)) for member in connections)
     beside = [asyncio.create_task(each) for each in (observer.run(), *writers)]
     try:
         schedule = Schedule(plan, FaultContext(target, observer.current, connect, as_root=as_root), lines)

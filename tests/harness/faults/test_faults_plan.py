@@ -194,7 +194,8 @@ def test_parameters_name_members_and_units(name: str, count: int) -> None:
         for key, value in params.items():
             if type(value) in (int, float):
                 assert re.search(
-                    r"_(ms|seconds|bytes|entries|kb_s)$|^(percent|syncs|passes|again|rate|clients)$", key
+                    r"_(ms|seconds|bytes|entries|kb_s)$|^(percent|syncs|passes|again|rate|clients|newcomers)$",
+                    key,
                 ), key
 
 

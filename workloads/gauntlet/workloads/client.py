@@ -25,7 +25,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
-from gauntlet.api.errors import AUTH_NOT_ENABLED, Code, RpcError
+from gauntlet.api.errors import AUTH_NOT_ENABLED, PERMISSION_DENIED, Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
 from gauntlet.api.messages.plain import plain
@@ -155,7 +155,7 @@ class Client:
             if error.definite:
                 line["outcome"] = "failed"
             line["error"] = {"code": error.code.name, "message": error.message}
-            self._token_refused = bool(self.user) and error.message in OLD_TOKEN
+            self._token_refused = self._wants_login(error.message)
             raise
         except asyncio.CancelledError:
             line["return_ns"] = history.now()
@@ -376,7 +376,12 @@ class Client:
 
     def refused(self, why: str) -> None:
         """A stream was told no. If that was for its token, the next call begins with a login."""
-        self._token_refused |= bool(self.user and why) and why.endswith(tuple(OLD_TOKEN))
+        self._token_refused |= self._wants_login(why)
+
+    def _wants_login(self, why: str) -> bool:
+        """Who has no token is taken for the user that its certificate names, who may have no rights."""
+        by_certificate = not self._token_id and why.endswith(PERMISSION_DENIED.message)
+        return bool(self.user) and (by_certificate or why.endswith(tuple(OLD_TOKEN)))
 
     async def log_in_again(self) -> None:
         """For a new token, where it is anybody."""

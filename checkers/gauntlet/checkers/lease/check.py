@@ -112,7 +112,8 @@ def _woken(fault: Mapping[str, Any], leader_changes: Sequence[int]) -> tuple[int
 
 def _may_unseat(fault: Mapping[str, Any]) -> bool:
     """Can it leave a leader believing that it still is one? Not where members hear each other all along."""
-    return fault.get("kind") != "client" and fault.get("name") != "stalled-database"
+    harmless = ("stalled-database", "compact", "defragment", "no-space", "switch-auth")
+    return fault.get("kind") != "client" and fault.get("name") not in harmless
 
 
 def _asleep(faults: Sequence[Mapping[str, Any]]) -> dict[str, Windows]:

@@ -6,6 +6,7 @@ import asyncio
 from abc import abstractmethod
 from collections.abc import Sequence
 from contextlib import suppress
+from operator import le
 from random import Random
 from typing import Any, Final
 
@@ -18,7 +19,6 @@ from gauntlet.harness.targets.base import FILES, PROCESS, NotServing
 from gauntlet.harness.tasks import ended
 
 KEY: Final = "/gauntlet/admin"
-MOST_NEWCOMERS: Final = 6  # a single member grows to seven, the most that etcd advises
 ASK_SECONDS: Final = 5.0
 
 
@@ -112,39 +112,41 @@ class Compact(Repeated):
 
 
 class Defragment(Repeated):
-    """Members write their database anew, in turn and again and again; meanwhile they carry nothing out."""
+    """Members write their database anew, again and again; meanwhile they carry nothing out."""
 
     whom = "one one all"
-    _turn = 0
 
     async def once(self) -> str:
-        member = self.target.members[self.members[self._turn % len(self.members)]]
-        self._turn += 1
-        before = await member.defragmentations()
-        await self.admin.ask("Maintenance/Defragment", member.name)
-        after = await member.defragmentations()
-        if after <= before:
-            raise NotYet(f"{member.name} counted no defragmentation")
-        return f"{member.name} had counted {before} defragmentations, and then {after}"
+        from gauntlet.workloads.workload import together  # lists of faults do without
+
+        members = [self.target.members[name] for name in self.members]
+        before = [await each.defragmentations() for each in members]
+        await together(self.admin.ask("Maintenance/Defragment", name) for name in self.members)
+        after = [await each.defragmentations() for each in members]
+        if any(map(le, after, before)):
+            raise NotYet("not every member counted a defragmentation")
+        return f"{sum(before)} defragmentations were counted, and then {sum(after)}"
 
     def words(self) -> str:
         return f"{self.who} defragmented"
 
 
 class MoveLeader(Repeated):
-    """The leader hands over to another member, who does the same, again and again."""
+    """The leader hands over to the next of some members, again and again."""
 
-    whom = "all"  # in the order in which they get the lead
     least_members = 2
-    _turn = 0
+
+    @classmethod
+    def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
+        """Of two, one does not lead."""
+        some = random.sample(members, random.choice((min(2, len(members)), len(members))))
+        return {**super().draw(random, members), "members": some}
 
     async def once(self) -> str:
-        leader = self.context.leader()
-        others = [name for name in self.members if name != leader]
-        if leader is None or not others:
-            raise NotYet("nobody leads")
-        successor = others[self._turn % len(others)]
-        self._turn += 1
+        leader, members = self.context.leader(), self.members
+        successor = members[(members.index(leader) + 1) % len(members) if leader in members else 0]
+        if leader is None or leader == successor:
+            raise NotYet(f"{leader or 'nobody'} leads")
         before = await self.admin.ask("Maintenance/Status", successor)
         await self.admin.ask("Maintenance/MoveLeader", leader, targetID=before.header.member_id)
         after = await self.admin.ask("Maintenance/Status", successor)
@@ -153,7 +155,7 @@ class MoveLeader(Repeated):
         return f"{leader} led, and then {successor}"
 
     def words(self) -> str:
-        return f"leadership moved among {self.who}"
+        return f"leadership moved to {self.who}"
 
 
 class NoSpace(AdminFault):
@@ -207,40 +209,41 @@ class Grow(AdminFault):
     """
 
     needs = FILES
+    spares = 2
+    changes = MEMBERS
     heals_after = ("recovery", "network", "process", "machine", "admin")
     seconds = (2.0, 4.0)  # and the shorter of these once all vote
 
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
         super().__init__(id, params, context)
         self._newcomers: list[Newcomer] = []
-        self._grown = False
+        self._voting = 0
 
     @classmethod
     def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
         return {"newcomers": random.choice((2, 4) if len(members) == 1 else (1, 2))}
-
-    @classmethod
-    def spares(cls, params: Params) -> int:
-        return min(int(params["newcomers"]), MOST_NEWCOMERS)
 
     async def start(self) -> None:
         await super().start()
         wanted, spares = int(self.params["newcomers"]), list(self.target.spares.values())
         if len(spares) < wanted:
             raise Refused(f"the cluster was started with room for {len(spares)} more members, not {wanted}")
-        self.reserve(MEMBERS)
         self.members = [each.name for each in spares[:wanted]]
         try:
             for spare in spares[:wanted]:
                 self._newcomers.append(newcomer := Newcomer(spare, self.context))
                 self.proof.append(f"{await newcomer.add()} voters with {spare.name}")
-                self._grown = True
+                self._voting += 1
             await asyncio.sleep(self.seconds[0])
         except NotServing as error:
             self.proof.append(str(error))
 
     async def took_effect(self) -> bool:
-        return self._grown
+        for newcomer in self._newcomers:
+            newcomer.check()
+            with suppress(RpcError):
+                await newcomer.compare()
+        return self._voting == len(self.members)
 
     async def heal(self) -> None:
         while self._newcomers:
@@ -248,7 +251,7 @@ class Grow(AdminFault):
             self._newcomers.pop()
 
     def words(self) -> str:
-        return f"cluster grown to {len(self.target.members) + int(self.params['newcomers'])} members"
+        return f"cluster growing to {len(self.target.members) + int(self.params['newcomers'])} members"
 
 
 class SwitchAuth(AdminFault):
@@ -257,8 +260,10 @@ class SwitchAuth(AdminFault):
     The user root that it makes goes again, so a request to switch on that arrives late is refused.
     """
 
+    changes = USERS
     flags = ("--bcrypt-cost=4",)  # all clients log in at once
     _was_on: bool | None = None
+    _switched = False
 
     @classmethod
     def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
@@ -266,25 +271,22 @@ class SwitchAuth(AdminFault):
 
     async def start(self) -> None:
         await super().start()
-        self.reserve(USERS)
         try:
             self._was_on = await self.admin.until_done(self._is_on, "no member answers", ASK_SECONDS)
         except NotServing as error:
             raise Refused(str(error)) from error
         try:
             await self.admin.until_done(self._off if self._was_on else self._on, "it was not switched")
-        except NotServing as error:
-            self.proof.append(str(error))
-
-    async def took_effect(self) -> bool:
-        try:
             on = await self.admin.until_done(self._is_on, "no member answers", ASK_SECONDS)
         except NotServing as error:
             self.proof.append(str(error))
-            return False
+            return
         before, after = ("refused" if each else "answered" for each in (self._was_on, on))
         self.proof.append(f"a read without a token was {before}, and then {after}")
-        return on != self._was_on
+        self._switched = on != self._was_on
+
+    async def took_effect(self) -> bool:
+        return self._switched
 
     async def heal(self) -> None:
         if self._was_on is not None:
@@ -297,7 +299,7 @@ class SwitchAuth(AdminFault):
         try:
             await anonymous.range(KEY)
         except RpcError as error:
-            if error != errors.USER_EMPTY:
+            if error not in (errors.USER_EMPTY, errors.PERMISSION_DENIED):  # a certificate names a user
                 raise
             return True
         return False

@@ -138,6 +138,10 @@ class Fault(ABC):
     """Whether it is added to the phases of the others, which then are the same where it cannot be done."""
     flags: ClassVar[tuple[str, ...]] = ()
     """What members are started with, when a plan has it."""
+    spares: ClassVar[int] = 0
+    """Members that then stand by in `target.spares`: so many, or enough for a cluster of five."""
+    changes: ClassVar[str] = ""
+    """`members` or `users`, if it has to be the only one who changes those while it lasts."""
 
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
         self.id = id
@@ -171,11 +175,6 @@ class Fault(ABC):
         return {"members": some_of(random, members, cls.whom)}
 
     @classmethod
-    def spares(cls, params: Params) -> int:
-        """How many members have to stand by for this occurrence, in `target.spares`."""
-        return 0
-
-    @classmethod
     def refusal(cls, capabilities: Iterable[str], members: Sequence[str]) -> str | None:
         """Why it cannot be done on such a target, or None."""
         if cls.needs not in capabilities:
@@ -189,6 +188,8 @@ class Fault(ABC):
 
     async def start(self) -> None:
         """Subclasses begin with this one: it finds out who is meant."""
+        if self.changes and (holder := self.context.reserved.setdefault(self.changes, self.id)) != self.id:
+            raise Refused(f"{holder} changes the {self.changes}")
         self.members = await self._meant()
 
     @abstractmethod
@@ -214,11 +215,6 @@ class Fault(ABC):
         self.paused.append(name)
         await self.target.members[name].pause()
 
-    def reserve(self, what: str) -> None:
-        """Until it is healed, it alone changes the `members` or the `users`. `Refused` if another does."""
-        if (holder := self.context.reserved.setdefault(what, self.id)) != self.id:
-            raise Refused(f"{holder} changes the {what}")
-
     async def _meant(self) -> list[str]:
         """Where the leader is named beside itself, somebody else takes that place."""
         named = list(self.params.get("members", ()))
@@ -232,7 +228,7 @@ class Fault(ABC):
         deadline = asyncio.get_running_loop().time() + within
         while (leader := self.context.leader()) is None or leader == other_than:
             if asyncio.get_running_loop().time() >= deadline:
-                raise Refused("nobody leads")
+                raise Refused("nobody leads, or a newcomer does" if self.target.spares else "nobody leads")
             await asyncio.sleep(0.1)
         return leader
 

@@ -121,11 +121,7 @@ class Replacing(ProcessFault):
     needs = FILES
     whom = "one"
     heals_after = ("network",)  # a new member that reaches no other ends at once
-
-    async def start(self) -> None:
-        # One that was added and never started counts too: without this one there may be no quorum left.
-        self.reserve(MEMBERS)
-        await super().start()
+    changes = MEMBERS  # beside one that was added and never started, there may be no quorum without this one
 
 
 class Damaging(Replacing):
@@ -137,6 +133,7 @@ class Damaging(Replacing):
     """
 
     seconds = (2.0, 4.0)
+    _done = ""
 
     @abstractmethod
     async def damage(self, member: Member) -> str:
@@ -145,15 +142,14 @@ class Damaging(Replacing):
     async def take_down(self, name: str) -> None:
         member = self.target.members[name]
         await member.kill()
-        if done := await self.damage(member):
-            self.proof.append(done)
+        self._done = await self.damage(member)
+        self.proof.append(self._done or f"{name} has no such file, and was only killed")
         await member.restart()
 
     async def bring_back(self, name: str) -> None:
         member = self.target.members[name]
         await until_it_serves(member, DECIDED_SECONDS)
-        if member.pid is None:
-            self.proof.append(f"{name} ended")
+        self.proof.append(f"{name} {'ended' if member.pid is None else 'went on'}")
         mended = await member.mend_disk()
         if member.pid is None and (mended or len(self.target.members) < 3):
             await member.restart()
@@ -164,7 +160,7 @@ class Damaging(Replacing):
             await replacement.add()
 
     async def took_effect(self) -> bool:
-        return bool(self.proof)
+        return bool(self._done)
 
 
 class BitFlip(Damaging):

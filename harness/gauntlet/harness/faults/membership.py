@@ -97,6 +97,20 @@ class Newcomer(_Change):
         """Gives the number of voters, once it is one. NotServing when that takes too long."""
         return await self._admin.until_done(self._add, f"{self.member.name} did not become a voter")
 
+    def check(self) -> None:
+        """NotServing if it has ended by itself."""
+        member = self.member
+        if self._started and member.pid is None and not member.turned_away:
+            raise NotServing(
+                f"{member.name} ended by itself after it was added", "\n".join(member.log_tail())
+            )
+
+    async def compare(self) -> None:
+        """Asks it and another member for the hash of one revision; the checks compare them. RpcError."""
+        revision = (await self._admin.client(self.member.name).range(b"\0")).header.revision
+        for member in (self.member.name, ""):
+            await self._admin.ask("Maintenance/HashKV", member, revision=revision)
+
     async def remove(self) -> None:
         """However far it has come. NotServing when the others do not agree to it in time."""
         await self._admin.until_done(self._remove, f"{self.member.name} cannot be removed")
@@ -105,8 +119,11 @@ class Newcomer(_Change):
     async def _add(self) -> int:
         from gauntlet.checkers.cluster import PROCESS
 
+        self.check()
         url, listed = self.member.peer_url, await self._listed()
         if listed is None:
+            if any(each.isLearner for each in await self._members()):
+                raise NotServing("a client has added a learner, and etcd takes only one")
             listed = (await self._admin.ask("Cluster/MemberAdd", peerURLs=[url], isLearner=True)).member
         if not self._started or self.member.turned_away:
             async with self._admin.client().operation(PROCESS, url, "start"):

@@ -185,6 +185,8 @@ class _Drawing:
         """Judged over the whole phase, as if all of it overlapped: never too bold."""
         if any(each.fault is candidate.fault for each in burst):
             return False
+        if candidate.fault.changes and any(each.fault.changes == candidate.fault.changes for each in burst):
+            return False
         holding = [each.params["members"] for each in [*burst, candidate] if each.fault.takes_down]
         if len(holding) <= 1 or not candidate.fault.takes_down:
             return True

@@ -114,7 +114,7 @@ class Schedule:
             await fault.start()
             evidence["applied"] = True
             await _until(clock, begin + int(planned.end * 1e9))
-            if outlasted := [task for task, other in phase.items() if _outlasts(planned, other)]:
+            while outlasted := _outlasted(planned.fault, phase, (clock.ns() - begin) / 1e9):
                 await asyncio.wait(outlasted)
             evidence["took_effect"] = await fault.took_effect()
         except Refused as refusal:
@@ -141,8 +141,8 @@ class Schedule:
                     await asyncio.sleep(0.2)
         finally:
             del self._active[fault.id]
-            for what in [what for what, holder in self._context.reserved.items() if holder == fault.id]:
-                del self._context.reserved[what]
+            if self._context.reserved.get(fault.changes) == fault.id:
+                del self._context.reserved[fault.changes]
             record = {
                 "id": fault.id,
                 "name": fault.name(),
@@ -161,10 +161,16 @@ class Schedule:
             self.records.append(record)
 
 
-def _outlasts(one: PlannedFault, other: PlannedFault) -> bool:
-    """Two that would wait for each other do not."""
-    waits = other.fault.kind in one.fault.heals_after and one.fault.kind not in other.fault.heals_after
-    return waits and other.start < one.end + _HEALING
+def _outlasted(
+    fault: type[Fault], phase: Mapping[asyncio.Task[None], PlannedFault], now: float
+) -> list[asyncio.Task[None]]:
+    """What keeps it from healing, so many seconds into the phase. No two wait for each other."""
+    return [
+        task
+        for task, other in phase.items()
+        if other.fault.kind in fault.heals_after and fault.kind not in other.fault.heals_after
+        if other.start < now + _HEALING and not task.done()
+    ]
 
 
 def _words(fault: Fault) -> str:

@@ -14,6 +14,7 @@ from random import Random
 
 DATABASE = "member/snap/db"  # in a data directory
 _LENGTH = struct.Struct("<Q")  # before each record of a log; the highest byte counts padding, to 8 bytes
+_ROOT = 32  # where the first two pages of a database tell the number of its root page
 _SECTOR = 512
 _TORN_BYTES = 4096
 _TORN_HEAD = bytes.fromhex("0802 1001 1af91f")  # an entry; a checksum; 4,089 bytes of data follow
@@ -79,12 +80,15 @@ def flip_bit(data: Path, random: Random) -> Damage | None:
 
 
 def cut_short(data: Path, which: str, random: Random) -> Damage | None:
-    """The newest `snapshot`, anywhere; or the `database`, at a page that was written to. Half a page would be
-    read with zeros for the rest, and no etcd promises to notice that."""
-    pattern, unit = (DATABASE, mmap.PAGESIZE) if which == "database" else ("member/snap/*.snap", 1)
-    file = max(data.glob(pattern), default=None)
+    """The newest `snapshot`, anywhere; or the `database`, at a page before its root. No etcd promises to
+    notice that half a page is missing, or free ones."""
+    file = max(data.glob(DATABASE if which == "database" else "member/snap/*.snap"), default=None)
     content = file.read_bytes() if file else b""
-    lengths = range(unit, len(content.rstrip(b"\0")), unit)
+    lengths = range(1, len(content))
+    if which == "database":
+        page = mmap.PAGESIZE
+        root = min(int.from_bytes(content[meta + _ROOT : meta + _ROOT + 8], "little") for meta in (0, page))
+        lengths = range(page, min(root * page + 1, len(content)), page)
     if file is None or not lengths:
         return None
     os.truncate(file, length := random.choice(lengths))

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from gauntlet.workloads.registry import BUILT_IN
 
-GROUPS = ("peer", "client", "process", "machine")  # of faults
+GROUPS = ("peer", "client", "process", "machine", "admin")  # of faults
 
 
 def smoke() -> Iterator[dict[str, Any]]:
@@ -33,10 +33,10 @@ def long() -> Iterator[dict[str, Any]]:
     """Each workload under each group, and larger clusters: two hours."""
     for nodes in (3, 5):
         for faults in GROUPS:
-            yield {"faults": faults, "duration": 120, "nodes": nodes}
+            yield {"faults": faults, "duration": 100, "nodes": nodes}
     for kind in BUILT_IN:
         for faults in GROUPS:
-            yield {"workload": kind.name(), "faults": faults, "duration": 60}
+            yield {"workload": kind.name(), "faults": faults, "duration": 45}
 
 
 SUITES = {each.__name__: each for each in (smoke, standard, long)}
