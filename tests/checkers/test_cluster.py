@@ -315,11 +315,28 @@ def test_a_learner_is_promoted_after_its_start_whatever_it_tells(at: float, verd
     )
 
 
-@pytest.mark.parametrize("excused", [True, False])
-def test_only_a_fault_that_touches_files_excuses_a_corrupt_store(excused: bool) -> None:
+@pytest.mark.parametrize(
+    ("fault", "excused"),
+    [
+        ({}, True),
+        ({"only_holds": True}, False),
+        ({"name": "torn-file"}, False),
+        ({"evidence": {"refused": "m1 is not running"}}, False),
+    ],
+)
+def test_only_a_fault_that_touches_files_excuses_a_corrupt_store(
+    fault: dict[str, Any], excused: bool
+) -> None:
     run = run_of(WRONG["member calls its store corrupt"])
-    run.faults = [{"kind": "machine", "only_holds": not excused, "start_ns": 0, "end_ns": SECOND}]
+    run.faults = [{"kind": "machine", **fault, "start_ns": 0, "end_ns": SECOND}]
     assert (check_cluster(run).verdict is not Verdict.INVALID) == excused
+
+
+@pytest.mark.parametrize(("begins_at", "verdict"), [(9, Verdict.VALID), (8, Verdict.INVALID)])
+def test_a_hash_may_be_that_of_a_compaction_before_the_run(begins_at: int, verdict: Verdict) -> None:
+    read = call("KV/Range", 0, {"key": "a"}, answer(begins_at))
+    compacted = call("KV/Compact", 1, {"revision": 5}, answer(9))
+    assert check_cluster(run_of(read, compacted, hashed(2, 7, 3))).verdict is verdict
 
 
 @pytest.mark.parametrize(("revision", "store"), [(3, "a store without keys"), (2, "its store")])

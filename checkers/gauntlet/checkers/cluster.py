@@ -43,6 +43,7 @@ from gauntlet.checkers.etcd.calls import (
     Other,
     Put,
     PutAnswer,
+    Range,
     Refused,
     Txn,
     TxnAnswer,
@@ -86,7 +87,7 @@ def check_cluster(run: Run) -> CheckResult:
     _never_back(run, tally)
     _identity(run.headers, run.direct, tally)
     _learners(run, tally)
-    _compaction(run.history, tally)
+    _compaction(run.history, _inherited(run), tally)
     _members(run, tally)
     _alarms(run, tally)
     _snapshots(run, tally)
@@ -435,8 +436,16 @@ def _leaders(run: Run, election_ms: int, tally: Tally) -> None:
 # ---- what single members have ----
 
 
-def _compaction(history: Iterable[Operation], tally: Tally) -> None:
-    """Of each member by itself: another one may be behind."""
+def _inherited(run: Run) -> range:
+    """The revisions that were written before the run, by the read with which it begins."""
+    first = next((each for each in run.history if each.is_ok and not isinstance(each.call, Other)), None)
+    if first is None or not isinstance(first.call, Range):
+        return range(0)
+    return range(2, next((each.revision for each in run.headers if each.id == first.id), 0) + 1)
+
+
+def _compaction(history: Iterable[Operation], inherited: range, tally: Tally) -> None:
+    """Of each member by itself: another one may be behind. Anybody may have compacted what is inherited."""
     compacted: dict[Any, tuple[int, Operation]] = {}  # member -> the furthest it had acknowledged
     remembered = {
         each.call.revision
@@ -454,7 +463,11 @@ def _compaction(history: Iterable[Operation], tally: Tally) -> None:
             revision, by = compacted[member]
             response: Any = operation.response
             asked = call.request.get("revision", 0)
-            if _returned(by) >= operation.call_time_ns or (asked and asked in remembered):
+            if (
+                _returned(by) >= operation.call_time_ns
+                or (asked and asked in remembered)
+                or asked in inherited
+            ):
                 continue
             tally.saw("compaction")
             told = response.get("compact_revision", 0)

@@ -361,9 +361,7 @@ def test_faults_of_administrators(name: str, lines: Any, carried_out: Any) -> No
                     counts = {
                         "ended": pids.with_this(member.pid),
                         "forgot its past": (await client.hash_kv(0)).compact_revision,
-                        "wrote its database anew": sum(
-                            "defragment" in line for line in member.log_tail(9999)
-                        ),
+                        "wrote its database anew": await member.defragmentations(),
                         "follows another leader": leaders.with_this((await client.status()).leader or None),
                     }
                 except RpcError as error:

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.targets import Target, TargetOptions, create_target
-from gauntlet.harness.targets.data import data_of, flip_bit, shorten_data
+from gauntlet.harness.targets.data import cut_short, data_of, flip_bit, shorten_data
 from gauntlet.harness.tools import cache
 from gauntlet.reference.formats import wal
 from gauntlet.reference.raft.types import Entry
@@ -62,6 +62,25 @@ def test_bits_flip_in_the_lengths_of_large_records_too(tmp_path: Path) -> None:
         hit.add((at // size, at % size < 8))
         log.write_bytes(whole)
     assert hit == {(record, in_length) for record in range(3) for in_length in (True, False)}
+
+
+def test_a_torn_snapshot_is_put_back_unless_the_log_has_gone_on(tmp_path: Path) -> None:
+    assert cut_short(tmp_path, "snapshot", Random(1)) is None
+    record = (8).to_bytes(8, "little") + b"a record"
+    old, new, log = files = [
+        tmp_path / "member" / each for each in ("snap/1.snap", "snap/2.snap", "wal/0.wal")
+    ]
+    for file in files:
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_bytes(record)
+    damage = cut_short(tmp_path, "snapshot", Random(1))
+    assert damage is not None
+    assert b"" < new.read_bytes() < old.read_bytes() == record
+    log.write_bytes(2 * record)
+    assert not damage.undo()
+    log.write_bytes(record + bytes(1000))  # only space was reserved
+    assert damage.undo()
+    assert new.read_bytes() == record
 
 
 async def put(target: Target, key: bytes, value: bytes) -> None:

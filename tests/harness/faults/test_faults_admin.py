@@ -1,0 +1,126 @@
+"""Faults of administrators in whole runs, beside other faults and workloads that administer too."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+from gauntlet.harness.faults import make_plan, parse_faults
+from gauntlet.harness.plan import SIMULATED, Plan
+from gauntlet.harness.run import RunResult
+from gauntlet.harness.testing import Settings, SharedCluster, run_once
+from gauntlet.simulation.target import SimulatedMember
+from porcupine.search import Verdict
+from support import conclusive_run
+
+QUIET = replace(SIMULATED, workload="register", duration=2.0, clients=3, rate=10.0)
+
+
+def written(folder: Path, *phases: list[dict[str, Any]]) -> str:
+    lines = []
+    for phase in phases:
+        lines.append("[[phase]]")
+        for fault in phase:
+            lines += ["[[phase.fault]]", *(f"{name} = {json.dumps(value)}" for name, value in fault.items())]
+    (path := folder / "plan.toml").write_text("\n".join(lines))
+    return str(path)
+
+
+def simulate(folder: Path, *phases: list[dict[str, Any]], **changes: Any) -> RunResult:
+    return run_once(Settings(replace(QUIET, phases=written(folder, *phases), **changes)), folder)
+
+
+def answered(result: RunResult, rpc: str) -> list[dict[str, Any]]:
+    lines = map(json.loads, result.directory.history_file.read_text().splitlines())
+    return [each for each in lines if (each.get("rpc"), each.get("outcome")) == (rpc, "ok")]
+
+
+def test_one_member_grows_to_five_and_shrinks_when_the_other_faults_are_over(tmp_path: Path) -> None:
+    grow = {"name": "grow", "newcomers": 4, "seconds": 0.5}
+    result = simulate(
+        tmp_path, [grow, {"name": "clock", "members": ["m1"], "start": 3, "seconds": 35}], nodes=1
+    )
+    result.check()
+    sizes = [len(each["response"]["members"]) for each in answered(result, "Cluster/MemberList")]
+    assert (sizes[0], max(sizes), sizes[-1]) == (1, 5, 1)
+    assert {each["member"] for each in answered(result, "Maintenance/HashKV")} >= {"m2", "m3", "m4", "m5"}
+    clock, _ = result.directory.faults()
+    assert answered(result, "Cluster/MemberRemove")[0]["call_ns"] > clock["end_ns"] > 35e9
+
+
+def test_a_newcomer_that_ends_is_no_pass(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    join = SimulatedMember.join
+
+    async def and_end(member: SimulatedMember, cluster: str) -> None:
+        await join(member, cluster)
+        asyncio.get_running_loop().call_later(0.001, member.process.kill)
+
+    monkeypatch.setattr(SimulatedMember, "join", and_end)
+    result = simulate(tmp_path, [{"name": "grow"}])
+    assert result.verdict is Verdict.UNKNOWN
+    assert "m4 ended by itself" in result.reasons[0]
+    assert len(answered(result, "Cluster/MemberList")[-1]["response"]["members"]) == 3
+
+
+@pytest.mark.parametrize(
+    ("fault", "workload", "what"), [("grow", "membership", "members"), ("switch-auth", "auth", "users")]
+)
+def test_what_the_workload_changes_is_left_to_it(
+    fault: str, workload: str, what: str, tmp_path: Path
+) -> None:
+    (refused,) = simulate(tmp_path, [{"name": fault}], workload=workload).results["faults"]["refused"]
+    assert refused["reason"] == f"the workload changes the {what}"
+
+
+@pytest.mark.parametrize("auth", [False, True])
+def test_one_fault_at_a_time_switches_authentication(auth: bool, tmp_path: Path) -> None:
+    switch = {"name": "switch-auth", "seconds": 1}
+    result = simulate(tmp_path, [switch, switch], [switch], auth=auth)
+    result.check()
+    assert [each["id"] for each in result.results["faults"]["refused"]] == ["f2"]
+    assert result.results["faults"]["took_effect"] == 2
+    on, off = (answered(result, f"Auth/Auth{switched}")[-1]["call_ns"] for switched in ("Enable", "Disable"))
+    assert (on > off) == auth
+
+
+def test_no_plan_has_two_faults_change_the_members_at_once() -> None:
+    plan = make_plan(parse_faults("grow,lost-disk,torn-file"), ["m1", "m2", "m3"], "1", 200.0)
+    assert {len(phase.faults) for phase in plan.phases} == {0, 1}
+
+
+def test_a_shared_cluster_serves_every_seed(tmp_path: Path) -> None:
+    plan = replace(QUIET, faults="grow,compact")
+    with SharedCluster(tmp_path / "members") as shared:
+        results = [shared.run(Settings(replace(plan, seed=seed)), tmp_path) for seed in range(1, 5)]
+    assert {"grow" in each.results["faults"]["by_name"] for each in results} == {True, False}
+    assert len([*(tmp_path / "members").iterdir()]) == 1
+
+
+@pytest.mark.chaos
+def test_clients_with_certificates_log_in_when_authentication_comes_on(tmp_path: Path) -> None:
+    """They are not asked for a user: their certificate names one, who has no rights."""
+    phases = written(tmp_path, [{"name": "switch-auth", "seconds": 3}])
+    plan = Plan(workload="register", phases=phases, duration=3.0, clients=3, rate=100.0, tls=True)
+    result = conclusive_run(plan, tmp_path)
+    result.check()
+    assert result.results["faults"]["took_effect"] == 1
+    assert any(each.get("token") for each in answered(result, "KV/Put"))
+
+
+@pytest.mark.chaos
+def test_a_single_member_keeps_its_writes_through_torn_files(tmp_path: Path) -> None:
+    """It repairs its log, and gets the database back that it refuses."""
+    torn = ([{"name": "torn-file", "file": file, "seconds": 0.5}] for file in ("log", "database"))
+    plan = Plan(
+        workload="register", phases=written(tmp_path, *torn), nodes=1, duration=3.0, clients=3, rate=100.0
+    )
+    result = conclusive_run(plan, tmp_path)
+    result.check()
+    log, database = (each["evidence"]["proof"] for each in result.directory.faults())
+    assert "bytes of a record" in log
+    assert log.endswith("m1 went on")
+    assert database.endswith("bytes left; m1 ended")
