@@ -18,7 +18,8 @@ revision; else `reliable`. A wrong event breaks `is_create`, `prev_kv` or, for a
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from functools import cached_property
 from operator import itemgetter
 
 from gauntlet.checkers.guarantees import Tally, seconds
@@ -59,21 +60,23 @@ def span(watcher: Watcher) -> tuple[int, int] | None:
 def compare(watchers: Sequence[Watcher], log: EventLog, tally: Tally, circumstances: Circumstances) -> None:
     """All watchers. Without a history the watchers' own events are the yardstick, and what none of them saw
     is not proven."""
+    comparisons = {id(each): _Comparison(each, log, tally, circumstances) for each in watchers}
     for disagreement in log.disagreements:
-        _disagreement(disagreement, tally)
+        _disagreement(disagreement, comparisons, tally)
     if len(watchers) > 1:
         tally.saw("agreement", sum(1 for _ in log.seen_by))
-    for watcher in watchers:
-        _Comparison(watcher, log, tally, circumstances).judge()
+    for comparison in comparisons.values():
+        comparison.judge()
 
 
-def _disagreement(disagreement: Disagreement, tally: Tally) -> None:
+def _disagreement(disagreement: Disagreement, comparisons: Mapping[int, _Comparison], tally: Tally) -> None:
     (one, event), (other, different) = disagreement.one, disagreement.other
     text = (
         f"{one} was sent {event} {_details(event)}, and {other} was sent {different} {_details(different)}."
     )
     evidence = [
-        (_delivery_of(watcher, each), each) for watcher, each in (disagreement.one, disagreement.other)
+        (comparisons[id(watcher)].index.of_event[id(each)], each)
+        for watcher, each in (disagreement.one, disagreement.other)
     ]
     report(tally, "agreement", "watchers disagree", text, other, *evidence)
 
@@ -82,8 +85,36 @@ def _details(event: Event) -> str:
     return f"(created at {event.create_revision}, version {event.version}, lease {event.lease})"
 
 
-def _delivery_of(watcher: Watcher, event: Event) -> Delivery:
-    return next(each for each in watcher.deliveries if any(event is other for other in each.events))
+class _Index:
+    """Of a watcher's deliveries. Once members have parted ways every event is a finding, so none of them may
+    take a walk through all."""
+
+    def __init__(self, watcher: Watcher) -> None:
+        self.of_event: dict[int, Delivery] = {}  # by the identity of the event
+        self.of_revision: dict[int, Delivery] = {}
+        self._events: list[tuple[int, Delivery]] = []
+        # Each time that it got further: past which revision, by which delivery, after how many events.
+        self._passed: list[tuple[int, Delivery, int]] = []
+        for delivery in watcher.deliveries:
+            if delivery.kind == "progress":
+                self._pass(delivery.revision, delivery)
+            for event in delivery.events:
+                self.of_event.setdefault(id(event), delivery)
+                self.of_revision.setdefault(event[0], delivery)
+                self._pass(event[0] - 1, delivery)
+                self._events.append((event[0], delivery))
+        self.newest = max(self.of_revision, default=0)
+
+    def _pass(self, revision: int, delivery: Delivery) -> None:
+        if not self._passed or revision > self._passed[-1][0]:
+            self._passed.append((revision, delivery, len(self._events)))
+
+    def around(self, revision: int) -> tuple[Delivery | None, Delivery | None]:
+        """(the last delivery with an older event, the first that went past the revision)."""
+        place = bisect_left(self._passed, revision, key=itemgetter(0))
+        passing, count = self._passed[place][1:] if place < len(self._passed) else (None, len(self._events))
+        earlier = (self._events[at] for at in reversed(range(count)))
+        return next((delivery for older, delivery in earlier if older < revision), None), passing
 
 
 class _Comparison:
@@ -92,6 +123,10 @@ class _Comparison:
         self.log = log
         self.tally = tally
         self.circumstances = circumstances
+
+    @cached_property
+    def index(self) -> _Index:
+        return _Index(self.watcher)
 
     def judge(self) -> None:
         expected: list[Event] = []
@@ -140,10 +175,10 @@ class _Comparison:
                 self._wrong(event, right)
         missing = [event for place, event in wanted.items() if place not in here]
         for event in missing:
-            self._missing(event, here)
+            self._missing(event)
 
     def _wrong(self, event: Event, right: Event | None) -> None:
-        delivery = _delivery_of(self.watcher, event)
+        delivery = self.index.of_event[id(event)]
         sent = f"{self.watcher} was sent {event} {_details(event)} {told(delivery)}"
         if right is None:
             text = f"{sent}, but that revision changed no such key."
@@ -175,20 +210,17 @@ class _Comparison:
         revision = evidence[1].mod_revision
         report(self.tally, guarantee, label, text, self.watcher, evidence, revision=revision, due=due)
 
-    def _missing(self, event: Event, here: set[_Place]) -> None:
+    def _missing(self, event: Event) -> None:
         revision = event.mod_revision
-        before, passing = self._around(revision)
+        before, passing = self.index.around(revision)
         witness = self.log.seen_by.get((revision, event.key))
         source = f"{witness} was sent it" if witness is not None else "the history says that it happened"
         lost = f"{self.watcher} was never sent {event}, though {source}"
         evidence = [(each, None) for each in (before, passing) if each is not None]
         due = str(event), "nothing of that revision for this key"
         label = "lost watch event"
-        gone_on = any(place[0] > revision for place in here)
-        if any(place[0] == revision for place in here):
-            rest = next(
-                each for each in self.watcher.deliveries if any(e[0] == revision for e in each.events)
-            )
+        gone_on = self.index.newest > revision
+        if (rest := self.index.of_revision.get(revision)) is not None:
             guarantee, label, evidence = "atomic", "revision split", [(rest, None)]
             how = f"; it was sent other changes of that revision {told(rest)}"
         elif event.value is None and gone_on and self._starts_at_a_compaction(revision):
@@ -213,19 +245,6 @@ class _Comparison:
         report(
             self.tally, guarantee, label, f"{lost}{how}.", self.watcher, *evidence, revision=revision, due=due
         )
-
-    def _around(self, revision: int) -> tuple[Delivery | None, Delivery | None]:
-        """(the last delivery with an older event, the first that went past the revision)."""
-        before = passing = None
-        for delivery in self.watcher.deliveries:
-            if delivery.kind == "progress" and delivery.revision >= revision and passing is None:
-                passing = delivery
-            for event in delivery.events:
-                if event[0] < revision and passing is None:
-                    before = delivery
-                elif event[0] > revision and passing is None:
-                    passing = delivery
-        return before, passing
 
     def _starts_at_a_compaction(self, revision: int) -> bool:
         return revision == self.watcher.request.start_revision and any(
