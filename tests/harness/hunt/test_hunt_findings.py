@@ -10,7 +10,7 @@ import pytest
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.findings import Findings
 from gauntlet.harness.hunt.search import Search
-from gauntlet.harness.hunt.symptoms import KNOWN, Symptom, symptoms
+from gauntlet.harness.hunt.symptoms import KNOWN, Symptom, evidence, symptoms
 from gauntlet.harness.hunt.workers import Workers
 from gauntlet.harness.judge import NOT_AGAIN
 from gauntlet.harness.plan import Plan
@@ -65,6 +65,11 @@ def test_members_that_do_not_serve_are_no_finding_beside_the_alarm_that_says_why
     alarm = {"hash without keys": {"first": found("member calls a store without keys corrupt")}}
     told = symptoms({"checks": [check("cluster", "valid", known_bugs=alarm), ill]}, {})
     assert [each.label for each in told] == ["hash without keys"]
+
+
+def test_a_member_that_held_up_the_schedule_broke_the_promise_of_members() -> None:
+    ((_, about),) = evidence({"checks": [check("faults", "unknown", not_serving="m1 does not serve")]})
+    assert about["check"] == "members"
 
 
 def test_equal_symptoms_are_one_finding_with_a_count() -> None:

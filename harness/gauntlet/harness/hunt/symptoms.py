@@ -91,7 +91,7 @@ def evidence(results: Mapping[str, Any]) -> Iterator[tuple[Symptom, dict[str, An
         details = check["details"]
         for bug, met in (details.get("known_bugs") or {}).items():
             yield Symptom(KNOWN, bug), {**met["first"], "check": name}
-        again = {"label": NOT_AGAIN, "check": name}
+        again = {"label": NOT_AGAIN, "check": "members"}
         if name == "members" and details.get("unhealthy") and not explained:
             yield Symptom(name, NOT_AGAIN), {**again, "text": details["unhealthy"]["error"]}
         if name == "faults" and details.get("not_serving") and not explained:
