@@ -89,7 +89,8 @@ class Unread:
 async def _put(client: Client) -> None:
     while True:
         with suppress(RpcError, TimeoutError):  # a call that one fault has lost must not outlast the next
-            await asyncio.wait_for(client.put("key", bytes(1000)), 0.5)
+            async with asyncio.timeout(0.5):
+                await client.put("key", bytes(1000))
         await asyncio.sleep(0.1)
 
 

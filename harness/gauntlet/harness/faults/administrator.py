@@ -24,7 +24,7 @@ class NotYet(Exception):
 
 
 class Administrator:
-    """One call at a time, each a line of the history. `without`: a member that is never asked."""
+    """One call to a member at a time, each a line of the history. `without` is asked only by name."""
 
     def __init__(self, context: FaultContext, without: Member | None = None) -> None:
         self._context = context

@@ -12,10 +12,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from random import Random
 
+from gauntlet.harness.targets.unsynced import SECTOR
+
 DATABASE = "member/snap/db"  # in a data directory
 _LENGTH = struct.Struct("<Q")  # before each record of a log; the highest byte counts padding, to 8 bytes
 _ROOT = 32  # where the first two pages of a database tell the number of its root page
-_SECTOR = 512
 _TORN_BYTES = 4096
 _TORN_HEAD = bytes.fromhex("0802 1001 1af91f")  # an entry; a checksum; 4,089 bytes of data follow
 
@@ -105,7 +106,7 @@ def tear_log(data: Path, random: Random) -> str:
         *_, (last, length) = (0, 0), *_records(file.fileno())
         at = last + _padded(length)
         record = _LENGTH.pack(_TORN_BYTES) + _TORN_HEAD + random.randbytes(_TORN_BYTES - len(_TORN_HEAD))
-        written = random.randint(1, 3) * _SECTOR - at % _SECTOR
+        written = random.randint(1, 3) * SECTOR - at % SECTOR
         file.seek(at)
         file.write(record[:written])
     return f"{log.relative_to(data)}, {written} of {len(record)} bytes of a record at byte {at}"
