@@ -320,7 +320,7 @@ def test_a_learner_is_promoted_after_its_start_whatever_it_tells(at: float, verd
     [
         ({}, True),
         ({"only_holds": True}, False),
-        ({"name": "torn-file"}, False),
+        ({"noticeable": True}, False),
         ({"evidence": {"refused": "m1 is not running"}}, False),
     ],
 )

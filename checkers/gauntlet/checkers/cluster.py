@@ -526,10 +526,8 @@ def _alarms(run: Run, tally: Tally) -> None:
 
 
 def _may_corrupt(fault: Fields) -> bool:
-    """A file that is torn has to be repaired or refused."""
-    harmless = (
-        fault.get("only_holds") or fault.get("name") == "torn-file" or "refused" in fault.get("evidence", ())
-    )
+    """Damage that a member can notice has to be repaired or refused."""
+    harmless = fault.get("only_holds") or fault.get("noticeable") or "refused" in fault.get("evidence", ())
     return fault.get("kind") == "machine" and not harmless
 
 

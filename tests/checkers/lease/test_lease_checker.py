@@ -399,11 +399,10 @@ def test_near_a_fault_a_keep_alive_after_the_end_proves_nothing() -> None:
     "fault",
     [
         {"kind": "client"},
-        {"kind": "machine", "name": "stalled-database"},
-        {"kind": "admin", "name": "defragment"},
+        {"kind": "machine", "keeps_leader": True},
     ],
 )
-def test_a_fault_that_unseats_no_leader_excuses_no_keep_alive_after_the_end(fault: dict[str, str]) -> None:
+def test_a_fault_that_unseats_no_leader_excuses_no_keep_alive_after_the_end(fault: dict[str, object]) -> None:
     during = {**fault, "start_ns": 0, "end_ns": 3 * SECOND}
     assert broken(judged([grant(0), revoke(1), keep(2)], faults=[during])) == ["final"]
 

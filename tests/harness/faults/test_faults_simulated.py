@@ -45,7 +45,8 @@ def test_every_fault_takes_effect_and_is_healed(kind: str, lines: Any, carried_o
         assert (record["name"], record["about"]) == (fault.name(), fault.about())
         stood_still = record["name"] in ("pause", "stale-leader") or record["params"].get("by") == "pause"
         assert bool(record["paused"]) == stood_still
-        assert record["only_holds"] == fault.only_holds
+        for trait in ("only_holds", "keeps_leader", "noticeable"):
+            assert record[trait] == getattr(fault, trait)
         assert not (record["restarts"] and stood_still)
         assert record["restarts"] or record["name"] not in ("kill", "restart", "power", "stale-candidate")
         assert "m" in record["words"]
@@ -78,6 +79,12 @@ def test_a_write_that_is_refused_as_the_disk_is_mended_is_no_death(
             assert target.members["m1"].pid != before
 
     asyncio.run(main())
+
+
+def test_which_faults_excuse_no_deposed_leader_and_no_damage() -> None:
+    keeping = {name for name, kind in known_faults().items() if kind.keeps_leader}
+    assert keeping == {"stalled-database", "compact", "defragment", "no-space", "switch-auth"}
+    assert {name for name, kind in known_faults().items() if kind.noticeable} == {"torn-file"}
 
 
 def test_which_faults_leave_members_their_processes_and_files() -> None:

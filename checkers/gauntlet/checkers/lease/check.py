@@ -112,8 +112,7 @@ def _woken(fault: Mapping[str, Any], leader_changes: Sequence[int]) -> tuple[int
 
 def _may_unseat(fault: Mapping[str, Any]) -> bool:
     """Can it leave a leader believing that it still is one? Not where members hear each other all along."""
-    harmless = ("stalled-database", "compact", "defragment", "no-space", "switch-auth")
-    return fault.get("kind") != "client" and fault.get("name") not in harmless
+    return fault.get("kind") != "client" and not fault.get("keeps_leader")
 
 
 def _asleep(faults: Sequence[Mapping[str, Any]]) -> dict[str, Windows]:

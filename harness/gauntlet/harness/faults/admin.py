@@ -28,6 +28,7 @@ class AdminFault(Fault):
     kind = "admin"
     needs = PROCESS
     only_holds = True
+    keeps_leader = True
 
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
         super().__init__(id, params, context)
@@ -135,6 +136,7 @@ class MoveLeader(Repeated):
     """The leader hands over to the next of some members, again and again."""
 
     least_members = 2
+    keeps_leader = False
 
     @classmethod
     def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
@@ -209,6 +211,7 @@ class Grow(AdminFault):
     """
 
     needs = FILES
+    keeps_leader = False
     spares = 2
     changes = MEMBERS
     heals_after = ("recovery", "network", "process", "machine", "admin")

@@ -130,6 +130,10 @@ class Fault(ABC):
     """Whether its members stop serving while it lasts."""
     only_holds: ClassVar[bool] = False
     """Whether it leaves its members their processes and files. Then it excuses nothing that they forget."""
+    keeps_leader: ClassVar[bool] = False
+    """Whether members hear each other all along. Then it excuses nothing that a deposed leader would say."""
+    noticeable: ClassVar[bool] = False
+    """Whether a member can tell what it did to its files. Then it excuses no corrupt store."""
     heals_after: ClassVar[tuple[str, ...]] = ()
     """The kinds of faults that it outlasts within a phase, because it cannot heal under them."""
     first: ClassVar[bool] = False

@@ -180,6 +180,7 @@ class TornFile(Damaging):
     """
 
     needs = LOCAL_FILES
+    noticeable = True
 
     @classmethod
     def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
@@ -311,6 +312,7 @@ class StalledDatabase(Stalling):
     and replicates: a leader stays one, and its followers answer for what it knows nothing of yet.
     """
 
+    keeps_leader = True
     seconds = (2.0, 6.0)
 
     @classmethod

@@ -154,6 +154,8 @@ class Schedule:
                 "targets": fault.links or fault.members,
                 "paused": fault.paused,
                 "only_holds": fault.only_holds,
+                "keeps_leader": fault.keeps_leader,
+                "noticeable": fault.noticeable,
                 "restarts": fault.takes_down and not (fault.only_holds or fault.paused),
                 "params": dict(fault.params),
                 "evidence": {**evidence, "proof": "; ".join(fault.proof)},

@@ -103,8 +103,7 @@ def tear_log(data: Path, random: Random) -> str:
     if log is None:
         return ""
     with log.open("r+b") as file:
-        *_, (last, length) = (0, 0), *_records(file.fileno())
-        at = last + _padded(length)
+        at = _next_record(file.fileno())
         record = _LENGTH.pack(_TORN_BYTES) + _TORN_HEAD + random.randbytes(_TORN_BYTES - len(_TORN_HEAD))
         written = random.randint(1, 3) * SECTOR - at % SECTOR
         file.seek(at)
@@ -149,9 +148,13 @@ def _records(file: int) -> Iterator[tuple[int, int]]:
             at += _LENGTH.size + _padded(length)
 
 
-def _end_of_records(file: int, size: int) -> int:
+def _next_record(file: int) -> int:
     *_, (at, length) = (0, 0), *_records(file)
-    return min(at + _padded(length) + _LENGTH.size, size)
+    return at + _padded(length)
+
+
+def _end_of_records(file: int, size: int) -> int:
+    return min(_next_record(file) + _LENGTH.size, size)
 
 
 def _padded(length: int) -> int:
