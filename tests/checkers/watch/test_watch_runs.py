@@ -127,6 +127,25 @@ def test_what_is_lost_is_not_taken_for_late(start: int, label: str) -> None:
 
 
 @pytest.mark.parametrize(
+    ("compacted", "label"), [(2, "revision split"), (3, "lost the delete at the compaction")]
+)
+def test_a_compaction_may_take_the_delete_of_a_txn_and_leave_its_put(compacted: int, label: str) -> None:
+    changes = [{"request_delete_range": message(key="a")}, put("b", "1")]
+    done = [{"response_delete_range": {"deleted": 1}}, DONE]
+    run = run_of(
+        call("KV/Put", 0.1, {"key": "a", "value": "1"}, answer(2)),
+        call("KV/Txn", 0.2, {"success": changes}, answer(3, succeeded=True, responses=done)),
+        call("KV/Compact", 0.3, {"revision": compacted}, answer(3)),
+        watcher(
+            {"key": "a", "range_end": "c", "start_revision": 3},
+            (0.4, answer(3, created=True)),
+            (0.5, answer(3, events=[{"kv": kv("b", "1", 3, 3, 1)}])),
+        ),
+    )
+    assert by_name("watch")(run).details["labels"] == {label: 1}
+
+
+@pytest.mark.parametrize(
     ("member", "at", "beside"), [("m1", 0.3, True), ("m2", 0.3, False), ("m1", 0.9, False)]
 )
 def test_what_is_lost_beside_a_negative_start_is_told_apart(member: str, at: float, beside: bool) -> None:

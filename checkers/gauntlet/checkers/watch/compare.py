@@ -220,12 +220,13 @@ class _Comparison:
         due = str(event), "nothing of that revision for this key"
         label = "lost watch event"
         gone_on = self.index.newest > revision
-        if (rest := self.index.of_revision.get(revision)) is not None:
-            guarantee, label, evidence = "atomic", "revision split", [(rest, None)]
-            how = f"; it was sent other changes of that revision {told(rest)}"
-        elif event.value is None and gone_on and self._starts_at_a_compaction(revision):
+        rest = self.index.of_revision.get(revision)
+        if event.value is None and (gone_on or rest is not None) and self._starts_at_a_compaction(revision):
             guarantee, label = "resumable", "lost the delete at the compaction"
             how = "; the store was compacted at that revision, which is the oldest that a watch may ask for"
+        elif rest is not None:
+            guarantee, label, evidence = "atomic", "revision split", [(rest, None)]
+            how = f"; it was sent other changes of that revision {told(rest)}"
         elif passing is not None and passing.kind == "progress":
             guarantee = "bookmarkable"
             how = f"; {told(passing)} it was told that it had everything up to revision {passing.revision}"
