@@ -124,6 +124,19 @@ def test_a_member_that_is_back_at_once_gets_another_snapshot(monkeypatch: pytest
     asyncio.run(main())
 
 
+def test_a_lifted_limit_on_bandwidth_delays_nothing() -> None:
+    async def main() -> None:
+        async with one_member() as target, EtcdClient(target.endpoints["m1"], dial=target.dial) as client:
+            await target.links.poison("limit", [target.links.client("m1")], both_ways("bandwidth", rate=1))
+            put = asyncio.ensure_future(client.put(b"key", bytes(50_000)))
+            await asyncio.sleep(1)
+            assert not put.done()
+            await target.links.release("limit")
+            await asyncio.wait_for(put, 1)
+
+    asyncio.run(main())
+
+
 @asynccontextmanager
 async def far_behind(away: str) -> AsyncIterator[SimulatedTarget]:
     """m3 has missed 120 entries, and gets five of them in a second."""

@@ -7,10 +7,11 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from gauntlet.api.errors import Code, RpcError
 from gauntlet.harness.hunt.attempt import attempt
 from gauntlet.harness.plan import SIMULATED
 from gauntlet.harness.rundir import read_lines
-from gauntlet.workloads.auth import USERS
+from gauntlet.workloads.auth import USERS, Auth
 from porcupine.search import Verdict
 
 
@@ -21,6 +22,19 @@ def test_members_that_began_again_are_compared(tmp_path: Path) -> None:
     checks = json.loads((tmp_path / "run" / "results.json").read_text())["checks"]
     (hashes,) = (each["summary"] for each in checks if each["name"] == "hashes")
     assert hashes.startswith("all members are equal")
+
+
+def test_users_are_made_although_an_answer_is_lost(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    administer, losses = Auth.administer, [RpcError(Code.UNAVAILABLE, "gone")]
+
+    async def unanswered_once(workload: Auth, call: str, request: object) -> None:
+        await administer(workload, call, request)
+        if losses:
+            raise losses.pop()
+
+    monkeypatch.setattr(Auth, "administer", unanswered_once)
+    attempt(replace(SIMULATED, workload="auth", faults="none", duration=5.0, seed=1), tmp_path / "run")
+    assert any(each.get("user") in USERS for each in read_lines(tmp_path / "run" / "history.jsonl"))
 
 
 def test_clients_go_on_while_authentication_is_switched_off_and_on(tmp_path: Path) -> None:

@@ -229,6 +229,21 @@ def test_a_login_that_failed_is_tried_again_before_the_next_call(make_client: Ma
     assert history.lines[-1]["user"] == "ann"
 
 
+def test_a_login_that_is_cancelled_keeps_the_user(make_client: Make) -> None:
+    answers = iter([None, pb.AuthenticateResponse(token="t"), pb.RangeResponse()])
+    etcd, _, history = make_client(lambda _path, _request: next(answers))
+    etcd.be("ann", "secret")
+
+    async def work() -> None:
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(0):
+                await etcd.range("k")
+        await etcd.range("k")
+
+    asyncio.run(work())
+    assert history.lines[-1]["user"] == "ann"
+
+
 def test_a_request_to_avoid_is_not_sent(make_client: Make) -> None:
     etcd, connection, history = make_client(avoid=lambda rpc, _request, _user: rpc == "KV/Put")
     with pytest.raises(Avoided):

@@ -159,6 +159,10 @@ class LinkState:
             end.fail()
             end.peer.fail()
 
+    @property
+    def limited(self) -> bool:
+        return any(toxic.type == "bandwidth" for toxic in self.toxics.values())
+
     def slices(self, stream: str) -> tuple[int, int] | None:
         """How many bytes a reader gets at a time, and the ns until it gets more; None: all there is."""
         for toxic in self.toxics.values():
@@ -424,11 +428,11 @@ class Transport(asyncio.Transport):
             )
 
     def _send(self, piece: bytes | str, size: int) -> None:
-        """What is written at one moment travels together."""
+        """What is written at one moment travels together, unless a limit on bandwidth counts its bytes."""
         now = self._world.now
         if self._link is not None:
             self._link.bytes[self.stream] += size
-        if now == self._departed:
+        if now == self._departed and not (self._link is not None and self._link.limited):
             self._packet.append(piece)
             return
         self._departed = now

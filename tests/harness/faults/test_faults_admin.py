@@ -52,6 +52,14 @@ def test_one_member_grows_to_five_and_shrinks_when_the_other_faults_are_over(tmp
     assert answered(result, "Cluster/MemberRemove")[0]["call_ns"] > clock["end_ns"] > 35e9
 
 
+def test_a_member_is_replaced_when_its_links_are_up_again(tmp_path: Path) -> None:
+    """A new member that reaches no other ends at once."""
+    lost = {"name": "lost-disk", "members": ["m3"], "seconds": 1}
+    result = simulate(tmp_path, [lost, {"name": "isolate", "members": ["m3"], "seconds": 20}])
+    result.check()
+    assert answered(result, "Cluster/MemberAdd")[0]["call_ns"] > 20e9
+
+
 def test_a_newcomer_that_ends_is_no_pass(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     join = SimulatedMember.join
 

@@ -475,6 +475,7 @@ def test_the_cluster_of_a_run_can_be_read_but_not_changed(page, gauntlet):
     has(page, ".phase", "s left")
     click(page, "Keys", "link")
     log_in(page, "root", "root")
+    expect(page.locator("#login")).to_be_hidden()  # else it says why
     has(page, "#key-count", re.compile("^[1-9]"))
     expect(page.locator("#new")).to_be_hidden()
     with pytest.raises(playwright.Error, match="read-only"):
