@@ -7,7 +7,7 @@ answer. So at any time a right is certain, possible or impossible:
 1. denied: nobody is answered whose rights could not have allowed it: a read needs READ on all of its range, a
    write needs WRITE, and READ too where it returns what was there; of a txn every comparison and every
    operation of both branches counts, those of inner txns as well. A watch needs READ on its range. Who is
-   told the keys of a lease needs READ on them, and who revokes it WRITE.
+   told the keys of a lease needs READ on them, and who revokes it WRITE. Who is not logged in has no rights.
 2. granted: nobody whose rights certainly allowed it is refused.
 3. administration: only who has the role root changes users, roles and members, or asks for what only root may
    know. A permission is for at least one key.
@@ -48,6 +48,7 @@ ROOT: Final = "root"
 USER, ROLE = "user", "role"
 READ, WRITE = "READ", "WRITE"
 REFUSED, INVALID_TOKEN = "permission denied", "invalid auth token"
+NO_USER: Final = "user name is empty"
 NO_LOGIN: Final = "invalid user ID or password"
 HASHED: Final = "\0hashed"  # stands for a password that came hashed: any may be the one
 BCRYPT_READS: Final = 72  # characters of a password, at the most
@@ -215,6 +216,7 @@ def check_auth(run: Run) -> CheckResult:
     for watcher in run.watches:
         if watcher.user not in (None, ROOT):
             _judge_watch(watcher, rights, tally)
+    _strangers(run, rights, tally)
     _tokens(run, rights, tally)
     for operation in run.history:
         call = operation.call
@@ -274,6 +276,21 @@ def _judge_watch(watcher: Watcher, rights: Rights, tally: Tally) -> None:
         text = f"{watcher} of user {watcher.user} was told {told.events[0]} without {_words([needed])}."
         label = f"watched{' to the end' * (needed.span[1] == c.FROM_KEY)} without the right"
         tally.fail(Finding("denied", label, text, at_ns=told.at_ns))
+
+
+def _strangers(run: Run, rights: Rights, tally: Tally) -> None:
+    """Rule 1 for calls without a user. In somebody else's cluster their certificate may name one."""
+    for operation in run.history if run.direct else ():
+        if "user" in operation.tags or _by_one_member(operation.call) or not any(_needs(operation.call)):
+            continue
+        arrived = operation.call_time_ns + 1  # in simulated time it is sent the moment AuthEnable returns
+        if not rights.enabled.certain(arrived, operation.return_time_ns or NEVER):
+            continue
+        if operation.is_ok or _was_refused(operation) or _was_refused(operation, NO_USER):
+            tally.saw("denied")
+        if operation.is_ok:
+            text = f"{describe(operation)} was answered without a login, although authentication was on"
+            _fail(tally, "denied", "answered without a login", text, operation)
 
 
 def _tokens(run: Run, rights: Rights, tally: Tally) -> None:

@@ -86,11 +86,12 @@ def judge(directory: RunDirectory, tell: Tell = quietly, strict: bool | None = N
         if load := members.get("workload"):
             clients, probes = frozenset(load["clients"]), frozenset(load.get("probes", ()))
             run.notes[LOAD] = Load(plan.workload, clients, load["answered"], probes)
-        found = _check_history(run, directory, (*asked, *Maintenance.checks), tell)
+        beside = (*Maintenance.checks, *(name for each in run.faults for name in each.get("checks", ())))
+        found = _check_history(run, directory, (*asked, *beside), tell)
         known = run.known
         del run  # or the collector's first act is to walk all of it
-    # Nobody administers somebody else's cluster.
-    found = [each for each in found if each.exercised or each.name not in set(Maintenance.checks) - {*asked}]
+    # Nobody administers somebody else's cluster, and a fault may have been refused.
+    found = [each for each in found if each.exercised or each.name not in {*beside} - {*asked}]
     interrupted = stored.get("state") == INTERRUPTED
     left_out = (stored.get("schedule") or {}).get("refused") or {}
     faults = {**summarize_faults(directory.faults()), "left_out": left_out}

@@ -4,18 +4,24 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
+import signal
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from gauntlet.harness.faults import make_plan, parse_faults
+from gauntlet.harness.faults.machine import TornFile
+from gauntlet.harness.faults.membership import Newcomer
+from gauntlet.harness.faults.process import until_it_serves
 from gauntlet.harness.plan import SIMULATED, Plan
 from gauntlet.harness.run import RunResult
 from gauntlet.harness.testing import Settings, SharedCluster, run_once
 from gauntlet.simulation.target import SimulatedMember
 from porcupine.search import Verdict
-from support import conclusive_run
+from support import DEADLINE, conclusive_run
 
 QUIET = replace(SIMULATED, workload="register", duration=2.0, clients=3, rate=10.0)
 
@@ -72,6 +78,50 @@ def test_a_newcomer_that_ends_is_no_pass(tmp_path: Path, monkeypatch: pytest.Mon
     assert result.verdict is Verdict.UNKNOWN
     assert "m4 ended by itself" in result.reasons[0]
     assert len(answered(result, "Cluster/MemberList")[-1]["response"]["members"]) == 3
+
+
+@pytest.mark.parametrize(
+    ("after", "does", "said"),
+    [("_join", "pause", "does not serve"), ("add", "pause", "does not serve"), ("compare", "kill", "ended")],
+)
+def test_a_newcomer_has_to_serve_until_it_is_removed(
+    after: str, does: str, said: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    step = getattr(Newcomer, after)
+
+    async def and_fail(newcomer: Newcomer) -> object:
+        done = await step(newcomer)
+        await getattr(newcomer.member, does)()
+        return done
+
+    monkeypatch.setattr(Newcomer, after, and_fail)
+    result = simulate(tmp_path, [{"name": "grow", "newcomers": 1}])
+    assert result.verdict is Verdict.UNKNOWN
+    assert f"m4 {said}" in result.reasons[0]
+
+
+def test_a_newcomer_is_compared_although_clients_were_cut_off(tmp_path: Path) -> None:
+    cut = {"name": "client-cut", "members": ["m1", "m2"], "start": 6, "seconds": 3}
+    result = simulate(tmp_path, [{"name": "grow", "newcomers": 1}, cut], seed=1)
+    asked = [(each["member"], each["request"]) for each in answered(result, "Maintenance/HashKV")]
+    assert any(member != "m4" and ("m4", request) in asked for member, request in asked)
+
+
+def test_a_newcomer_does_not_bridge_a_split(tmp_path: Path) -> None:
+    split = {"name": "split", "sides": [["m1", "m2"], ["m3", "m4"]], "start": 12, "seconds": 6}
+    result = simulate(tmp_path, [{"name": "grow", "newcomers": 1, "seconds": 13}, split], nodes=4)
+    record, _ = result.directory.faults()
+    assert record["evidence"]["took_effect"]
+    assert {"m1>m5", "m5>m2"} <= {*record["targets"]}
+
+
+def test_a_store_that_answers_without_a_login_is_invalid(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("gauntlet.reference.auth.store.AuthStore._check_range", Mock())
+    result = simulate(tmp_path, [{"name": "switch-auth"}])
+    assert result.verdict is Verdict.INVALID
+    assert "answered without a login" in result.describe()
 
 
 @pytest.mark.parametrize(
@@ -132,3 +182,22 @@ def test_a_single_member_keeps_its_writes_through_torn_files(tmp_path: Path) -> 
     assert "bytes of a record" in log
     assert log.endswith("m1 went on")
     assert database.endswith("bytes left; m1 ended")
+
+
+@pytest.mark.chaos
+def test_a_torn_file_is_no_excuse_for_a_member_that_has_served(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def crash(fault: TornFile) -> bool:
+        member = fault.target.members["m1"]
+        assert member.pid is not None
+        os.kill(member.pid, signal.SIGKILL)
+        await until_it_serves(member)
+        return True
+
+    monkeypatch.setattr("gauntlet.harness.targets.cluster.cut_short", Mock())  # so that it starts
+    monkeypatch.setattr(TornFile, "seconds", (0.5, DEADLINE))
+    monkeypatch.setattr(TornFile, "took_effect", crash)
+    phases = written(tmp_path, [{"name": "torn-file", "file": "database", "seconds": 0.5}])
+    result = run_once(Settings(replace(QUIET, target="reference", phases=phases, nodes=1)), tmp_path)
+    assert "ended by itself with signal 9" in result.describe()

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.targets import Target, TargetOptions, create_target
-from gauntlet.harness.targets.data import cut_short, data_of, flip_bit, shorten_data
+from gauntlet.harness.targets.data import cut_short, data_of, flip_bit, shorten_data, tear_log
 from gauntlet.harness.tools import cache
 from gauntlet.reference.formats import wal
 from gauntlet.reference.raft.types import Entry
@@ -62,6 +62,19 @@ def test_bits_flip_in_the_lengths_of_large_records_too(tmp_path: Path) -> None:
         hit.add((at // size, at % size < 8))
         log.write_bytes(whole)
     assert hit == {(record, in_length) for record in range(3) for in_length in (True, False)}
+
+
+def test_a_torn_log_has_all_its_records_and_a_part_of_another(tmp_path: Path) -> None:
+    encoder = wal.Encoder()
+    wal.first_segment(encoder, wal.Metadata(1, 2))
+    whole = encoder.take()
+    log = tmp_path / "member" / "wal" / "0.wal"
+    log.parent.mkdir(parents=True)
+    log.write_bytes(whole + bytes(10_000))
+    tear_log(tmp_path, Random(1))
+    before, kept, torn = log.read_bytes().rstrip(b"\0").partition(whole)
+    assert (before, kept) == (b"", whole)
+    assert 8 < len(torn) < int.from_bytes(torn[:7], "little")
 
 
 def test_a_torn_snapshot_is_put_back_unless_the_log_has_gone_on(tmp_path: Path) -> None:

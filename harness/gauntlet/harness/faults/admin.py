@@ -214,7 +214,7 @@ class Grow(AdminFault):
     keeps_leader = False
     spares = 2
     changes = MEMBERS
-    heals_after = ("recovery", "network", "process", "machine", "admin")
+    heals_after = ("recovery", "network", "client", "process", "machine", "admin")
     seconds = (2.0, 4.0)  # and the shorter of these once all vote
 
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
@@ -243,15 +243,18 @@ class Grow(AdminFault):
 
     async def took_effect(self) -> bool:
         for newcomer in self._newcomers:
-            newcomer.check()
-            with suppress(RpcError):
-                await newcomer.compare()
+            if await newcomer.votes():
+                try:
+                    await newcomer.compare()
+                except NotServing as error:
+                    self.proof.append(str(error))
         return self._voting == len(self.members)
 
     async def heal(self) -> None:
-        while self._newcomers:
-            await self._newcomers[-1].remove()
-            self._newcomers.pop()
+        for newcomer in reversed(self._newcomers):
+            await newcomer.remove()
+        for newcomer in self._newcomers:
+            newcomer.check()
 
     def words(self) -> str:
         return f"cluster growing to {len(self.target.members) + int(self.params['newcomers'])} members"
@@ -264,6 +267,7 @@ class SwitchAuth(AdminFault):
     """
 
     changes = USERS
+    checks = ("auth",)
     flags = ("--bcrypt-cost=4",)  # all clients log in at once
     _was_on: bool | None = None
     _switched = False

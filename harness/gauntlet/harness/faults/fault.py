@@ -142,6 +142,8 @@ class Fault(ABC):
     """Whether it is added to the phases of the others, which then are the same where it cannot be done."""
     flags: ClassVar[tuple[str, ...]] = ()
     """What members are started with, when a plan has it."""
+    checks: ClassVar[tuple[str, ...]] = ()
+    """Checks that judge its calls, beside those of the workload."""
     spares: ClassVar[int] = 0
     """Members that then stand by in `target.spares`: so many, or enough for a cluster of five."""
     changes: ClassVar[str] = ""

@@ -189,6 +189,14 @@ class TornFile(Damaging):
     async def damage(self, member: Member) -> str:
         return await member.tear_file(self.params["file"])
 
+    async def take_down(self, name: str) -> None:
+        """Once it serves it has taken the file, which excuses nothing from then on."""
+        await super().take_down(name)
+        member = self.target.members[name]
+        await until_it_serves(member, self.seconds[1])
+        if member.pid is not None and await member.is_healthy():
+            await member.mend_disk()
+
     def words(self) -> str:
         return f"{self.params['file']} of {self.who} torn"
 

@@ -14,6 +14,7 @@ from gauntlet.harness.targets.base import Member, NotServing
 from gauntlet.harness.targets.programs import release
 
 JOINS: Final = 20
+COMPARE_SECONDS: Final = 5.0
 
 
 class _Change:
@@ -91,37 +92,62 @@ class Replacement(_Change):
 class Newcomer(_Change):
     """A spare that joins as a learner, so that no quorum waits for it, and votes once it has caught up."""
 
-    _started = False
+    _started = _ended = False
 
     async def add(self) -> int:
         """Gives the number of voters, once it is one. NotServing when that takes too long."""
         return await self._admin.until_done(self._add, f"{self.member.name} did not become a voter")
 
     def check(self) -> None:
-        """NotServing if it has ended by itself."""
-        member = self.member
-        if self._started and member.pid is None and not member.turned_away:
-            raise NotServing(
-                f"{member.name} ended by itself after it was added", "\n".join(member.log_tail())
-            )
+        """NotServing if it was seen to have ended while it was a member."""
+        if self._ended:
+            tail = "\n".join(self.member.log_tail())
+            raise NotServing(f"{self.member.name} ended by itself after it was added", tail)
+
+    async def votes(self) -> bool:
+        """Is it a voter? NotServing if it was started and has not served, or votes and answers no read."""
+        return await self._admin.until_done(self._votes, f"{self.member.name} does not serve")
 
     async def compare(self) -> None:
-        """Asks it and another member for the hash of one revision; the checks compare them. RpcError."""
-        revision = (await self._admin.client(self.member.name).range(b"\0")).header.revision
-        for member in (self.member.name, ""):
-            await self._admin.ask("Maintenance/HashKV", member, revision=revision)
+        """Asks it and another member for the hash of one revision; the checks compare them. NotServing."""
+        await self._admin.until_done(self._compare, f"{self.member.name} was not compared", COMPARE_SECONDS)
 
     async def remove(self) -> None:
         """However far it has come. NotServing when the others do not agree to it in time."""
         await self._admin.until_done(self._remove, f"{self.member.name} cannot be removed")
         await self.member.leave()
 
+    async def _listed(self) -> Any:
+        """One that is removed ends, as it should. So its process is looked at before the list."""
+        gone = self._started and self.member.pid is None and not self.member.turned_away
+        listed = await super()._listed()
+        self._ended |= gone and listed is not None
+        return listed
+
+    async def _votes(self) -> bool:
+        listed = await self._listed()
+        self.check()
+        if listed is None or not self._started or self.member.turned_away:
+            return False
+        if not listed.name:
+            raise NotYet("it has not told the others its name")
+        if not listed.isLearner:  # a learner takes no login
+            await self._admin.client(self.member.name).range(b"\0")
+        return not listed.isLearner
+
+    async def _compare(self) -> None:
+        revision = (await self._admin.client(self.member.name).range(b"\0")).header.revision
+        for member in (self.member.name, ""):
+            await self._admin.ask("Maintenance/HashKV", member, revision=revision)
+
     async def _add(self) -> int:
         from gauntlet.checkers.cluster import PROCESS
 
-        self.check()
         url, listed = self.member.peer_url, await self._listed()
+        self.check()
         if listed is None:
+            if self._started:
+                raise NotServing(f"a client has removed {self.member.name}")
             if any(each.isLearner for each in await self._members()):
                 raise NotServing("a client has added a learner, and etcd takes only one")
             listed = (await self._admin.ask("Cluster/MemberAdd", peerURLs=[url], isLearner=True)).member

@@ -223,7 +223,7 @@ class Split(LinkFault):
 
     def effects(self) -> Iterable[Effect]:
         left, right = self.params["sides"]
-        return [(link, None) for link in self.between(left, right)]
+        return [(link, None) for link in self.between(left, [*right, *self.target.spares])]  # or they bridge
 
     def words(self) -> str:
         left, right = self.params["sides"]

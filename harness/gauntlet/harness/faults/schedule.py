@@ -156,6 +156,7 @@ class Schedule:
                 "only_holds": fault.only_holds,
                 "keeps_leader": fault.keeps_leader,
                 "noticeable": fault.noticeable,
+                "checks": list(fault.checks),
                 "restarts": fault.takes_down and not (fault.only_holds or fault.paused),
                 "params": dict(fault.params),
                 "evidence": {**evidence, "proof": "; ".join(fault.proof)},
