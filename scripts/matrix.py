@@ -111,6 +111,7 @@ REASONS: Mapping[str, Sequence[tuple[str, str]]] = {
             "progress is told only once every watch of the stream has been told the newest revision",
         ),
         (r"^watch\.prev_kv", "events always have their previous values"),
+        (r"revision went back", "after writes at the same time, its cached revision can lag behind them"),
         (
             r"database is locked",
             "on a busy machine, some of many writes at once do not get SQLite's lock in time",
