@@ -16,7 +16,7 @@ import dataclasses
 import datetime
 import secrets
 import shutil
-from collections.abc import Coroutine, Mapping
+from collections.abc import Coroutine, Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -140,9 +140,8 @@ def on_keys_of_its_own(plan: Plan) -> Plan:
 def prepare(plan: Plan, members: Path) -> tuple[Target, FaultPlan]:
     """What the plan asks for, with nothing started or written: whatever is wrong with it shows here."""
     try:
-        for name in (*checks(find(plan.workload)), *plan.checks):
-            find_check(name)
-    except (UnknownWorkload, UnknownCheck) as error:
+        _find_checks((*checks(find(plan.workload)), *plan.checks))
+    except UnknownWorkload as error:
         raise PlanError(str(error)) from error
     for call in filter(None, plan.calls.split(",")):
         if call not in PATHS:
@@ -155,7 +154,16 @@ def prepare(plan: Plan, members: Path) -> tuple[Target, FaultPlan]:
     faults = planned_faults(plan, target)
     if faults.refused and not faults.phases:
         raise NotPossible(f"--faults {plan.faults}: {next(iter(faults.refused.values()))}")
+    _find_checks(name for planned in faults.faults for name in planned.fault.checks)
     return target, faults
+
+
+def _find_checks(names: Iterable[str]) -> None:
+    try:
+        for name in names:
+            find_check(name)
+    except UnknownCheck as error:
+        raise PlanError(str(error)) from error
 
 
 def planned_faults(plan: Plan, target: Target) -> FaultPlan:

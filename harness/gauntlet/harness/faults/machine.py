@@ -193,8 +193,7 @@ class TornFile(Damaging):
         """Once it serves it has taken the file, which excuses nothing from then on."""
         await super().take_down(name)
         member = self.target.members[name]
-        await until_it_serves(member, self.seconds[1])
-        if member.pid is not None and await member.is_healthy():
+        if await until_it_serves(member, self.seconds[1]):
             await member.mend_disk()
 
     def words(self) -> str:

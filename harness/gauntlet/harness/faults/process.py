@@ -66,12 +66,14 @@ class ProcessFault(Fault):
     async def bring_back(self, name: str) -> None: ...
 
 
-async def until_it_serves(member: Member, seconds: float = SERVES_SECONDS) -> None:
-    """Or has ended, or takes too long."""
+async def until_it_serves(member: Member, seconds: float = SERVES_SECONDS) -> bool:
+    """False if it has ended, or takes too long."""
     with suppress(TimeoutError):
         async with asyncio.timeout(seconds):
             while member.pid is not None and not await member.is_healthy():  # noqa: ASYNC110 - one has to ask
                 await asyncio.sleep(0.1)
+            return member.pid is not None
+    return False
 
 
 async def wake(member: Member) -> None:
