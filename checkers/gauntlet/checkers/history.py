@@ -556,6 +556,7 @@ class _Watches(_Stream):
         self.asked: deque[Watcher] = deque()
         self.active: dict[int, Watcher] = {}
         self.ended: dict[int, Watcher] = {}
+        self.cancelled: dict[int, Watcher] = {}  # those of `ended` whose ID is free
         self.unfinished: dict[int, Delivery] = {}
         self.made = 0
 
@@ -597,6 +598,7 @@ class _Watches(_Stream):
                 reason = response.get("cancel_reason", "")
                 watcher.deliveries.append(Delivery("canceled", at, number, revision, reason=reason))
                 return
+            watcher.predecessor = self.cancelled.pop(identity, None)
             self.active[identity] = watcher
         if response.get("canceled"):
             was = self.active.pop(identity, None)
@@ -604,6 +606,8 @@ class _Watches(_Stream):
             compacted, reason = response.get("compact_revision", 0), response.get("cancel_reason", "")
             canceled = Delivery("canceled", at, number, revision, compact_revision=compacted, reason=reason)
             watcher.deliveries.append(canceled)
+            if was is not None:
+                self.cancelled[identity] = was
         elif response.get("events"):
             self._events(response, identity, at, number, revision)
         elif not response.get("created"):

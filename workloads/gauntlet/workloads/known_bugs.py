@@ -17,6 +17,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.checkers.cluster import AFTER_A_REFUSAL
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.guarantees import Finding
+from gauntlet.checkers.watch.leftovers import LEFTOVER
 from google.protobuf.message import Message
 from porcupine.history import Operation
 
@@ -537,6 +538,12 @@ KNOWN_BUGS: Final = (
         "the first events of a new watch, and those sent while it is cancelled, can lack previous values",
         NEWEST,
         _label("missing previous value at first", "missing previous value while it was cancelled"),
+    ),
+    KnownBug(
+        "watch ID used again",
+        "what was on its way to a cancelled watch is sent to the next watch with its ID",
+        {"3.4": (0, None), **NEWEST},
+        _label(LEFTOVER),
     ),
     KnownBug(
         "replaced permission",

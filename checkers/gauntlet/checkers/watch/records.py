@@ -119,6 +119,7 @@ class Watcher:
     deliveries: list[Delivery] = field(default_factory=list)
     left_ns: int | None = None  # when its client asked for its end
     user: str | None = None  # who was logged in
+    predecessor: Watcher | None = None  # the last one that was cancelled with its ID, on its stream
 
     @property
     def name(self) -> str:
