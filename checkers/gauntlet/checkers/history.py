@@ -43,6 +43,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.watch.leftovers import return_leftovers
 from gauntlet.checkers.watch.records import Delivery, Event, KeyValue, Request, Watcher, text_of
 from porcupine.gc_paused import gc_paused
 from porcupine.history import HistoryError, Operation, Outcome
@@ -557,6 +558,7 @@ class _Watches(_Stream):
         self.active: dict[int, Watcher] = {}
         self.ended: dict[int, Watcher] = {}
         self.cancelled: dict[int, Watcher] = {}  # those of `ended` whose ID is free
+        self.heirs: list[tuple[Watcher, Watcher]] = []  # who got the ID of whom
         self.unfinished: dict[int, Delivery] = {}
         self.made = 0
 
@@ -587,6 +589,10 @@ class _Watches(_Stream):
             self.active.clear()
             self.asked.clear()
 
+    def end(self) -> None:
+        for watcher, before in self.heirs:
+            return_leftovers(watcher, before)
+
     def _told(self, response: Fields, at: int, number: int) -> None:
         identity, revision = response.get("watch_id", 0), _revision(response) or 0
         if response.get("created"):
@@ -598,7 +604,8 @@ class _Watches(_Stream):
                 reason = response.get("cancel_reason", "")
                 watcher.deliveries.append(Delivery("canceled", at, number, revision, reason=reason))
                 return
-            watcher.predecessor = self.cancelled.pop(identity, None)
+            if identity in self.cancelled:
+                self.heirs.append((watcher, self.cancelled.pop(identity)))
             self.active[identity] = watcher
         if response.get("canceled"):
             was = self.active.pop(identity, None)

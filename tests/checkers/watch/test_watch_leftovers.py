@@ -33,6 +33,7 @@ def labels(second: Line, told: list[Line], identity: int = 7) -> set[str]:
     about = {"stream": 70, "client": 70, "member": "m1", "rpc": "Watch/Watch"}
     run = run_of(
         *(call("KV/Put", at / 10, {"key": key, "value": str(at)}, answer(at)) for at, key in KEYS.items()),
+        call("KV/Compact", 0.9, {"revision": 4}, answer(8)),
         *({"id": 700 + at, **about, "at_ns": 10**9 + at, **line} for at, line in enumerate(lines)),
     )
     return set(by_name("watch")(run).details.get("labels", ()))
@@ -45,10 +46,25 @@ def labels(second: Line, told: list[Line], identity: int = 7) -> set[str]:
         ({"key": "a"}, [events(3), events(7)], {LEFTOVER}),
         ({"key": "a", "start_revision": 2}, [events(3), events(2, 3)], {LEFTOVER}),
         ({"key": "b"}, [answer(0, canceled=True, compact_revision=4), events(6)], {LEFTOVER}),
+        (
+            {"key": "b"},
+            [answer(0, canceled=True, compact_revision=5)],
+            {LEFTOVER, "compaction that nobody made"},
+        ),
+        ({"key": "b"}, [events(3, 3)], {LEFTOVER, "key changed twice in a revision"}),
         ({"key": "b"}, [events(3), events(8)], {LEFTOVER, "lost watch event"}),
         ({"key": "a", "start_revision": 3}, [events(3), events(7)], set()),
     ],
-    ids=["other key", "too old", "before its own", "compaction", "and a loss", "resumed"],
+    ids=[
+        "other key",
+        "too old",
+        "before its own",
+        "compaction",
+        "invented",
+        "garbled",
+        "and a loss",
+        "resumed",
+    ],
 )
 def test_leftovers_are_one_finding(second: Line, told: list[Line], found: set[str]) -> None:
     assert labels(second, told) == found

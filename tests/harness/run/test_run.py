@@ -295,6 +295,12 @@ def test_nonsense_is_refused_before_anything_is_made(
     assert not (tmp_path / "run").exists()
 
 
+def test_a_fault_s_unknown_check_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("gauntlet.harness.faults.process.Kill.checks", ("nonsense",))
+    with pytest.raises(PlanError, match="nonsense"):
+        prepare(Plan(faults="kill", seed=9), tmp_path)
+
+
 def test_same_seed_same_faults(tmp_path: Path) -> None:
     plan = Plan(target="reference", seed=9, duration=20.0)
     (_, first), (_, second) = prepare(plan, tmp_path / "a"), prepare(plan, tmp_path / "b")

@@ -16,7 +16,6 @@ from gauntlet.checkers.verdict import CheckResult
 from gauntlet.checkers.watch.compare import compare
 from gauntlet.checkers.watch.event_log import Compaction, Effects, EventLog
 from gauntlet.checkers.watch.history import told_by
-from gauntlet.checkers.watch.leftovers import without_leftovers
 from gauntlet.checkers.watch.records import Watcher
 from gauntlet.checkers.watch.single_watcher import GUARANTEES, Circumstances, SingleWatcher
 from porcupine.gc_paused import gc_paused
@@ -43,7 +42,6 @@ def judge_watchers(
     tally = Tally(GUARANTEES, known)
     for guarantee, why in (not_proven or {}).items():
         tally.doubt(guarantee, why)
-    watchers = [without_leftovers(watcher, tally) for watcher in watchers]
     from_negative = [watcher for watcher in watchers if watcher.request.from_negative]
     circumstances = Circumstances(compactions, effects is not None and complete, from_negative)
     events = 0

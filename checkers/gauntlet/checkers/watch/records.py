@@ -119,7 +119,7 @@ class Watcher:
     deliveries: list[Delivery] = field(default_factory=list)
     left_ns: int | None = None  # when its client asked for its end
     user: str | None = None  # who was logged in
-    predecessor: Watcher | None = None  # the last one that was cancelled with its ID, on its stream
+    leftover: tuple[Delivery, Watcher] | None = None  # what it was sent of a cancelled one that had its ID
 
     @property
     def name(self) -> str:

@@ -12,7 +12,7 @@ Source: etcd's API guarantees for watches, and its watch server (release 3.7). F
 7. is_create: create_revision = mod_revision just for the event that makes the key, whose version is 1.
 8. prev_kv: only if asked for; older than the event; of the version before; none for a key that is made.
 9. compacted: a watcher is cut off as compacted only when what it still needs lies below the compaction.
-10. ended: nothing comes after the end.
+10. ended: nothing comes after the end, nor goes to the next watcher with that ID.
 11. reliable: versions of a key are counted by one, so a version that is left out is a lost event; only for
     watchers without filter.
 
@@ -27,6 +27,7 @@ from dataclasses import dataclass
 
 from gauntlet.checkers.guarantees import Finding, Tally, seconds
 from gauntlet.checkers.watch.event_log import Compaction
+from gauntlet.checkers.watch.leftovers import LEFTOVER
 from gauntlet.checkers.watch.records import Delivery, Event, KeyValue, Watcher, event_json
 
 GUARANTEES = (
@@ -108,6 +109,8 @@ class SingleWatcher:
         ended: Delivery | None = None
         unfinished: Delivery | None = None
         events = 0
+        if self.watcher.leftover is not None:
+            self._leftover(*self.watcher.leftover)
         for delivery in self.watcher.deliveries:
             if ended is not None and delivery.kind in ("events", "progress", "created"):
                 text = f"{self.watcher} was {ended.kind} {told(ended)} and got more {told(delivery)}."
@@ -320,6 +323,14 @@ class SingleWatcher:
             self._fail("prev_kv", "wrong previous value", text, (earlier, before), (delivery, event))
 
     # ---- the rest ----
+
+    def _leftover(self, delivery: Delivery, before: Watcher) -> None:
+        event = next(iter(delivery.events), None)
+        text = (
+            f"{self.watcher} was sent {event or 'the notice of a compaction'} {told(delivery)}. That was due "
+            f"to {before}, which had the same ID until it was cancelled."
+        )
+        self._fail("ended", LEFTOVER, text, (delivery, event))
 
     def _progress(self, delivery: Delivery) -> None:
         self.tally.saw("bookmarkable")
