@@ -96,7 +96,7 @@ class AnyAnswer:
 
     async def call(self, path: str, request: Message, *, timeout: float | None = None) -> Any:
         self.note(path, request)
-        await asyncio.sleep(0.001)
+        await asyncio.sleep(0.05)  # some call as often as they can for a while
         return self.answer(services[path].response(), request)
 
     async def stream(self, path: str, *requests: Message, timeout: float | None = None) -> AnyStream:
@@ -121,6 +121,8 @@ class AnyAnswer:
             elif each.name != "responses":
                 for _ in range(self.random.choice((0, 1, 3))):
                     self.answer(getattr(answer, each.name).add(), request)
+        if answer.DESCRIPTOR.name == "StatusResponse":
+            answer.leader = answer.header.member_id
         if answer.DESCRIPTOR.name == "TxnResponse":
             answer.succeeded |= not request.compare
             for one in request.success if answer.succeeded else request.failure:
