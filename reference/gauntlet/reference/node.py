@@ -159,7 +159,7 @@ class Node:
         self.leadership = Leadership(clock())
         self.commit_index = raft.status().commit
         self.learner = machine.cluster.is_learner(config.member_id)
-        self.lease_expirer = LeaseExpirer(machine, partial(self.propose, as_leader=True))
+        self.lease_expirer = LeaseExpirer(machine, raft.raft.log, partial(self.propose, as_leader=True), wake)
         self.unsaved: HardState | None = None
         """How far the log is committed, where the disk hasn't heard of it. That alone is not worth a write:
         it goes with the next one, as in etcd, and the driver saves it when the member stops."""
@@ -441,6 +441,7 @@ class Node:
     def ready(self) -> Effects | None:
         if self._ready is not None or self._stopped:
             return None
+        self.lease_expirer.revoke_due()
         self.proposals.hand_over()
         self.reads.start(self._clock())
         raft = self.raft

@@ -429,3 +429,13 @@ def test_a_member_that_recovers_has_woken_before_its_fault_ends() -> None:
     lines = operations(grant(0), keep(2), keep(4), revoke(5.2, error=GONE))
     (label,) = judge_leases(lines, [recovery], [2 * SECOND]).details["labels"]
     assert label == "lease ended early after a leader's pause"
+
+
+@pytest.mark.parametrize(
+    ("again", "gone_at", "named"), [(4, 5.5, True), (2, 3, False), (4, 20, False), (20, 21, False)]
+)
+def test_an_end_that_was_meant_for_an_earlier_lease_is_told_apart(
+    again: int, gone_at: float, named: bool
+) -> None:
+    (label,) = judged([grant(0), revoke(1), grant(again, 60), revoke(gone_at, error=GONE)]).details["labels"]
+    assert label == "lease ended early" + named * " as the last with its ID ran out"

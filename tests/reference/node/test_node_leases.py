@@ -298,3 +298,51 @@ def test_no_lease_expires_in_the_first_tick_after_a_stall(world: MakeWorld) -> N
     assert leader.node.machine.lessor.ids() == [1]
     cluster.tick(10)
     assert leader.node.machine.lessor.ids() == []
+
+
+def pass_on(cluster: Any, leader: Any, **requests: Any) -> None:
+    """A follower's requests reach the leader's log, and no further."""
+    follower = next(each for each in cluster.members.values() if each is not leader)
+    for name, request in requests.items():
+        follower.node.propose(name, request, lambda _: None)
+    follower.turn()
+    while cluster.mail:
+        leader.node.step(cluster.mail.pop())
+
+
+def run_out(cluster: Any, leader: Any) -> None:
+    (lease_id,) = leader.node.machine.lessor.ids()
+    while leader.node.machine.lessor.lookup(lease_id).expiry > cluster.now + 0.15:
+        cluster.tick()
+    cluster.now += 0.2
+    leader.node.tick()
+
+
+def test_the_end_of_a_lease_spares_the_next_with_its_id(world: MakeWorld) -> None:
+    """A hunt found this in etcd."""
+    cluster = world(3)
+    leader = cluster.leader()
+    cluster.ask(leader, lease_grant=pb.LeaseGrantRequest(ID=7, TTL=2))
+    run_out(cluster, leader)
+    again = pb.LeaseGrantRequest(ID=7, TTL=60)
+    pass_on(cluster, leader, lease_revoke=pb.LeaseRevokeRequest(ID=7), lease_grant=again)
+    cluster.tick(5)
+    assert leader.node.machine.lessor.lookup(7).ttl == 60
+
+
+def test_refused_revocations_keep_no_lease_alive(world: MakeWorld) -> None:
+    cluster = world(3)
+    leader = cluster.leader()
+    cluster.ask(leader, lease_grant=pb.LeaseGrantRequest(ID=7, TTL=2))
+    cluster.ask(leader, put=pb.PutRequest(key=b"k", lease=7))
+    cluster.ask(leader, auth_user_add=pb.AuthUserAddRequest(name="root", options={"no_password": True}))
+    cluster.ask(leader, auth_user_grant_role=pb.AuthUserGrantRoleRequest(user="root", role="root"))
+    cluster.ask(leader, auth_enable=pb.AuthEnableRequest())
+    revoke = pb.LeaseRevokeRequest(ID=7)
+    assert cluster.ask(leader, lease_revoke=revoke).error is not None
+    run_out(cluster, leader)
+    pass_on(cluster, leader, lease_revoke=revoke)
+    for _ in range(30):
+        leader.node.propose("lease_revoke", revoke, lambda _: None)
+        cluster.turn()
+    assert leader.node.machine.lessor.ids() == []

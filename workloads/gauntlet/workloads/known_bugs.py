@@ -17,6 +17,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.checkers.cluster import AFTER_A_REFUSAL
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.guarantees import Finding
+from gauntlet.checkers.lease.rules import ID_USED_AGAIN
 from gauntlet.checkers.watch.leftovers import LEFTOVER
 from google.protobuf.message import Message
 from porcupine.history import Operation
@@ -214,7 +215,8 @@ def _renewed_too_late(finding: Finding, operations: Sequence[Operation], lag: in
 
 def _before_the_leader_knew(finding: Finding, operations: Sequence[Operation], lag: int = LAG) -> bool:
     """It answered of a lease without the grant or the end that another member had told of."""
-    first = {"lease came back": (object,), "lease ended early": (c.Grant,)}.get(finding.label, ())
+    label = finding.label.removesuffix(ID_USED_AGAIN)
+    first = {"lease came back": (object,), "lease ended early": (c.Grant,)}.get(label, ())
     return _soon_after(operations, first, (c.KeepAlive, c.TimeToLive), lag)
 
 
@@ -363,6 +365,12 @@ KNOWN_BUGS: Final = (
         "a leader that wakes up trusts itself after one tick, and revokes leases that its successor renewed",
         {"3.4": (31, None), **NEWEST, "3.5": (13, None)},
         _label(*ENDED_AFTER_A_PAUSE),
+    ),
+    KnownBug(
+        "lease ID used again",
+        "the leader's revocation of a lease that ran out ends the next lease with its ID",
+        {"3.4": (0, None), **NEWEST},
+        _label(*(label + ID_USED_AGAIN for label in ENDED_EARLY)),
     ),
     KnownBug(
         "renewed by a deposed leader",

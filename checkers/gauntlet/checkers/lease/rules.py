@@ -43,6 +43,7 @@ from porcupine.history import Operation
 
 GUARANTEES = ("lives", "ends", "final", "unique", "ttl", "keys_go", "keys_stay", "granted")
 SECOND = 1_000_000_000
+ID_USED_AGAIN = " as the last with its ID ran out"
 SESSIONS = ("Lock/Lock", "Election/Campaign", "Election/Proclaim", "Election/Resign")
 Timed = TypeVar("Timed", Observation, Touch)
 
@@ -151,10 +152,21 @@ class Timeline:
         return end + self.bounds.late
 
     def too_soon(self, label: str, call: int, back: int) -> str:
-        """The label of a lease that was gone by then; another where a deposed leader had just woken up."""
+        """The label of a lease that was gone by then; another where the end may have been meant otherwise."""
         settle = self.bounds.settle
         woke = any(first - SECOND < back and call < last + settle for first, last in self.bounds.woken)
-        return f"{label} after a leader's pause" if woke else label
+        if woke:
+            return f"{label} after a leader's pause"
+        return label + ID_USED_AGAIN if self._granted_at_an_end(call, back) else label
+
+    def _granted_at_an_end(self, call: int, back: int) -> bool:
+        """Was it granted just before, about when the time of an earlier lease with its id was up?"""
+        late = self.bounds.late
+        return any(
+            grant.call - late < self.earliest_end(earlier) <= back
+            for grant in self.grants
+            if grant.call <= call < grant.back + late and (earlier := self.kept_by(grant.call)) is not None
+        )
 
     def too_long(self, label: str, until: int) -> str:
         """What to call a life that is longer than the renewals give it. A change of members renews nothing;
