@@ -159,7 +159,7 @@ class Node:
         self.leadership = Leadership(clock())
         self.commit_index = raft.status().commit
         self.learner = machine.cluster.is_learner(config.member_id)
-        self.lease_expirer = LeaseExpirer(machine, raft.raft.log, partial(self.propose, as_leader=True), wake)
+        self.lease_expirer = LeaseExpirer(machine, raft.raft, partial(self.propose, as_leader=True), wake)
         self.unsaved: HardState | None = None
         """How far the log is committed, where the disk hasn't heard of it. That alone is not worth a write:
         it goes with the next one, as in etcd, and the driver saves it when the member stops."""

@@ -46,6 +46,14 @@ def encode_request(name: str, body: Message, request_id: int, caller: AuthInfo =
     return b"".join((_TAGS[name], encode(len(data)), data, _HEADER, encode(len(header)), header))
 
 
+def decode_if(name: str, data: bytes) -> Request | None:
+    """None for an entry of another kind, which its first bytes mostly show."""
+    if not data or _FIELDS.get(read_varint(data, 0)[0], name) != name:
+        return None
+    request = decode_request(data)
+    return request if request.name == name else None
+
+
 def decode_request(data: bytes) -> Request:
     """The name is empty for what only a later version of etcd could have proposed."""
     try:

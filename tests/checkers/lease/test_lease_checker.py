@@ -432,10 +432,17 @@ def test_a_member_that_recovers_has_woken_before_its_fault_ends() -> None:
 
 
 @pytest.mark.parametrize(
-    ("again", "gone_at", "named"), [(4, 5.5, True), (2, 3, False), (4, 20, False), (20, 21, False)]
+    ("lines", "named"),
+    [
+        ([grant(0), revoke(5), grant(5.2, 600), revoke(6, error=GONE), revoke(11, error=GONE)], True),
+        ([grant(0, 60), revoke(1), grant(2), revoke(7), grant(7.2, 600), revoke(8, error=GONE)], True),
+        ([grant(0), revoke(1), grant(2, 600), revoke(3, error=GONE)], False),
+        ([grant(0, 60), revoke(1), grant(62, 600), revoke(63, error=GONE)], False),
+        ([grant(0), revoke(5), grant(5.2, 600), put(15), revoke(16, error=GONE)], False),
+        ([grant(0), revoke(5), grant(5.2, 600), put(6), absent(7), revoke(9)], False),
+    ],
+    ids=["seen twice", "third lease", "before that end", "revoked long ago", "outlived it", "only the key"],
 )
-def test_an_end_that_was_meant_for_an_earlier_lease_is_told_apart(
-    again: int, gone_at: float, named: bool
-) -> None:
-    (label,) = judged([grant(0), revoke(1), grant(again, 60), revoke(gone_at, error=GONE)]).details["labels"]
-    assert label == "lease ended early" + named * " as the last with its ID ran out"
+def test_an_end_that_was_meant_for_an_earlier_lease_is_told_apart(lines: list[Line], named: bool) -> None:
+    (label,) = judged(lines).details["labels"]
+    assert label.endswith("as the last with its ID ran out") == named

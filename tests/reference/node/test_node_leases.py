@@ -346,3 +346,19 @@ def test_refused_revocations_keep_no_lease_alive(world: MakeWorld) -> None:
         leader.node.propose("lease_revoke", revoke, lambda _: None)
         cluster.turn()
     assert leader.node.machine.lessor.ids() == []
+
+
+def test_no_revocation_waits_behind_a_transfer_that_fails(world: MakeWorld) -> None:
+    cluster = world(3)
+    leader = cluster.leader()
+    *_, away = (each for each in cluster.members.values() if each is not leader)
+    cluster.ask(leader, lease_grant=pb.LeaseGrantRequest(ID=7, TTL=2))
+    cluster.tick(15)
+    cluster.crash(away)
+    leader.node.transfer_leadership(away.id, lambda _: None)
+    cluster.tick(9)
+    leader.node.tick()  # it gives up
+    again = pb.LeaseGrantRequest(ID=7, TTL=60)
+    pass_on(cluster, leader, lease_revoke=pb.LeaseRevokeRequest(ID=7), lease_grant=again)
+    cluster.tick(5)
+    assert leader.node.machine.lessor.lookup(7).ttl == 60

@@ -160,12 +160,22 @@ class Timeline:
         return label + ID_USED_AGAIN if self._granted_at_an_end(call, back) else label
 
     def _granted_at_an_end(self, call: int, back: int) -> bool:
-        """Was it granted just before, about when the time of an earlier lease with its id was up?"""
+        """Did a client revoke an earlier lease with its id about when that ran out, and grant this one? And
+        was this one never seen again, once the leader had had the time to revoke the other?"""
         late = self.bounds.late
+        grant = max((each for each in self.grants if each.call <= call), key=lambda g: g.call, default=None)
+        if grant is None:
+            return False
+        since = min(back, grant.back + late)
+        seen = (each for each in (*self.lease.alive, *self.lease.revokes) if each.firm and each.call >= since)
+        if any(not self.may_be_granted(grant.back + 1, each.back) for each in seen):
+            return False
+        ends = (
+            self.earliest_end(each) for each in self.lease.renewals if each.ttl and each.call < grant.call
+        )
         return any(
-            grant.call - late < self.earliest_end(earlier) <= back
-            for grant in self.grants
-            if grant.call <= call < grant.back + late and (earlier := self.kept_by(grant.call)) is not None
+            end <= back and abs(end - grant.call) < late and self.may_be_revoked(end - late, grant.back)
+            for end in ends
         )
 
     def too_long(self, label: str, until: int) -> str:
