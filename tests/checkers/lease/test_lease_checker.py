@@ -446,3 +446,8 @@ def test_a_member_that_recovers_has_woken_before_its_fault_ends() -> None:
 def test_an_end_that_was_meant_for_an_earlier_lease_is_told_apart(lines: list[Line], named: bool) -> None:
     (label,) = judged(lines).details["labels"]
     assert label.endswith("as the last with its ID ran out") == named
+
+
+def test_only_a_lease_that_is_there_can_be_revoked() -> None:
+    assert list(judged([grant(0), revoke(1), revoke(2)]).details["labels"]) == ["lease came back"]
+    assert not judged([grant(0), revoke(1), grant(2), revoke(3)]).details["labels"]

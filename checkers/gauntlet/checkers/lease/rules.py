@@ -223,6 +223,8 @@ def judge_lease(line: Timeline, tally: Tally) -> None:
         _ends(line, alive, tally)
     _overslept(line, tally)
     _final(line, lease.alive, tally)
+    if lease.revokes:  # one that succeeds has found the lease
+        _final(line.without(_from_memory), lease.revokes, tally)
     tally.saw("final", sum(each.firm for each in lease.gone))
     _unique(line, tally)
     for operation in lease.answers:
