@@ -127,7 +127,7 @@ REASONS = {
     "commit_without_majority": rf"{WRONG_DATA}|committed",
     "learner_promoted_unready": "promoted a learner that never started",
     "event_sent_twice": "watch: [^;]*; broken: |observation went back",
-    "lease_ends_early": "lease ended early|two holders at once",
+    "lease_ends_early": "lease ended early|two holders at once|holder lost its key",
     "lease_never_ends": "lease outlived its TTL",
     "lease_leaves_keys": "key outlived its lease",
 }
