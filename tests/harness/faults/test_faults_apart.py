@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
+import struct
 import time
 from collections import defaultdict
 from collections.abc import Callable, Coroutine, Iterator, Mapping
@@ -443,7 +444,7 @@ def test_faults_of_a_real_member(name: str, run: Run, lines: Any, carried_out: A
             member, pids = target.members["m3"], Distinct()
             log, threads = member.log, Threads(member)
             assert log is not None
-            database, sizes = data_of(tmp_path, "m3") / DATABASE, []
+            database = data_of(tmp_path, "m3") / DATABASE
 
             async def look() -> Look:
                 counts = {
@@ -453,9 +454,8 @@ def test_faults_of_a_real_member(name: str, run: Run, lines: Any, carried_out: A
                     "writes delayed": member.disk_counts().slowed,
                 }
                 stuck = threads.stuck()
-                sizes.append(database.stat().st_size)
                 states = {
-                    "has a shorter database": sizes[-1] < sizes[0] and not counts["received a snapshot"],
+                    "has a shorter database": is_truncated(database),
                     "stands still": member.state(member.pid or 0) == "T",
                     f"waits for its {stuck}": stuck,
                     "holds many files": member.open_files() > FEW_FILES,
@@ -467,6 +467,13 @@ def test_faults_of_a_real_member(name: str, run: Run, lines: Any, carried_out: A
             assert seen == signs, lines.lines
 
     run(main())
+
+
+def is_truncated(database: Path) -> bool:
+    """Is it shorter than its own meta page says? Earlier sizes say nothing, because the file grows."""
+    with database.open("rb") as file:
+        page_size, pages = struct.unpack("<24xI28xQ", file.read(64))
+        return os.fstat(file.fileno()).st_size < pages * page_size
 
 
 async def sleeps(member: Member) -> bool:
