@@ -16,7 +16,7 @@ from gauntlet.harness.conformance.runner import Outcome, Result, Status
 _MEANINGS = {
     Status.FAIL: "not as promised",
     Status.DIFFERENT: "the two targets answered the same request differently",
-    Status.KNOWN: "fails because of a bug of this release that is known and was mended later",
+    Status.KNOWN: "fails because of a known bug of this release",
     Status.NOT_POSSIBLE: "the target cannot be made what the case needs",
     Status.NOT_OFFERED: "the promise is younger, or older, than this version",
     Status.PASS: "as promised",

@@ -25,7 +25,7 @@ from gauntlet.harness.plan import Plan
 try:
     from distributed import Client
 except ModuleNotFoundError as error:
-    raise HarnessError("--dask needs dask.distributed: pip install 'etcd-gauntlet[distributed]'") from error
+    raise HarnessError("--dask needs dask.distributed: pip install '.[distributed]' in a clone") from error
 
 CONNECT_SECONDS = 60
 

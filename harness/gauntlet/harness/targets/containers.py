@@ -384,7 +384,7 @@ def _in_a_line(name: str) -> Iterator[None]:
     try:
         from docker.errors import DockerException
     except ModuleNotFoundError as error:
-        raise TargetError(f"{name} needs testcontainers: pip install 'etcd-gauntlet[docker]'") from error
+        raise TargetError(f"{name} needs testcontainers: pip install '.[docker]' in a clone") from error
     try:
         yield
     except DockerException as error:
