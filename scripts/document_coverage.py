@@ -3,7 +3,7 @@
 python scripts/document_coverage.py            write them
 python scripts/document_coverage.py --check    write nothing; exit 1 if there is a gap, or the page has others
 
-Who asks what is not listed by hand. Each workload lives for some steps with several seeds, on clients whose
+Coverage is measured, not declared. Each workload lives for some steps with several seeds, on clients whose
 etcd gives any answer that fits the request, and the fields it sets are noted. What nobody sets needs a reason
 in EXCUSED.
 """
