@@ -87,7 +87,7 @@ def check_cluster(run: Run) -> CheckResult:
     _never_back(run, tally)
     _identity(run.headers, run.direct, tally)
     _learners(run, tally)
-    _compaction(run.history, _inherited(run), tally)
+    _compaction(run.history, range(1, NEVER) if run.others_compact else _inherited(run), tally)
     _members(run, tally)
     _alarms(run, tally)
     _snapshots(run, tally)

@@ -97,6 +97,10 @@ class Run:
     known: Callable[..., str | None] | None = None
     """Names the bug that a finding shows, where the cluster is known to have it (`guarantees.Known`)."""
     notes: dict[str, Any] = field(default_factory=dict)
+    others_compact: bool = False
+    """May the store have been compacted without a request in the history?"""
+    own_prefix: bytes | None = None
+    """Where other clients write too: the keys that they leave alone. None: the history has every write."""
 
     def answered(self, what: type | str) -> Iterator[tuple[Operation, Any, Any]]:
         """(operation, call, answer) of each call of a kind that was answered and not refused. what: a class

@@ -14,10 +14,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from gauntlet.api.errors import RpcError
+from gauntlet.api.errors import PERMISSION_DENIED, RpcError
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.targets.base import PATIENCE
-from gauntlet.workloads.client import Client
+from gauntlet.workloads.client import Avoided, Client
 from gauntlet.workloads.workload import Workload
 
 READ_ATTEMPTS = 3  # of one final read; each is recorded as an operation of its own
@@ -32,7 +32,7 @@ async def final_reads(
 
     async def ask(workload: Workload, client: Client) -> None:
         for _ in range(attempts):
-            with contextlib.suppress(RpcError, TimeoutError):
+            with contextlib.suppress(RpcError, TimeoutError, Avoided):
                 await workload.finish(client)
                 return
 
@@ -47,6 +47,11 @@ class Hashes:
     revision: int = 0
     members: dict[str, dict[str, Any]] = field(default_factory=dict)
     equal: bool | None = None
+
+    @property
+    def denied(self) -> bool:
+        """Does the user lack the permission?"""
+        return any(each.get("denied") for each in self.members.values())
 
     def judge(self) -> None:
         """Hashes can be compared between members that compacted at the same revision."""
@@ -88,11 +93,11 @@ async def compare_hashes(
 
     newest, found = 0, Hashes()
     while True:
-        reached = await asyncio.gather(*map(_revision, clients.values()))
+        reached = await asyncio.gather(*(_revision(client, keys) for client in clients.values()))
         before, found = found, await at(newest := max(newest, *reached))
         if found.revision == before.revision and found != before:
             deadline = min(loop.time() + seconds, latest)
-        if found.equal or loop.time() >= deadline:
+        if found.equal or found.denied or loop.time() >= deadline:
             break
         await asyncio.sleep(_ASK_AGAIN)
     common = min(filter(None, reached), default=newest)
@@ -101,8 +106,21 @@ async def compare_hashes(
     return found
 
 
-async def _revision(client: EtcdClient) -> int:
+async def count_members(clients: Mapping[str, EtcdClient], key: bytes) -> dict[str, int]:
+    """How many different `members` these connections reach, `of` how many that the cluster lists; 0 for what
+    it does not say. key: one that may be read."""
+    reached, listed = set(), 0
+    for client in clients.values():
+        with contextlib.suppress(RpcError):
+            reached.add((await client.get(key, timeout=5.0)).header.member_id)
+            listed = listed or len((await client.member_list(timeout=5.0)).members)
+    return {"members": len(reached), "of": listed}
+
+
+async def _revision(client: EtcdClient, keys: tuple[bytes, bytes] | None) -> int:
     try:
+        if keys is not None:
+            return int((await client.get(keys[0], timeout=2.0)).header.revision)
         return int((await client.status(timeout=2.0)).header.revision)
     except RpcError:
         return 0
@@ -122,5 +140,6 @@ async def _hash(client: EtcdClient, revision: int, keys: tuple[bytes, bytes] | N
         ):
             answer = await client.hash_kv(revision, timeout=5.0)
     except RpcError as error:
-        return {"error": f"{error.code.name}: {error.message}"}
+        denied = {"denied": True} if error == PERMISSION_DENIED else {}
+        return {"error": f"{error.code.name}: {error.message}", **denied}
     return {"hash": answer.hash, "compact_revision": answer.compact_revision}

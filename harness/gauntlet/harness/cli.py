@@ -25,6 +25,7 @@ from gauntlet.harness.cli_ctl import ctl
 from gauntlet.harness.cli_errors import fail, in_a_line
 from gauntlet.harness.cli_utl import utl
 from gauntlet.harness.config import read_config
+from gauntlet.harness.confinement.terms import PREFIX, WRITE_BUDGET, Terms, as_typed
 from gauntlet.harness.errors import unknown
 from gauntlet.harness.interrupt import EXIT_CODE
 from gauntlet.harness.plan import MUTANTS, SIMULATED, Plan
@@ -98,6 +99,29 @@ by_hand = faulty(
     metavar="FILE",
     default=_DEFAULT.phases,
     help="Faults written by hand, in TOML, instead of --faults; see docs/faults.md.",
+)
+external = partial(option, group="External cluster (endpoints:)")
+prefixed = external(
+    "--prefix",
+    metavar="PREFIX",
+    default=PREFIX,
+    callback=lambda _ctx, _param, value: as_typed(value),
+    help="Use only keys below this prefix.",
+)
+budgeted = external(
+    "--write-budget", metavar="MIB", default=WRITE_BUDGET, help="Write at most this much in all."
+)
+disposable = external(
+    "--disposable",
+    is_flag=True,
+    help="The cluster and its data may be destroyed: allow all keys and cluster-wide requests.",
+)
+shared = cluster("--shared", is_flag=True, help="Other clients write or compact too. Implied by endpoints:.")
+with_credentials = cluster(
+    "--credentials",
+    metavar="FILE",
+    default=_DEFAULT.credentials,
+    help="For endpoints: cacert, cert, key, user and password as TOML. Else from ETCDCTL_CACERT and so on.",
 )
 as_json = option("--json", "as_json", is_flag=True, help="Print JSON.")
 directory = click.argument("directory", metavar="DIR", type=click.Path(path_type=Path))
@@ -178,12 +202,11 @@ def _defaults_of_the_project(context: click.Context, _param: click.Parameter, ig
     is_flag=True,
     help="Members can end or wait at named places of their code. etcd:VERSION is built with gofail, once.",
 )
-@cluster(
-    "--credentials",
-    metavar="FILE",
-    default=_DEFAULT.credentials,
-    help="For endpoints: cacert, cert, key, user and password as TOML. Else from ETCDCTL_CACERT and so on.",
-)
+@with_credentials
+@shared
+@prefixed
+@budgeted
+@disposable
 @load(
     "-w",
     "--workload",
@@ -272,6 +295,21 @@ def run(out: Path | None, seed: int | None, ui: bool, ui_listen: str | None, **v
     if ui or ui_listen:
         return cli_run.run_with_page(plan, out, ui_listen or "0")
     return cli_run.run(plan, out)
+
+
+@main.command()
+@cluster("--target", metavar="TARGET", required=True, help="The cluster, as endpoints:HOST:PORT,...")
+@with_credentials
+@prefixed
+def cleanup(**values: Any) -> int:
+    """Remove the keys and leases that killed runs have left in an external cluster.
+
+    It removes every run below the prefix, also one that is still going on. To remove one run, give the prefix
+    that it printed. Other keys and leases are never removed.
+    """
+    from gauntlet.harness import cli_cleanup
+
+    return cli_cleanup.cleanup(**values)
 
 
 @main.command()
@@ -364,6 +402,10 @@ def init(**values: Any) -> int:
 @cluster("--auth", is_flag=True, help="Authentication is on, and clients log in as root.")
 @cluster("--credentials", metavar="FILE", help="For endpoints: cacert, cert, key, user and password as TOML.")
 @cluster("--failpoints", is_flag=True, help="Members have failpoints; faults that are drawn arm them.")
+@shared
+@prefixed
+@budgeted
+@disposable
 @load("-w", "--workload", metavar="NAME", help="What clients do.", **_offered(completion.workloads))
 @load("--duration", metavar="SECONDS", type=float, help="How long the load of a run lasts.")
 @load("--rate", metavar="N", type=float, help="Steps a second at the most.")
@@ -389,7 +431,11 @@ def hunt(**values: Any) -> int:
     """
     from gauntlet.harness import cli_hunt
 
-    return cli_hunt.hunt(**values)
+    source = click.get_current_context().get_parameter_source
+    unset: dict[str, Any] = {
+        name: None for name in ("prefix", "write_budget") if source(name) is ParameterSource.DEFAULT
+    }
+    return cli_hunt.hunt(**values | unset)
 
 
 @main.command()
@@ -406,6 +452,7 @@ def hunt(**values: Any) -> int:
 @click.option("--story", is_flag=True, help="With --seed: a line for every change of every member.")
 @mutated
 @cluster("--nodes", metavar="N", default=SIMULATED.nodes, help="Members of the cluster.")
+@shared
 @cluster("--flag", "flags", metavar="FLAG", multiple=True, help="One more flag for members. Repeatable.")
 @cluster("--env", metavar="NAME=VALUE", multiple=True, help="One more variable for members. Repeatable.")
 @load(
@@ -553,6 +600,9 @@ def check(budget: float | None, **values: Any) -> int:
     **_offered(completion.toxiproxies),
 )
 @option("--list", "list_cases", is_flag=True, help="Print the cases and exit.")
+@prefixed
+@budgeted
+@disposable
 def conformance(
     target: str,
     against: str | None,
@@ -566,6 +616,7 @@ def conformance(
     jobs: int | None,
     toxiproxy: str,
     list_cases: bool,
+    **terms: Any,
 ) -> int:
     """Check a target against what etcd promises its clients, case by case.
 
@@ -579,7 +630,7 @@ def conformance(
     seed = secrets.randbelow(2**31) if seed is None else seed
     if random is not None:
         return cli_conformance.compare_at_random(target, against, random, seed, toxiproxy)
-    return cli_conformance.run(chosen, target, against, seed, toxiproxy, jobs, json, html)
+    return cli_conformance.run(chosen, target, against, seed, toxiproxy, jobs, json, html, Terms(**terms))
 
 
 def _several(_ctx: click.Context, _param: click.Parameter, value: str | None) -> tuple[int, ...] | None:
@@ -625,6 +676,9 @@ def _sizes(
 @cluster("--tls", is_flag=True, help="Members and clients show certificates to each other.")
 @cluster("--delay", metavar="MS", default=_BENCH.delay, help="Of every link, one way, by Toxiproxy.")
 @cluster("--toxiproxy", metavar="SERVER", default=_BENCH.toxiproxy, help=f"For --delay: {TOXIPROXIES}")
+@prefixed
+@budgeted
+@disposable
 @load(
     "--load",
     "--workload",

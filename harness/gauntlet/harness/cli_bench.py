@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import sys
 from pathlib import Path
@@ -20,6 +19,7 @@ from gauntlet.harness.cli_lists import Entry, show
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.interrupt import answered_by, interrupted
 from gauntlet.harness.layout import width_of
+from gauntlet.harness.tasks import run_until_interrupted
 
 WORSE = 1
 
@@ -69,7 +69,7 @@ def bench(
 
 def _measured(plan: BenchPlan, place: Path) -> Results:
     with answered_by(interrupted), TemporaryDirectory(prefix="gauntlet-bench-", dir=place) as directory:
-        return asyncio.run(Comparison(plan, Path(directory).resolve(), _say).run())
+        return run_until_interrupted(Comparison(plan, Path(directory).resolve(), _say).run())
 
 
 def _judge(before: Results, now: Results, threshold: float) -> int:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
+from gauntlet.harness.confinement.terms import Terms
 from gauntlet.harness.conformance import cases
 from gauntlet.harness.conformance.case import AREAS, PROFILES, REGISTRY, Case
 from gauntlet.harness.conformance.page import as_html
@@ -15,6 +15,7 @@ from gauntlet.harness.conformance.runner import JOBS, Outcome, Result, Status, T
 from gauntlet.harness.errors import HarnessError, unknown
 from gauntlet.harness.interrupt import answered_by, interrupted
 from gauntlet.harness.targets.base import TargetError
+from gauntlet.harness.tasks import run_until_interrupted
 from rich.console import Console
 from rich.markup import escape
 
@@ -30,6 +31,7 @@ def run(
     jobs: int | None,
     json: Path | None,
     html: Path | None,
+    terms: Terms | None = None,
 ) -> int:
     """0 when every case passes."""
     suite = run_suite(
@@ -40,9 +42,9 @@ def run(
         toxiproxy=toxiproxy,
         jobs=jobs or JOBS,
         tell=_teller(Console()),
+        terms=terms,
     )
-    with answered_by(interrupted):
-        outcome = asyncio.run(suite)
+    outcome = run_until_interrupted(suite)
     _write(outcome, json, html)
     print(as_text(outcome))
     return 0 if outcome.ok else 1

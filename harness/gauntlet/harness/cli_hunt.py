@@ -13,9 +13,13 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+from gauntlet.harness.confinement import cleanup
+from gauntlet.harness.confinement.claim import announcement
+from gauntlet.harness.confinement.terms import MIB
 from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.hunt.budget import Budget
 from gauntlet.harness.hunt.directory import HUNT, HuntDirectory
-from gauntlet.harness.hunt.draw import drawn, settable
+from gauntlet.harness.hunt.draw import RATES, drawn, settable
 from gauntlet.harness.hunt.findings import Findings
 from gauntlet.harness.hunt.report import REPORT
 from gauntlet.harness.hunt.search import Search, commanded, every
@@ -87,11 +91,16 @@ def _workers(given: Mapping[str, Any], jobs: int | None, dask: str | None) -> Wo
 
 
 def _again(path: Path, given: Mapping[str, Any]) -> HuntDirectory:
-    """A hunt that is there. It stays what it was."""
+    """A hunt that is there. It stays what it was, apart from what it may do to an external cluster."""
     directory = HuntDirectory(path)
+    directory.asked["given"].update(
+        {name: given[name] for name in given.keys() & {"disposable", "write_budget"}}
+    )
     for name, value in given.items():
         if directory.asked["given"].get(name) != (list(value) if isinstance(value, tuple) else value):
             raise HarnessError(f"{path} holds a hunt with another {name}: leave that out, or hunt elsewhere")
+    if (plan := next(_plans(directory.asked))).confined:
+        prepare(plan, path)
     return directory
 
 
@@ -139,7 +148,10 @@ async def _go(directory: HuntDirectory, fail_fast: bool, workers: Workers) -> tu
 
     async def work() -> None:
         async with workers:
+            _set_terms(search, directory.asked)
             await search.seek(_plans(directory.asked, {each.plan.seed for each in directory.outcomes}), more)
+            if more() and not search.within_budget:
+                _say("the search ends early, because its --write-budget is used up")
             if search.unexamined and left() > 0:
                 _say(f"making {len(search.unexamined)} findings small, for {left():.0f} s at most")
             # Runs that wait for their turn would go on long after the time is up.
@@ -161,6 +173,18 @@ async def _go(directory: HuntDirectory, fail_fast: bool, workers: Workers) -> tu
         finally:
             telling.cancel()
     return search, False
+
+
+def _set_terms(search: Search, asked: Mapping[str, Any]) -> None:
+    """Gives the search its write budget on an external cluster, and says what will be done there."""
+    plan, jobs = next(_plans(asked)), search.workers.size
+    load = f"{jobs} at a time, runs of up to {asked['given'].get('rate', max(RATES)):g} steps a second each"
+    if plan.confined:
+        search.budget = Budget(plan.write_budget, jobs)
+        command = cleanup.command(plan.target, plan.prefix, plan.credentials)
+        _say(announcement(load, plan.prefix, plan.write_budget * MIB, command))
+    elif plan.foreign:
+        _say(f"disposable cluster: {load}; any of its data may be destroyed")
 
 
 def _counts(findings: Findings) -> str:

@@ -23,6 +23,7 @@ from gauntlet.checkers.history import Run, read
 from gauntlet.checkers.registry import judge as judge_history
 from gauntlet.checkers.stats import LOAD, Load
 from gauntlet.checkers.verdict import EXIT_CODES, CheckResult, first_explanation, overall
+from gauntlet.harness.confinement import verdict as guard_verdict
 from gauntlet.harness.known import avoided, known_to, recogniser
 from gauntlet.harness.member_logs import check_logs
 from gauntlet.harness.plan import Plan
@@ -103,6 +104,8 @@ def judge(directory: RunDirectory, tell: Tell = quietly, strict: bool | None = N
         check_members(members, logs, known),
         check_hashes(members, interrupted),
     ]
+    if account := members.get(guard_verdict.NAME):
+        found.append(guard_verdict.check_guard(guard_verdict.Account(**account)))
     verdict = overall(found, subjects(kinds) | {*plan.checks, "stats", *MEMBER_CHECKS} - {"logs"})
     undecided = why_undecided(found, plan, interrupted, members.get("machine") or {})
     results = {
@@ -145,7 +148,7 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
     run = _read(directory.history_file, read)
     run.faults = directory.faults()
     stored = directory.read_plan()
-    plan = Plan.from_json(stored)
+    plan = Plan.from_json({"disposable": True, **stored})  # a plan without it had no guard
     if not (plan.strict if strict is None else strict):
         versions = (stored.get("versions") or {}).get("members") or {}
         # What looks like a bug whose requests were never sent is another one.
@@ -158,7 +161,27 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
         clocks = (each.get("params") or {} for each in run.faults if each.get("name") == "clock")
         run.election_ms = round(plan.election_ms / min([1, *(each.get("rate", 1) for each in clocks)]))
     run.direct = not plan.foreign
+    run.others_compact = plan.others_compact
+    run.own_prefix = f"{plan.prefix}/".encode() if plan.others_write else None
+    if plan.foreign and (not run.leader_changes or _partly_examined(directory.read_members())):
+        run.leader_changes = _new_terms(run) or None  # the leader may be a member that was never asked
     return run
+
+
+def _new_terms(run: Run) -> list[int]:
+    """When each term was first seen in a response, in ns."""
+    first: dict[int, int] = {}
+    for header in run.headers:
+        first.setdefault(header.raft_term, header.back)
+    return [at for term, at in first.items() if term]
+
+
+def _partly_examined(members: Mapping[str, Any]) -> str:
+    """How many members of an external cluster were reached, unless it is known that all were."""
+    examined = members.get("examined")
+    if not examined or 0 < examined["of"] <= examined["members"]:
+        return ""
+    return f"{examined['members']} of {examined['of'] or 'an unknown number of'} members examined"
 
 
 def _read(path: Path, read: Callable[[Iterable[str]], T]) -> T:
@@ -217,7 +240,11 @@ def check_members(members: Mapping[str, Any], logs: CheckResult, known: Known | 
         return CheckResult("members", Verdict.UNKNOWN, unhealthy["error"], details)
     if members.get("recovery_seconds") is None:
         return CheckResult("members", Verdict.UNKNOWN, "nobody looked whether all members recovered", details)
-    return CheckResult("members", Verdict.VALID, "every member served at the end", details)
+    if "examined" in members:
+        details["examined"] = members["examined"]
+    partly = _partly_examined(members)
+    summary = f"every endpoint served at the end; {partly}" if partly else "every member served at the end"
+    return CheckResult("members", Verdict.VALID, summary, details)
 
 
 def check_hashes(members: Mapping[str, Any], interrupted: bool) -> CheckResult:
@@ -233,8 +260,16 @@ def check_hashes(members: Mapping[str, Any], interrupted: bool) -> CheckResult:
         f"{name} {answer['hash']}" if "hash" in answer else f"{name} ({answer['error']})"
         for name, answer in answers.items()
     )
+    by_keys = any("keys" in answer for answer in answers.values())
     if hashes["equal"] is True:
-        return CheckResult("hashes", Verdict.VALID, f"all members are equal at revision {revision}", hashes)
+        equal = f"equal at revision {revision}{', compared by keys' if by_keys else ''}"
+        summary = f"all members are {equal}"
+        if partly := _partly_examined(members):
+            alone = members["examined"]["members"] < 2
+            summary = f"{partly}, so none were compared" if alone else f"{partly}: {equal}"
+        elif "examined" in members:
+            summary += "; {members} of {of} members examined".format(**members["examined"])
+        return CheckResult("hashes", Verdict.VALID, summary, hashes)
     if hashes["equal"] is None:
         return CheckResult(
             "hashes", Verdict.UNKNOWN, f"not comparable at revision {revision}: {listed}", hashes
@@ -242,8 +277,8 @@ def check_hashes(members: Mapping[str, Any], interrupted: bool) -> CheckResult:
     explanation = {
         "label": "members differ",
         "headline": f"the members hold different stores at revision {revision}",
-        "text": f"After all faults were healed the members hold different stores: HashKV at revision "
-        f"{revision} is {listed}.",
+        "text": "After all faults were healed the members hold different stores: "
+        f"{'the checksum of the keys' if by_keys else 'HashKV'} at revision {revision} is {listed}.",
         "operations": [],
         "expectations": [],
         "shrunk": [],

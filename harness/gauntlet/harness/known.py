@@ -28,6 +28,8 @@ def known_to(plan: Plan, versions: Mapping[str, str]) -> list[KnownBug]:
 def avoided(plan: Plan, versions: Mapping[str, str]) -> list[KnownBug]:
     """Those of them whose requests the run does not send."""
     spoiling = (bug for bug in known_to(plan, versions) if bug.asks is not None)
+    if plan.confined:  # the user may do everything that the guard admits, and nothing may harm the cluster
+        return [bug for bug in spoiling if not bug.of_users]
     return [bug for bug in spoiling if not plan.strict or bug.reference in plan.avoid]
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -69,6 +70,10 @@ class Observer:
 
     def phase(self, view: View) -> None:
         """`view.phase` is another one now."""
+
+    def announce(self, message: str) -> None:
+        """What is about to be done to an external cluster. Even this observer says that."""
+        print(message, file=sys.stderr, flush=True)
 
     def say(self, message: str) -> None:
         """Something happened that people want to know: a build, a member that ended by itself."""

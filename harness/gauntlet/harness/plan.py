@@ -11,8 +11,9 @@ from dataclasses import dataclass
 from typing import Any, Self
 
 from gauntlet.harness.config import applies_here
+from gauntlet.harness.confinement.terms import PREFIX, WRITE_BUDGET, Terms, as_typed, chosen_prefix
 from gauntlet.harness.errors import HarnessError, unknown
-from gauntlet.harness.target_spec import without_proxy
+from gauntlet.harness.target_spec import is_external, takes_flags, without_proxy
 
 DEFAULT_FAULTS = "all"
 LEAST_DURATION = 0.5  # seconds
@@ -60,7 +61,7 @@ class Plan:
     auth: bool = False  # authentication is on, and clients are root where the workload does not say
     failpoints: bool = False  # members are built with them, so that faults can arm them
     credentials: str = ""  # a file that says who we are to somebody's cluster
-    prefix: str = "/gauntlet"  # of every key
+    prefix: str = PREFIX  # of every key
     checks: tuple[str, ...] = ()  # that judge the run beside those of its workload
     strict: bool = False  # known bugs of the version count as well, and requests that meet them are sent
     avoid: tuple[str, ...] = ()  # known bugs whose requests are not sent even so
@@ -68,6 +69,9 @@ class Plan:
     only: str = ""  # the faults of the schedule that are carried out, as `f1,f4`; empty: all of them
     until: float = 0.0  # seconds after which the load ends before its time; 0: it does not
     calls: str = ""  # the kinds of requests that clients may send, as `KV/Put,KV/Range`; empty: all of them
+    disposable: bool = False  # an external cluster may be changed at will, and its data destroyed
+    write_budget: float = WRITE_BUDGET  # MiB that a run may write to an external cluster
+    shared: bool = False  # other clients write and compact, although Gauntlet started the cluster
 
     def __post_init__(self) -> None:
         for name in ("nodes", "clients", "keys"):
@@ -100,26 +104,48 @@ class Plan:
             raise PlanError(unknown("mutant", self.mutant, MUTANTS))
         if self.mutant and self.target not in ("reference", "simulated"):
             raise PlanError("--mutant is for Gauntlet's own node: --target reference or simulated")
-        if not self.prefix or self.prefix.endswith("/"):
-            raise PlanError(
-                f"the key prefix must be a word that does not end in a slash, not {self.prefix!r}"
-            )
+        if mistake := Terms(self.prefix, self.write_budget).mistake:
+            raise PlanError(mistake)
 
     @property
     def foreign(self) -> bool:
         """Is the cluster somebody else's?"""
-        return without_proxy(self.target).startswith("endpoints:")
+        return is_external(self.target)
+
+    @property
+    def confined(self) -> bool:
+        """Must the run keep to its own keys and leases?"""
+        return self.foreign and not self.disposable
+
+    @property
+    def others_write(self) -> bool:
+        """May keys outside the run's prefix change without a request in its history?"""
+        return self.foreign or self.shared
+
+    @property
+    def others_compact(self) -> bool:
+        """May the store be compacted without a request in the run's history?"""
+        retentions = re.findall(r"auto[-_]compaction[-_]retention[= ](\S*)", self._settings)
+        automatic = any(re.search("[1-9]", each) for each in retentions)
+        return self.others_write or automatic or self._configured_elsewhere
+
+    @property
+    def _settings(self) -> str:
+        return " ".join((without_proxy(self.target), *self.flags, *self.env)).lower()
+
+    @property
+    def _configured_elsewhere(self) -> bool:
+        return (
+            self.foreign or not takes_flags(self.target) or bool(re.search("config[-_]file", self._settings))
+        )
 
     @property
     def election_ms(self) -> int | None:
         """The longest election time-out that a member may have. None where others decide it: the owner of a
         cluster, a file, a store that does not take etcd's flags, the simulator."""
-        target = without_proxy(self.target)
-        told = " ".join((target, *self.flags, *self.env)).lower()
-        named = re.findall(r"election[-_]timeout[= ](\S*)", told)
+        named = re.findall(r"election[-_]timeout[= ](\S*)", self._settings)
         plain = all(re.fullmatch(r"[1-9][0-9]*", each) for each in named)  # Go takes 0x3e8 and 1_000 too
-        own_flags = target.startswith("command:") and "{flags}" not in target
-        if self.foreign or own_flags or target == SIMULATED.target or re.search("config[-_]file", told):
+        if self._configured_elsewhere or self.target == SIMULATED.target:
             return None
         of_all = any(flag.startswith("--election-timeout=") for flag in self.flags)
         return max([*map(int, named), 0 if of_all else ELECTION_MS]) if plain else None
@@ -158,6 +184,8 @@ class Plan:
                 if name not in known:
                     raise PlanError(unknown("argument", name, known))
                 plan[name] = list(map(_named, value)) if isinstance(value, tuple | list) else _named(value)
+                if name == "prefix" and isinstance(value, str):
+                    plan[name] = as_typed(value)
                 self.from_json({name: plan[name]})
             except PlanError as error:
                 wrong.append(str(error))
@@ -174,10 +202,14 @@ class Plan:
             words.append("--no-config")
         for field in dataclasses.fields(self):
             value = getattr(self, field.name)
+            if field.name == "prefix":  # each run chooses the rest anew
+                value = chosen_prefix(value)
             option = _OPTIONS.get(field.name, f"--{field.name}")
             default = getattr(SIMULATED if simulated else DEFAULT, field.name)
             always = field.name == "seed" or (field.name == "target" and not simulated)
-            if field.name in _NEVER or (value == default and not always):
+            if field.name in _NEVER or (field.name in _EXTERNAL and not self.foreign):
+                continue
+            if value == default and not always:
                 continue
             if isinstance(value, bool):
                 words.append(option)
@@ -206,5 +238,6 @@ DEFAULT = Plan()
 # the faults are drawn by the seed where none are named.
 SIMULATED = Plan(target="simulated", workload="", faults="", duration=9.0, rate=20.0, clients=6, keys=4)
 
-_OPTIONS = {"flags": "--flag", "checks": "--check", "phases": "--plan"}
-_NEVER = ("prefix", "keep_data")
+_OPTIONS = {"flags": "--flag", "checks": "--check", "phases": "--plan", "write_budget": "--write-budget"}
+_NEVER = ("keep_data",)
+_EXTERNAL = ("prefix", "disposable", "write_budget")  # what makes a difference only there

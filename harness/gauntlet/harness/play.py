@@ -5,7 +5,8 @@ In order, as far as nobody asks to stop:
    asked to tell of all changes;
 2. load for `plan.duration` seconds, and until the schedule of faults is through: it waits for the cluster;
 3. whatever was broken is healed, and every member must serve again;
-4. final reads and hashes (aftermath.py); our keys are deleted where the cluster is somebody else's.
+4. final reads and hashes (aftermath.py).
+On an external cluster all of it happens within a claim (confinement/claim.py), unless that is disposable.
 A request to stop ends the step it meets: clients are cut off, with their operations recorded as what they
 are, and faults are healed. A member that ends by itself is a finding: load and faults end early, the rest is
 done with the members there are.
@@ -15,16 +16,23 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import AsyncExitStack
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from functools import partial
 from typing import Any
 
 from gauntlet.api.errors import PERMISSION_DENIED, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.aftermath import HASH_SECONDS, READ_ATTEMPTS, compare_hashes, final_reads
+from gauntlet.harness.aftermath import HASH_SECONDS, READ_ATTEMPTS, compare_hashes, count_members, final_reads
+from gauntlet.harness.channel import Dial
 from gauntlet.harness.client import EtcdClient
+from gauntlet.harness.compaction_probe import CompactionProbe
+from gauntlet.harness.confinement import verdict as guard_verdict
+from gauntlet.harness.confinement.channel import guarded
+from gauntlet.harness.confinement.claim import Claim
+from gauntlet.harness.confinement.guard import Guard
+from gauntlet.harness.confinement.terms import probe_key
 from gauntlet.harness.faults import FaultContext, FaultPlan, LeaderObserver, Schedule
 from gauntlet.harness.faults.fault import MEMBERS, ROOT, USERS
 from gauntlet.harness.known import avoided
@@ -42,7 +50,7 @@ from gauntlet.workloads.client import ALL, OLD_TOKEN, Client
 from gauntlet.workloads.known_bugs import meets
 from gauntlet.workloads.maintenance import Maintenance
 from gauntlet.workloads.probe import Probe
-from gauntlet.workloads.registry import checks, taken
+from gauntlet.workloads.registry import checks, find, taken
 from gauntlet.workloads.workload import Place, Settings, Workload
 
 CONNECT_SECONDS = 20.0
@@ -89,9 +97,26 @@ class Play:
         self._patience = max(HEALTHY_SECONDS, FOR_EACH_MEMBER * plan.nodes)
         self._of_workload: list[Client] = []  # not the harness's own, nor the administrator's
         self._probes: list[Client] = []
+        self._claim: Claim | None = None
 
     async def run(self) -> None:
         """Stopped when it was asked to stop, with everything healed and written down so far."""
+        plan = self.plan
+        load = f"{plan.clients} clients run {plan.workload} for {plan.duration:g} s"
+        load += f", at up to {plan.rate:g} steps a second"
+        if not plan.confined:
+            if plan.foreign:
+                self.observer.announce(f"disposable cluster: {load}; any of its data may be destroyed")
+            await self._run(None)
+            return
+        claim = self._claim = Claim(self.target, plan.prefix, plan.write_budget, load, self.observer.announce)
+        try:
+            async with claim:
+                await self._run(claim.guard)
+        finally:
+            self.directory.write_members({**self.members, guard_verdict.NAME: asdict(claim.account)})
+
+    async def _run(self, guard: Guard | None) -> None:
         async with AsyncExitStack() as stack:
             history = self._writer(stack, LineWriter(self.directory.history_file))
             leaders = self._writer(stack, LineWriter(self.directory.leaders_file))
@@ -103,7 +128,7 @@ class Play:
             # At second 0 of every file of the run.
             self.members["machine"] = {"begin": machine(self.target.now())}
             recorder = Recorder(history, self.clock)
-            clients = _Clients(self.plan, self.target, recorder)
+            clients = _Clients(self.plan, self.target, recorder, guard)
             stack.push_async_callback(clients.close)
             workloads = self._workloads(clients)
             await self.stop.unless(clients.ready(CONNECT_SECONDS))
@@ -116,6 +141,7 @@ class Play:
             if self.plan.auth or any(workload.needs_auth for workload in workloads):
                 await self.stop.unless(clients.turn_auth_on())
             await self.stop.unless(store.start(WATCH_SECONDS))
+            last_look = await self._probe_compactions(stack, clients)
             self.view.counts = recorder.counts
             witnesses = {name: _Witness(direct[name], watching[name]) for name in direct}
             leader = LeaderObserver(self.target.witnesses(witnesses), self.clock, leaders)
@@ -144,28 +170,61 @@ class Play:
                 kinds = {type(workload): workload for workload in workloads}
                 attempts, seconds = (1, LOST_SECONDS) if self._found_down else (READ_ATTEMPTS, DRAIN_SECONDS)
                 await self.stop.unless(final_reads(list(kinds.values()), through, attempts))
+                if self.plan.others_write and self._scope()[1] != ALL:
+                    await self.stop.unless(store.mark_end(f"{self.plan.prefix}/end"))
                 await self.stop.unless(store.drain(seconds, there))
                 await store.close()  # what comes now is not the workload's
+                await self.stop.unless(last_look())
                 self._phase("comparing the members")
                 for client in watching.values():
                     # A member that has started again knows no token of before.
                     with contextlib.suppress(RpcError):
                         await self.stop.unless(client.log_in_again())
                 seconds = 0.0 if self._found_down else HASH_SECONDS
-                keys = None if self.target.whole else self._scope()
-                hashes = await self.stop.unless(compare_hashes(direct, seconds, keys))
-                self.members["hashes"] = hashes.to_json()
-                if not self.target.can(PROCESS):
+                await self.stop.unless(self._compare(direct, seconds))
+                if guard is None and not self.target.can(PROCESS):
                     await self._tidy(direct)
             finally:
                 self._note_deaths()
                 self.members["machine"]["end"] = machine(self.target.now())
                 self.directory.write_members(self.members)
 
+    async def _probe_compactions(
+        self, stack: AsyncExitStack, clients: _Clients
+    ) -> Callable[[], Coroutine[Any, Any, None]]:
+        """Where others may compact. Returns what ends that with a last look."""
+        if not self.plan.others_compact:
+            return ended
+        readers = [
+            clients.of(await self._connection(stack, endpoint), name)
+            for name, endpoint in self.target.direct_endpoints.items()
+        ]
+        self._probes += readers
+        probe = CompactionProbe(readers, probe_key(self.plan.prefix))
+        await self.stop.unless(probe.look())
+        looking = asyncio.create_task(probe.run(), name="compaction probe")
+        stack.push_async_callback(ended, looking)
+
+        async def last_look() -> None:
+            await ended(looking)
+            await probe.look()
+
+        return last_look
+
+    async def _compare(self, direct: Mapping[str, EtcdClient], seconds: float) -> None:
+        """By their keys where members have no hashes, deny them, or are compacted faster than they agree."""
+        hashes = await compare_hashes(direct, seconds) if self.target.whole else None
+        if hashes is None or hashes.denied or (hashes.equal is None and self.plan.others_compact):
+            hashes = await compare_hashes(direct, seconds, self._scope())
+        self.members["hashes"] = hashes.to_json()
+        if self.plan.foreign:
+            self.members["examined"] = await count_members(direct, probe_key(self.plan.prefix))
+
     def _scope(self) -> tuple[bytes, bytes]:
         """The keys that the run may touch: on somebody's cluster only ours. What is no whole etcd may have
         nothing to say of all keys."""
-        if self.target.can(PROCESS) and self.target.whole:
+        all_over = self.plan.disposable and not all(kind.mixes for kind in find(self.plan.workload))
+        if (self.target.can(PROCESS) or all_over) and self.target.whole:
             return b"\0", ALL
         return f"{self.plan.prefix}/".encode(), f"{self.plan.prefix}0".encode()
 
@@ -197,6 +256,8 @@ class Play:
                 gateway=None if self.target.gateway is None else by_gateway,
                 ours=self.target.can(PROCESS),
                 whole=self.target.whole,
+                new_lease=None if self._claim is None else self._claim.guard.new_lease,
+                addresses=self.target.reserved_addresses,
             )
             found.append(kind(etcd, settings, place))
         return found
@@ -221,6 +282,10 @@ class Play:
             if self._loading:
                 await context.load.wait()
                 await pace.wait()
+            while self._loading and self._claim is not None:
+                if not self._claim.is_ahead(self.view.elapsed / self.plan.duration):
+                    break
+                await asyncio.sleep(_LOOK_AGAIN)
             return self._loading
 
         clients = [
@@ -316,7 +381,7 @@ class Play:
             await self.stop.unless(asyncio.sleep(EXPIRY_SECONDS))
 
     async def _tidy(self, direct: Mapping[str, EtcdClient]) -> None:
-        """Takes our keys out of somebody else's cluster, if one member lets us."""
+        """Takes our keys out of a disposable cluster, if one member lets us."""
         begin, end = f"{self.plan.prefix}/", f"{self.plan.prefix}0"
         for client in direct.values():
             with contextlib.suppress(RpcError):
@@ -324,7 +389,7 @@ class Play:
                 return
 
     async def _connection(self, stack: AsyncExitStack, endpoint: str) -> EtcdClient:
-        client = self.target.connect(endpoint, self.plan.timeout)
+        client = (self._claim or self.target).connect(endpoint, self.plan.timeout)
         return await stack.enter_async_context(client)
 
     def _writer(self, stack: AsyncExitStack, writer: LineWriter) -> LineWriter:
@@ -348,7 +413,8 @@ class _Witness:
         try:
             return await self.connection.status(timeout=timeout)
         except RpcError as error:
-            if error.message not in OLD_TOKEN and error != PERMISSION_DENIED:
+            # Some releases deny it to all but root. A login each time would cost the member a password check.
+            if error.message not in OLD_TOKEN and (error != PERMISSION_DENIED or self.connection.token):
                 raise
         await self.client.log_in_again()
         return await self.connection.status(timeout=timeout)
@@ -360,7 +426,8 @@ class _Clients:
 
     store: StoreWatch | None = None
 
-    def __init__(self, plan: Plan, target: Target, recorder: Recorder) -> None:
+    def __init__(self, plan: Plan, target: Target, recorder: Recorder, guard: Guard | None) -> None:
+        self._guard = guard
         self._plan = plan
         self._target = target
         self._recorder = recorder
@@ -370,16 +437,17 @@ class _Clients:
 
     def connect(self, member: str) -> Client:
         there = self._target.spares.get(member) or self._target.members[member]
-        return self._on(self._target.connect(there.endpoint, self._plan.timeout), member)
+        return self._on(there.endpoint, self._target.dial, member)
 
     def by_gateway(self, member: str) -> Client:
         assert self._target.gateway is not None
         endpoint = self._target.members[member].endpoint
-        client = self._on(EtcdClient(endpoint, timeout=self._plan.timeout, dial=self._target.gateway), member)
+        client = self._on(endpoint, self._target.gateway, member)
         client.by_gateway = True
         return client
 
-    def _on(self, connection: EtcdClient, member: str) -> Client:
+    def _on(self, endpoint: str, dial: Dial, member: str) -> Client:
+        connection = EtcdClient(endpoint, timeout=self._plan.timeout, dial=guarded(dial, self._guard))
         client = self.of(connection, member)
         self._open[-1] = client, connection
         return client
@@ -394,6 +462,7 @@ class _Clients:
             self._plan.timeout if timeout is None else timeout,
             self._avoid,
             self._witnessed,
+            None if self._guard is None else self._guard.check,
         )
         if self._user is not None:
             client.be(*self._user)

@@ -100,6 +100,10 @@ class Display(Observer):
         self.view.phase = what
         self.phase(self.view)
 
+    def announce(self, message: str) -> None:
+        with suppress(BrokenPipeError):
+            self.console.print(message, markup=False, highlight=False, soft_wrap=True)  # has a command
+
     def say(self, message: str) -> None:
         with suppress(BrokenPipeError):  # nobody reads any more; the run goes on
             self.console.print(message, markup=False, highlight=False, soft_wrap=not self.console.is_terminal)

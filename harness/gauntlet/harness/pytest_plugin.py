@@ -51,9 +51,11 @@ OPTIONS = {
     "suite": ("NAME", "of gauntlet.workloads.suites: smoke (2 minutes, the default), standard (15) or long"),
     "seed": ("N", "seed of every run; drawn when not given"),
     "toxiproxy": ("SERVER", "auto, real, embedded or http://HOST:PORT"),
+    "prefix": ("PREFIX", "of all keys that are used on an endpoints: cluster; /gauntlet when not given"),
+    "write_budget": ("MIB", "that one run may write to an endpoints: cluster; 64 when not given"),
     "out": ("DIR", "keep run directories here, not in the test's tmp_path, with a page that links them"),
 }
-NUMBERS = {"nodes": int, "duration": float, "rate": float, "seed": int}
+NUMBERS = {"nodes": int, "duration": float, "rate": float, "seed": int, "write_budget": float}
 COLOURS = {"valid": "green", "invalid": "red", "unknown": "yellow"}
 
 _PASSED: pytest.StashKey[bool] = pytest.StashKey()
@@ -62,8 +64,12 @@ _PASSED: pytest.StashKey[bool] = pytest.StashKey()
 def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("gauntlet", "clusters under faults")
     for name, (metavar, text) in OPTIONS.items():
-        group.addoption(f"--gauntlet-{name}", metavar=metavar, help=text, type=NUMBERS.get(name, str))
-        parser.addini(f"gauntlet_{name}", help=f"default of --gauntlet-{name}")
+        option = f"--gauntlet-{name.replace('_', '-')}"
+        group.addoption(option, metavar=metavar, help=text, type=NUMBERS.get(name, str))
+        parser.addini(f"gauntlet_{name}", help=f"default of {option}")
+    text = "the endpoints: cluster may be changed at will, and its data destroyed"
+    group.addoption("--gauntlet-disposable", action="store_true", default=None, help=text)
+    parser.addini("gauntlet_disposable", type="bool", help="default of --gauntlet-disposable")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -76,6 +82,25 @@ def pytest_configure(config: pytest.Config) -> None:
         "markers",
         "gauntlet_seeds(count, first, workload, faults, ...): how many seeds gauntlet_campaign tries in"
         " simulated time, from which on, and what each of them does, as in gauntlet simulate",
+    )
+
+
+def pytest_report_header(config: pytest.Config) -> str | None:
+    """What will be done to an external cluster. Each run says it too, but pytest captures that."""
+    if not _option(config, "target"):
+        return None
+    from gauntlet.harness.plan import Plan, PlanError
+
+    try:
+        plan = Plan().changed(configured(config))
+    except PlanError:  # the first test that needs it says so
+        return None
+    if not plan.confined:
+        return f"gauntlet: any data of {plan.target} may be destroyed" if plan.foreign else None
+    return (
+        f"gauntlet: unless a mark says otherwise, each run on {plan.target} uses only keys below"
+        f" {plan.prefix}/, at up to {plan.rate:g} steps a second,"
+        f" and writes at most {plan.write_budget:g} MiB"
     )
 
 
@@ -276,15 +301,21 @@ def _settings(request: pytest.FixtureRequest, keep_data: bool = True) -> Setting
     """keep_data: until we know what became of the test."""
     from gauntlet.harness.testing import Settings
 
-    given: dict[str, Any] = {"keep_data": keep_data}
-    for name in OPTIONS.keys() - {"suite", "out"}:
-        if (value := _option(request.config, name)) is not None:
-            given[name] = value
-            with suppress(ValueError):  # the plan says what is wrong with it
-                given[name] = NUMBERS.get(name, str)(value)
+    given = {"keep_data": keep_data, **configured(request.config)}
     for mark in reversed(list(request.node.iter_markers("gauntlet"))):  # the closest one comes last
         given |= mark.kwargs
     return Settings.of(given)
+
+
+def configured(config: pytest.Config) -> dict[str, Any]:
+    """What the command line and the ini options say, by the names of a plan's values."""
+    given: dict[str, Any] = {"disposable": bool(_option(config, "disposable"))}
+    for name in OPTIONS.keys() - {"suite", "out"}:
+        if (value := _option(config, name)) is not None:
+            given[name] = value
+            with suppress(ValueError):  # the plan says what is wrong with it
+                given[name] = NUMBERS.get(name, str)(value)
+    return given
 
 
 def _option(config: pytest.Config, name: str) -> Any:

@@ -14,7 +14,6 @@ import asyncio
 import contextlib
 import dataclasses
 import datetime
-import secrets
 import shutil
 from collections.abc import Coroutine, Iterable, Mapping
 from dataclasses import dataclass
@@ -24,6 +23,7 @@ from typing import Any
 from gauntlet.checkers.registry import UnknownCheck
 from gauntlet.checkers.registry import find as find_check
 from gauntlet.checkers.story import in_words
+from gauntlet.harness.confinement.terms import DISPOSABLE, chosen_prefix, new_run_prefix
 from gauntlet.harness.errors import RunFailed, unknown
 from gauntlet.harness.faults import FaultPlan, make_plan, parse_faults
 from gauntlet.harness.faults.fault import Fault
@@ -39,6 +39,7 @@ from gauntlet.harness.rundir import COMPLETE, FAILED, INTERRUPTED, RUNNING, RUNS
 from gauntlet.harness.target_spec import takes_flags
 from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.data import remove_data
+from gauntlet.harness.targets.proxies import LEASING
 from gauntlet.harness.versions import versions
 from gauntlet.workloads.client import PATHS
 from gauntlet.workloads.known_bugs import SPOILING
@@ -132,8 +133,8 @@ def default_directory(plan: Plan, parent: Path = RUNS) -> Path:
 
 def on_keys_of_its_own(plan: Plan) -> Plan:
     """Somebody's cluster is not empty, and not for us alone: there every run has keys that nobody used."""
-    if plan.foreign and plan.prefix == Plan().prefix:
-        return dataclasses.replace(plan, prefix=f"{plan.prefix}/{secrets.token_hex(6)}")
+    if plan.confined or (plan.foreign and plan.prefix == Plan().prefix):
+        return dataclasses.replace(plan, prefix=new_run_prefix(plan.prefix))
     return plan
 
 
@@ -151,11 +152,27 @@ def prepare(plan: Plan, members: Path) -> tuple[Target, FaultPlan]:
             names = ", ".join(map(repr, SPOILING))
             raise PlanError(f"--avoid {bug!r}: known bugs that end clusters by a request are {names}")
     target = create_target(plan.target, target_options(plan, members))
+    _check_confinable(plan, target)
     faults = planned_faults(plan, target)
     if faults.refused and not faults.phases:
         raise NotPossible(f"--faults {plan.faults}: {next(iter(faults.refused.values()))}")
     _find_checks(name for planned in faults.faults for name in planned.fault.checks)
     return target, faults
+
+
+def _check_confinable(plan: Plan, target: Target) -> None:
+    """NotPossible for what is known beforehand to need more than a prefix of an external cluster."""
+    if not plan.confined:
+        return
+    beyond = [f"--flag={flag}" for flag in plan.flags if flag.startswith(LEASING)]
+    for kind in find(plan.workload):
+        if kind.needs_whole_cluster() or (kind.needs_auth and not target.user):
+            beyond.append(f"--workload {plan.workload}")
+    if beyond:
+        raise NotPossible(
+            f"{beyond[0]} cannot be confined to a key prefix; if this cluster and its data may be destroyed,"
+            f" add {DISPOSABLE}"
+        )
 
 
 def _find_checks(names: Iterable[str]) -> None:
@@ -219,6 +236,7 @@ def target_options(
         member_env=member_env,
         tls=plan.tls,
         credentials=plan.credentials,
+        prefix=plan.prefix,
         start_timeout=START_SECONDS,
         say=observer.say if observer is not None else lambda _message: None,
     )
@@ -321,6 +339,10 @@ async def play(
 ) -> None:
     """Runs the plan on a target that is started already, and leaves it standing, healed."""
     observer, stop = observer or Observer(), stop or Stop()
+    _check_confinable(plan, target)
+    if plan.confined and chosen_prefix(plan.prefix) == plan.prefix:
+        plan = on_keys_of_its_own(plan)
+        directory.update_plan(prefix=plan.prefix)
     planned = planned_faults(plan, target)
     ids = [fault.id for fault in planned.faults]
     if plan.only and not set(plan.only.split(",")) <= set(ids):

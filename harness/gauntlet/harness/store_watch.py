@@ -15,7 +15,7 @@ from typing import Any
 
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.tasks import ended
-from gauntlet.workloads.client import ALL, Client
+from gauntlet.workloads.client import ALL, Avoided, Client, compare, put
 
 PATIENCE = 12  # times as long as a member that tells nothing is waited for one that is behind
 _LOOK_AGAIN = 0.02
@@ -79,6 +79,14 @@ class StoreWatch:
                 return False
             await asyncio.sleep(_LOOK_AGAIN)
         return True
+
+    async def mark_end(self, key: str) -> None:
+        """Creates a key. Only its event shows that the revisions before it, at which the final reads were
+        made, changed none of the watched keys."""
+        for client in self._clients.values():
+            with contextlib.suppress(RpcError, Avoided):
+                await client.txn([compare(key, "mod", "=", 0)], [put(key, "end")])
+                return
 
     async def drain(self, seconds: float, members: Collection[str] | None = None) -> None:
         """Until these members, or all, have told of the newest change there is, or the last of them has told

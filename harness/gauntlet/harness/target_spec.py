@@ -12,6 +12,11 @@ def without_proxy(spec: str) -> str:
     return PROXY.sub("", spec)
 
 
+def is_external(spec: str) -> bool:
+    """Is it a cluster that Gauntlet does not start?"""
+    return without_proxy(spec).startswith("endpoints:")
+
+
 def takes_flags(spec: str) -> bool:
     """Can its members be given etcd's flags? Any program can say so, by `{flags}`."""
     return not without_proxy(spec).startswith("command:") or "{flags}" in spec

@@ -8,8 +8,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine
+from functools import cache
 from multiprocessing.connection import Connection
 from typing import Any, TypeVar
+
+from gauntlet.harness.interrupt import answered_by
 
 T = TypeVar("T")
 
@@ -35,6 +38,22 @@ async def ended(*tasks: asyncio.Future[Any]) -> None:
     dropped = asyncio.gather(*tasks, return_exceptions=True)
     if running:  # else Python 3.11 would wait and later ones not, and simulated runs would differ
         await dropped
+
+
+def run_until_interrupted(work: Coroutine[Any, Any, T]) -> T:
+    """`asyncio.run`, where the first signal cancels the work and later ones do not disturb its cleanup. Then
+    KeyboardInterrupt is raised."""
+
+    async def main() -> T:
+        loop, task = asyncio.get_running_loop(), asyncio.ensure_future(work)
+        cancel_once = cache(task.cancel)
+        with answered_by(lambda: loop.call_soon_threadsafe(cancel_once)):
+            return await task
+
+    try:
+        return asyncio.run(main())
+    except asyncio.CancelledError:
+        raise KeyboardInterrupt from None
 
 
 async def readable(pipe: Connection) -> None:

@@ -22,6 +22,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Self, TypeVar
 
+from gauntlet.harness.confinement.terms import new_run_prefix
 from gauntlet.harness.errors import RunFailed
 from gauntlet.harness.plan import NotPossible, Plan, PlanError
 from gauntlet.harness.run import (
@@ -31,7 +32,6 @@ from gauntlet.harness.run import (
     default_directory,
     discard,
     finish,
-    on_keys_of_its_own,
     play,
     prepare,
     record,
@@ -94,7 +94,6 @@ class ClusterUnderTest:
         self.results: list[RunResult] = []
         self.on_result: Callable[[RunResult], None] = lambda _result: None
         self._runner = asyncio.Runner()
-        self._prefix = on_keys_of_its_own(settings.plan).prefix
         self._read: dict[str, int] = {}  # bytes of each member's log that belong to earlier runs
         self.target: Target = create_target(
             settings.plan.target, target_options(settings.plan, self.directory / "members", any_seed=True)
@@ -116,12 +115,17 @@ class ClusterUnderTest:
 
     def run(self, **changes: Any) -> RunResult:
         """A workload under faults on this cluster; named values as in Plan, but target, nodes and what
-        belongs to the members' start stay as they are. The cluster is healed afterwards."""
+        belongs to the members' start stay as they are. The cluster is healed afterwards. Other clients may
+        write and compact meanwhile, unless `shared=False` says that there are none."""
         fixed = OF_THE_CLUSTER & set(changes)
         if fixed:
             raise PlanError(f"{min(fixed)} cannot change while the cluster stands")
         number = len(self.results) + 1
-        plan = self.settings.changed({"prefix": f"{self._prefix}/{number}", **changes})
+        plan = self.settings.changed({"shared": not self.settings.plan.foreign, **changes})
+        if plan.foreign:
+            plan = replace(plan, prefix=new_run_prefix(plan.prefix))
+        elif "prefix" not in changes:
+            plan = replace(plan, prefix=f"{plan.prefix}/{number}")
         path = default_directory(plan, self.runs)
         prepare(plan, path)
         directory = begin(plan, path)
@@ -187,11 +191,15 @@ class SharedCluster:
 
     def run(self, settings: Settings, parent: Path) -> RunResult:
         """Judged, in a new directory below `parent`. The members' data is in it unless the run was valid.
-        NotPossible, too, for workloads that would have somebody else's cluster for themselves."""
+        NotPossible, too, for workloads that need all of an external cluster that is not disposable."""
         plan = settings.changed({})
-        alone = [kind.name() for kind in find(plan.workload) if not kind.mixes]
-        if alone and plan.foreign:
-            raise NotPossible(f"--workload {alone[0]} needs a cluster for itself, and this one is somebody's")
+        alone = not all(kind.mixes for kind in find(plan.workload))
+        if (
+            plan.foreign
+            and plan.disposable
+            and any(kind.needs_auth and kind.makes_users for kind in find(plan.workload))
+        ):
+            raise NotPossible(f"--workload {plan.workload} would lock the following runs out of this cluster")
         if alone or plan.auth:
             self.close()
             return run_once(Settings(plan), parent)

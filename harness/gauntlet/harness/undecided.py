@@ -7,6 +7,8 @@ from typing import Any
 
 from gauntlet.checkers.check import FAILED
 from gauntlet.checkers.verdict import CheckResult
+from gauntlet.harness.confinement import verdict as guard_verdict
+from gauntlet.harness.confinement.terms import DISPOSABLE
 from gauntlet.harness.plan import SIMULATED, Plan
 from porcupine.search import Verdict
 
@@ -25,6 +27,12 @@ def why_undecided(
     if interrupted:
         return {"reason": "the run was interrupted", "advice": ["let it run to its end"]}
     unknown = {check.name: check for check in checks if check.verdict is Verdict.UNKNOWN}
+    if (guard := unknown.get(guard_verdict.NAME)) is not None:
+        advice = [
+            "a workload that keeps to self.prefix, to its own leases and to --write-budget",
+            f"{DISPOSABLE}, if this cluster and its data may be destroyed",
+        ]
+        return {"reason": guard.summary, "advice": [] if guard.details["trouble"] else advice}
     searched = [name for name in unknown if name not in ORDER]
     first = next((name for name in (*ORDER[:3], *searched, *ORDER[3:]) if name in unknown), None)
     if first is None:

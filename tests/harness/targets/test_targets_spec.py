@@ -77,7 +77,8 @@ def test_who_knows_no_others_is_alone(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    "text", ["a", "a:", ":1", "a:0", "a:b", "a:65536", "a:1,,b:2", "http://a:1", "a:1,a:1"]
+    "text",
+    ["a", "a:", ":1", "a:0", "a:b", "a:65536", "a:1,,b:2", "ftp://a:1", "http://a:1/v3", "a:1,http://a:1"],
 )
 def test_bad_endpoints(text: str) -> None:
     with pytest.raises(TargetSpecError):
@@ -86,6 +87,7 @@ def test_bad_endpoints(text: str) -> None:
 
 def test_good_endpoints() -> None:
     assert parse_endpoints("a:1, [::1]:2379") == ["a:1", "[::1]:2379"]
+    assert parse_endpoints("http://a:1/,httpd:2\n https://[::1]:3\n") == ["a:1", "httpd:2", "[::1]:3"]
 
 
 def test_no_members(tmp_path: Path) -> None:

@@ -12,7 +12,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
 from gauntlet.workloads.client import PATHS, Client, Stream, reads_only
 from gauntlet.workloads.membership import changing_members
-from gauntlet.workloads.requests import Requests, World, topics_in
+from gauntlet.workloads.requests import NOWHERE, Requests, World, topics_in
 from gauntlet.workloads.workload import Swarm, Workload, beside, step, together
 
 RPCS: Final = {
@@ -96,7 +96,7 @@ class Api(Workload):
         super().__init__(*arguments)
         world = self.place.shared.get("world")
         if world is None:
-            world = self.place.shared["world"] = World()
+            world = self.place.shared["world"] = World(vacant=self.place.addresses(len(NOWHERE)) or NOWHERE)
             few = [b"a", b"a\0", b"aa", b"ab", b"b", b"b1", b"c", b"d", b"e", b"k", b"m", b"z"]
             many = [b"f%d" % number for number in range(30)]
             world.keys = [*few, *many][: self.random.choice((3, 6, 12, 42))]

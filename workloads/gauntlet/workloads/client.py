@@ -83,8 +83,8 @@ PATHS: Final = {f"{info.service.rpartition('.')[2]}/{info.name}": path for path,
 
 
 class Avoided(Exception):
-    """The request was not sent: it meets a known bug that would end the cluster, or this run does without its
-    kind."""
+    """The request was not sent: it meets a known bug that would end the cluster, this run does without its
+    kind, or it reaches beyond what the run may touch."""
 
 
 class Client:
@@ -99,8 +99,10 @@ class Client:
         timeout: float,
         avoid: Callable[[str, Message, str], bool] = lambda _rpc, _request, _user: False,
         witnessed: Callable[[int], Awaitable[None]] | None = None,
+        screen: Callable[[str, bytes], None] | None = None,
     ) -> None:
-        """`witnessed` waits until the run knows what a revision did, before a compaction takes it away."""
+        """`witnessed` waits until the run knows what a revision did, before a compaction takes it away.
+        `screen` raises Avoided for the path and the bytes of a request that the connection would not send."""
         self.number = number
         self.member = member
         self.timeout = timeout
@@ -115,6 +117,7 @@ class Client:
         self._history = history
         self._avoid = avoid
         self._witnessed = witnessed
+        self._screen = screen
         self._renewals: Stream | None = None
         self._changed = 0  # calls that changed something, or may have
 
@@ -125,6 +128,7 @@ class Client:
         if not self._may(rpc) or self._avoid(rpc, request, self.user):
             raise Avoided
         await self.keep_logged_in()
+        self.screen(rpc, request)
         history = self._history
         line: dict[str, Any] = {
             "id": history.number(),
@@ -182,6 +186,7 @@ class Client:
         if not self._may(rpc):
             raise Avoided
         await self.keep_logged_in()
+        self.screen(rpc, *requests)
         stream = Stream(self, rpc, self._history)
         await stream.start(self._connection, requests, timeout)
         return stream
@@ -228,6 +233,12 @@ class Client:
                 line["outcome"] = "failed"
             history.write(line)
 
+    def screen(self, rpc: str, *requests: Message) -> None:
+        """Avoided if one of the requests would not be sent, so that the history does not have it either."""
+        if self._screen is not None:
+            for request in requests:
+                self._screen(PATHS[rpc], request.SerializeToString())
+
     def _may(self, rpc: str) -> bool:
         return not self.only or rpc in self.only or rpc == "Auth/Authenticate"
 
@@ -271,9 +282,10 @@ class Client:
 
     async def compact(self, revision: int, *, physical: bool = False) -> pb.CompactionResponse:
         """Discards the history before `revision`. With `physical`, waits until it is removed."""
+        request = pb.CompactionRequest(revision=revision, physical=physical)
+        self.screen("KV/Compact", request)
         if self._witnessed is not None:
             await self._witnessed(revision)
-        request = pb.CompactionRequest(revision=revision, physical=physical)
         answer: pb.CompactionResponse = await self.call("KV/Compact", request)
         return answer
 
@@ -461,6 +473,7 @@ class Stream:
     async def send(self, request: Message) -> None:
         """Records and sends one more request. RpcError if the stream is broken."""
         assert self._raw is not None
+        self._client.screen(self._about["rpc"], request)
         self._write("request", plain(request))
         try:
             await self._raw.send(request)

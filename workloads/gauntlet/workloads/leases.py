@@ -36,7 +36,7 @@ class Lease(Workload):
     @step(2)
     async def grant(self) -> None:
         """Others may use an id that was chosen while it is being granted."""
-        chosen = self.random.randrange(1, 1 << 40) if self.often("chosen id") else 0
+        chosen = self.fresh_lease() if self.often("chosen id") else 0
         if chosen:
             self.held.append(chosen)
         lease = await self.etcd.grant(self.pick(1, 2, 3, 60), chosen)

@@ -29,6 +29,8 @@ INTEGERS: Final = (0, 1, -1, 2, 3, 127, 2**31 - 1, 2**31, 2**53, 2**62, LARGEST,
 DEEPEST: Final = 3  # txns within txns, that have something to do
 MOST_OPERATIONS: Final = 128  # of a txn, unless members are told otherwise
 ENCODABLE: Final = 50  # txns within txns: protobuf's libraries take 100 levels of messages
+NOWHERE: Final = tuple(f"127.0.0.{number}:0" for number in range(1, 9))
+"""Addresses for peer URLs where no port can be reserved: nothing can listen on port 0."""
 
 
 @dataclass(slots=True)
@@ -47,6 +49,7 @@ class World:
     addresses: dict[int, str] = field(default_factory=dict)  # where the first members reach each other
     learners: list[int] = field(default_factory=list)  # that were added in this run; nobody starts them
     owned: list[bytes] = field(default_factory=list)  # keys that locks and elections gave
+    vacant: Sequence[str] = NOWHERE  # HOST:PORT that members may be told to dial
 
 
 class Class(NamedTuple):
@@ -350,8 +353,10 @@ KINDS: Final[dict[str, tuple[Class, ...]]] = {
         Class("not Base64, or not ASCII", 1, lambda draws: draws.random.choice(("a", "=", "é", "名"))),
     ),
     "url": (
-        Class("a URL", 4, lambda draws: f"http://127.0.0.1:{draws.random.randrange(1, 9)}"),
-        Class("nonsense", 1, lambda draws: draws.random.choice(("", "u0", "http://x", "ftp://127.0.0.1:3"))),
+        Class("a URL", 4, lambda draws: f"http://{draws.random.choice(draws.world.vacant)}"),
+        Class(
+            "nonsense", 1, lambda draws: draws.random.choice(("", "/u0", "http://", f"ftp://{NOWHERE[0]}"))
+        ),
     ),
 }
 

@@ -23,8 +23,9 @@ class Watch(Workload):
         return ["--watch-progress-notify-interval=500ms"] if swarm.share("progress", (0.0, 1.0)) else []
 
     async def begin(self) -> None:
-        self.revision = 1
-        self.place.shared.setdefault("oldest", 1)
+        """For a watch from revision 1, the members of an external cluster would read all its history."""
+        self.revision = 1 if self.place.ours else (await self.etcd.range(self.keys[0])).header.revision
+        self.place.shared.setdefault("oldest", self.revision)
 
     @step(8)
     async def put(self) -> None:

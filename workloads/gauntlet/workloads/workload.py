@@ -99,7 +99,9 @@ class Spare(Protocol):
 class Place:
     """Where one client stands. `connect` gives another client, of any member or spare, and `gateway` one that
     speaks JSON, where there is such a door; `shared` is one dictionary for all clients of the workload.
-    `ours`: was the cluster started for this run? `whole`: has it all of etcd's API?"""
+    `ours`: was the cluster started for this run? `whole`: has it all of etcd's API? `new_lease` gives a
+    lease ID where the run may use only some. `addresses` gives so many `HOST:PORT` that the run has reserved,
+    if it can reserve any."""
 
     number: int
     members: Sequence[str]
@@ -109,6 +111,8 @@ class Place:
     gateway: Callable[[str], Client] | None = None
     ours: bool = False
     whole: bool = True
+    new_lease: Callable[[], int] | None = None
+    addresses: Callable[[int], Sequence[str]] = lambda _count: ()
 
 
 class Swarm:
@@ -165,6 +169,12 @@ class Workload:
     def name(cls) -> str:
         """The name in plans and reports: the class name in lower case."""
         return cls.__name__.lower()
+
+    @classmethod
+    def needs_whole_cluster(cls) -> bool:
+        """Does it change other keys than its own, users or members? Then an external cluster has to be
+        disposable."""
+        return not cls.mixes or cls.makes_users or cls.spares > 0
 
     @classmethod
     def mistake(cls) -> str | None:
@@ -231,6 +241,10 @@ class Workload:
         """A value that nobody else writes in this run."""
         self._written += 1
         return f"{self.place.number}.{self._written}"
+
+    def fresh_lease(self) -> int:
+        """An ID for a lease that this client is about to grant."""
+        return self.random.randrange(1, 1 << 40) if self.place.new_lease is None else self.place.new_lease()
 
     def pick(self, *items: T) -> T:
         """One of them; with none at all the step ends, and another is drawn."""

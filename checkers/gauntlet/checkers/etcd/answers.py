@@ -27,6 +27,7 @@ from functools import cached_property
 from typing import Any, Final, cast
 
 from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.etcd.compactions import unrecorded
 from gauntlet.checkers.etcd.expected import Difference, agrees, carry_out, check
 from gauntlet.checkers.etcd.observations import deletes, puts
 from gauntlet.checkers.etcd.shown import Shown
@@ -50,7 +51,17 @@ def _ever_further(operations: Sequence[Operation]) -> list[tuple[int, int, Opera
 
 
 class Answers:
-    def __init__(self, operations: Sequence[Operation], store: Store, tally: Tally, shown: Shown) -> None:
+    def __init__(
+        self,
+        operations: Sequence[Operation],
+        store: Store,
+        tally: Tally,
+        shown: Shown,
+        others_compact: bool = False,
+        own_prefix: bytes | None = None,
+    ) -> None:
+        """The last two as in `Run`."""
+        self.own_prefix = own_prefix
         self.operations = operations
         self.store = store
         self.tally = tally
@@ -65,6 +76,8 @@ class Answers:
         ]
         if store.first > 1:  # somebody may have compacted what was there before
             self._compactions.append((0, store.first))
+        if others_compact:
+            self._compactions += unrecorded(operations)
         self._compacted = _ever_further(operations)
 
     def judge(self, outvoted: Iterable[tuple[int, Sequence[Change]]]) -> None:
@@ -90,7 +103,7 @@ class Answers:
             self.unjudged += 1
             return
         known = self.store.first <= revision <= self.store.last
-        if known and self._covered(call):
+        if known and covered(self.store, call):
             wrote = self._place(operation, call, answer)
         else:
             self.unjudged += 1
@@ -177,14 +190,6 @@ class Answers:
         writer = self.owners.get(written or 0)  # of what a read of one key should have shown
         named = (operation,) if writer is None or call.end else (writer, operation)
         self._fail(guarantee, found.label, why, *named, due=(found.expected, found.got))
-
-    def _covered(self, call: c.Request) -> bool:
-        store = self.store
-        if isinstance(call, c.Txn):
-            return all(store.covers(each.key, each.end) for each in call.compare) and all(
-                map(self._covered, (*call.success, *call.failure))
-            )
-        return store.covers(call.key, getattr(call, "end", b""))
 
     # ---- real time ----
 
@@ -327,7 +332,7 @@ class Owners:
                 open_changes[revision] = self._candidates(revision, changes)
         taken = self.taken = _matched(open_changes)
         for revision, candidates in open_changes.items():
-            if revision not in taken:
+            if revision not in taken and not self._by_others(self.store.changes[revision]):
                 changes = self.store.changes[revision]
                 doers = self._doers(revision, changes)
                 if candidates:  # each has made another revision; one that was refused has made none yet
@@ -361,6 +366,13 @@ class Owners:
         before = [self.store.get(change.key, revision - 1) for change in changes]
         leases = {kv.lease for kv in before if kv is not None}
         return len(leases) == 1 and 0 not in leases and (None not in leases or self._granted)
+
+    def _by_others(self, changes: Sequence[Change]) -> bool:
+        """Other clients may change any key outside the run's prefix that the run never puts."""
+        prefix = self.answers.own_prefix
+        return prefix is not None and not any(
+            key.startswith(prefix) or key in self._asked[0] for key, _ in changes
+        )
 
     def _by_a_recipe(self, changes: Sequence[Change]) -> bool:
         """The lock and election services write keys below a name on behalf of who asked them."""
@@ -427,6 +439,13 @@ class Owners:
         before = (self.store.changed(change.key, revision - 1) for change in changes[:3])
         owners = {each: self.answers.owners[each] for each in before if each in self.answers.owners}
         return list(owners.values())
+
+
+def covered(store: Store, call: Any) -> bool:
+    """Do all keys of the call lie in the store's scope?"""
+    if isinstance(call, c.Txn):
+        return all(covered(store, each) for each in (*call.compare, *call.success, *call.failure))
+    return not hasattr(call, "key") or store.covers(call.key, getattr(call, "end", b""))
 
 
 def _may_take_away(operation: Operation, key: bytes) -> bool:

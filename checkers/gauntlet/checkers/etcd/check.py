@@ -27,7 +27,7 @@ def known_store(run: Run) -> Known:
     found = run.notes.get("store")
     if not isinstance(found, Known):
         with gc_paused():
-            found = run.notes["store"] = Known(run.history, run.watches)
+            found = run.notes["store"] = Known(run.history, run.watches, run.own_prefix)
     return found
 
 
@@ -60,7 +60,7 @@ def check_etcd(run: Run) -> CheckResult:
     tally = _Provable(GUARANTEES, run.known)
     tally.inference = inference = known.inference
     with gc_paused():
-        answers = Answers(run.history, known.store, tally, known.shown)
+        answers = Answers(run.history, known.store, tally, known.shown, run.others_compact, run.own_prefix)
         answers.judge(known.outvoted)
     if known.watched:
         run.notes[SEEN] = answers.unanswered

@@ -10,6 +10,8 @@ or a lease ended there. Who it was is guessed, in this order:
    no deadline that any order could meet (Jackson 1955, for jobs of one unit).
 3. Then come writes of which nobody can have seen anything, then the rest.
 
+Where other clients write too, any gap that no watcher has passed may be theirs.
+
 Where an answer does not fit what comes out, other choices are tried, within bounds. None of this decides
 anything: `answers` judges the result as if watchers had told it, and what is still wrong then is a finding
 only where no other guess can explain it (`Inference.proves`).
@@ -19,7 +21,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import defaultdict, deque
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain
 from operator import attrgetter, itemgetter
@@ -27,7 +29,7 @@ from types import MappingProxyType
 from typing import Any, Final
 
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.etcd.answers import recipe
+from gauntlet.checkers.etcd.answers import covered, recipe
 from gauntlet.checkers.etcd.expected import agrees, carry_out, check
 from gauntlet.checkers.etcd.observations import (
     Observation,
@@ -51,6 +53,9 @@ TRIES: Final = 500  # for one answer
 
 Candidates = Iterator[tuple[Write, Sequence[Change]]]
 _until = attrgetter("until")
+
+
+_OTHERS: Final = Write(c.Txn(), 0, NEVER, frozenset())  # any write of another client
 
 
 @dataclass(eq=False, slots=True)
@@ -92,6 +97,8 @@ class Inference:
         self.nobodys: list[int] = []  # gaps for which nobody was found
         self._refuted = False  # was every choice tried in vain?
         self._recipes = False
+        self._open_to_others: Collection[int] = ()
+        self._own = store
         self._names: Sequence[bytes] = ()  # the keys that are looked at, sorted
         self._unwritten: set[int] = set()  # gaps at which a value was read that nobody can have written
         self._contradictions: dict[bytes, set[int]] = {}
@@ -100,6 +107,11 @@ class Inference:
         self._sure = not self.gaps and store.whole and not any(map(_logged, operations))
         if not self._sure:
             self._study(operations, shown)
+
+    def allow_others(self, gaps: Collection[int], own_prefix: bytes) -> None:
+        """Before `run`: in these gaps other clients may have written keys outside the prefix."""
+        self._open_to_others = gaps
+        self._own = Store(scope=(own_prefix, own_prefix[:-1] + bytes([own_prefix[-1] + 1])))
 
     @property
     def guessed(self) -> Iterator[int]:
@@ -314,7 +326,7 @@ class Inference:
     ) -> Sequence[Change]:
         self._choices.append(_Choice(gap, write, others))
         self._count(gap, changes, -1)
-        if not isinstance(write.call, c.Expire):
+        if not isinstance(write.call, c.Expire) and write is not _OTHERS:
             self._used.add(write)
         return changes
 
@@ -349,7 +361,8 @@ class Inference:
         first = [] if owner is None else [owner]
         first += [self._ends[lease]] if lease in self._ends else []
         needed = () if seen else self._needed(gap)
-        others = chain(needed, self._unseen(gap), self.writes, self._ends.values())
+        unrecorded = [_OTHERS] if gap in self._open_to_others else []
+        others = chain(needed, unrecorded, self._unseen(gap), self.writes, self._ends.values())
         tried = set()
         for write in chain(first, (each for each in others if each not in self._reserved), self.writes):
             if write in tried or write in self._used or not write.may_take(gap):
@@ -357,7 +370,9 @@ class Inference:
             tried.add(write)
             changes = self._would(write)
             made = {key: kv for key, kv in changes if kv is not None}
-            if changes and all(key in made and agrees(made[key], due) for key, due in seen.items()):
+            if (changes or write is _OTHERS) and all(
+                key in made and agrees(made[key], due) for key, due in seen.items()
+            ):
                 yield write, changes
 
     def _needed(self, gap: int) -> Iterator[Write]:
@@ -402,7 +417,7 @@ class Inference:
                 self._undo()
             self._plan = deque((write, None) for write in chosen)
             self._forward(until)
-        if found is False and not (self._left or self.nobodys or self._recipes):
+        if found is False and not (self._left or self.nobodys or self._recipes or self._open_to_others):
             self._refuted = True
         if isinstance(wrong, int):
             self.nobodys.append(wrong)
@@ -447,7 +462,9 @@ class Inference:
             return True
         if finding.guarantee == "real_time" or finding.label == TWO_WRITES:
             return True
-        if self._recipes:
+        if self._recipes or (
+            self._open_to_others and not all(covered(self._own, each.call) for each in operations)
+        ):
             return False
         keys = {key for each in operations for key in concerned(each.call, self._names)}
         changes = self.store.changes.get(finding.revision or 0, ())
@@ -461,7 +478,7 @@ class Inference:
 
     def certainly_nobodys(self, gap: int) -> bool:
         """Are there more gaps up to this one than writes that can have taken them?"""
-        if self._refuted or self._ends or self._recipes:
+        if self._refuted or self._ends or self._recipes or self._open_to_others:
             return self._refuted
         return bisect_right(self.gaps, gap) > sum(write.first <= gap for write in self.writes)
 

@@ -27,7 +27,13 @@ class Known:
     which watchers were told different things; `outvoted`: what the fewer were told of the first of them.
     `watched`: did anybody watch all of it?"""
 
-    def __init__(self, operations: Sequence[Operation], watchers: Sequence[Watcher] = ()) -> None:
+    def __init__(
+        self,
+        operations: Sequence[Operation],
+        watchers: Sequence[Watcher] = (),
+        own_prefix: bytes | None = None,
+    ) -> None:
+        """own_prefix: as in `Run`."""
         begun = _beginning(operations, watchers)
         self.watched = begun is not None
         scope, self.store = begun or (EVERYTHING, _first_shown(operations))
@@ -62,6 +68,9 @@ class Known:
             told = {at: () for at in passed if at not in answered and self.store.last < at <= last} | told
         glimpses = _glimpses(watchers, told)
         self.inference = Inference(operations, self.store, told, answered, self.shown, last, glimpses)
+        if own_prefix is not None and self.inference.gaps:
+            passed = _passed(watcher for watcher in watchers if _scope(watcher) == scope)
+            self.inference.allow_others(set(self.inference.gaps).difference(passed), own_prefix)
         self.inference.run()
         unsure = [*self.inference.gaps[:1], *self.disputed[:1]]
         self._until = min(unsure, default=NEVER) if self.watched else 0

@@ -22,6 +22,7 @@ from collections.abc import Mapping, Sequence
 from functools import cached_property
 from operator import itemgetter
 
+from gauntlet.checkers.etcd.compactions import ANY
 from gauntlet.checkers.guarantees import Tally, seconds
 from gauntlet.checkers.watch.event_log import Disagreement, EventLog, same
 from gauntlet.checkers.watch.records import Delivery, Event, KeyValue, Watcher
@@ -249,7 +250,8 @@ class _Comparison:
 
     def _starts_at_a_compaction(self, revision: int) -> bool:
         return revision == self.watcher.request.start_revision and any(
-            compaction.revision == revision for compaction in self.circumstances.compactions or ()
+            compaction.revision == revision or (not compaction.exact and revision < compaction.revision < ANY)
+            for compaction in self.circumstances.compactions or ()
         )
 
     def _beside_a_negative_start(self, passing: Delivery | None) -> bool:
@@ -264,7 +266,9 @@ class _Comparison:
         later = [event[0] for event in passing.events if event[0] > revision]
         reached = min(later, default=passing.revision)
         return any(
-            revision < compaction.revision <= reached and compaction.call_ns <= passing.at_ns
+            compaction.exact
+            and revision < compaction.revision <= reached
+            and compaction.call_ns <= passing.at_ns
             for compaction in self.circumstances.compactions or ()
         )
 

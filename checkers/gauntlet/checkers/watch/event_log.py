@@ -30,10 +30,12 @@ Effects = Sequence[tuple[int, Sequence[Effect]]]
 
 @dataclass(frozen=True, slots=True)
 class Compaction:
-    """A compaction at `revision` that may have happened at any time after `call_ns`."""
+    """A compaction at `revision` that may have happened at any time after `call_ns`. Unless it is `exact`,
+    it may have been at any revision up to that one."""
 
     revision: int
     call_ns: int
+    exact: bool = True
 
 
 @dataclass(slots=True)

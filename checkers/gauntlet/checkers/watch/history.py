@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.check import check_etcd, known_store
+from gauntlet.checkers.etcd.compactions import unrecorded
 from gauntlet.checkers.etcd.versions import Change
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.watch.event_log import Compaction, Effect
@@ -35,6 +36,10 @@ def told_by(run: Run) -> Told:
     assert told.compactions is not None
     if known.store.first > 1:  # somebody may have compacted what was there before
         told.compactions.append(Compaction(known.store.first, 0))
+    if run.others_compact:
+        told.compactions += (
+            Compaction(revision, at, exact=False) for at, revision in unrecorded(run.history)
+        )
     verdict = Verdict.VALID if known.watched else check_etcd(run).verdict
     if verdict is Verdict.VALID:
         # Of what nobody saw, no watcher is accused. Where nobody watched, all answers agree with the guess.

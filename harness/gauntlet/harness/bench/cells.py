@@ -11,6 +11,7 @@ from gauntlet.harness.bench.loads import LOADS, Sizes
 from gauntlet.harness.bench.plan import BenchPlan, BenchPlanError
 from gauntlet.harness.bench.timed import TIMED
 from gauntlet.harness.errors import unknown
+from gauntlet.workloads.registry import find
 
 MOST_UNITS: Final = 100_000
 """Events and the like that may be under way at once: more take longer than anybody measures."""
@@ -70,6 +71,14 @@ def check_loads(plan: BenchPlan) -> None:
     for load in plan.loads:
         if ":" not in load and load not in LOADS and load not in TIMED:
             raise BenchPlanError(unknown("load", load, [*LOADS, *TIMED], "gauntlet bench --list"))
+        if any(map(plan.terms.confine, plan.targets)) and _needs_whole_cluster(load):
+            raise BenchPlanError(f"--load {load} cannot be confined to a key prefix: it needs --disposable")
+
+
+def _needs_whole_cluster(load: str) -> bool:
+    if ":" in load:
+        return any(kind.needs_whole_cluster() for kind in find(load))
+    return load in TIMED and TIMED[load].whole_store
 
 
 def size_names(load: str) -> tuple[str, ...]:

@@ -10,6 +10,7 @@ import asyncio
 import shutil
 from collections import Counter
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -29,18 +30,24 @@ from gauntlet.harness.bench.cells import (
     units_of,
     varied,
 )
-from gauntlet.harness.bench.generator import Job, channel, send_all
+from gauntlet.harness.bench.channel import channel
+from gauntlet.harness.bench.generator import Job, send_all
 from gauntlet.harness.bench.generators import WARM_UP, BenchError, Generators, Load
-from gauntlet.harness.bench.loads import LOADS, SETUP_SECONDS, TXN, Sizes
+from gauntlet.harness.bench.loads import LOADS, SETUP_SECONDS, TXN, Sizes, writes
 from gauntlet.harness.bench.meter import Cost, busy_share, cost, fdatasync_ms, forget_peak, process_cost
 from gauntlet.harness.bench.plan import AUTO, LEADER, BenchPlan, split_target
 from gauntlet.harness.bench.results import PERCENTILES, Results, Sample
 from gauntlet.harness.bench.timed import TIMED
+from gauntlet.harness.confinement.claim import Claim
+from gauntlet.harness.confinement.guard import Guard
+from gauntlet.harness.confinement.terms import new_run_prefix
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.machine import machine
+from gauntlet.harness.target_spec import is_external
 from gauntlet.harness.targets import Member, Target, TargetOptions, TargetSpecError, create_target
 from gauntlet.harness.targets.foreign import not_offered
 from gauntlet.harness.targets.links import Toxic
+from gauntlet.harness.targets.proxies import LEASING
 from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
 from gauntlet.harness.versions import commit, versions
 from hdrh.histogram import HdrHistogram
@@ -66,6 +73,7 @@ class Comparison:
         self._samples: list[Sample] = []
         self._versions: dict[str, str] = {}
         self._failures: list[str] = []
+        self._caveats: list[str] = []
 
     async def run(self) -> Results:
         plan, begin = self._plan, machine()
@@ -87,6 +95,7 @@ class Comparison:
                             self._failures.append(f"{target}, {members(nodes)}: {why}")
                             self._say(f"  {why}")
                         self._samples += visit.samples
+                        self._caveats += visit.caveats
                         self._versions[target] = visit.version or self._versions.get(target, "")
         about = {
             "command": plan.command(),
@@ -101,6 +110,7 @@ class Comparison:
             "seconds": plan.seconds,
             "given_rates": bool(plan.given_rates),
             "failures": self._failures,
+            "caveats": list(dict.fromkeys(self._caveats)),
         }
         return Results(about, plan.targets, self._samples)
 
@@ -121,11 +131,16 @@ class _Visit:
         self._say = say
         self._filled = (0, 0)  # keys that there are, and the bytes of their values
         self._varied = varied(plan)
+        self.caveats: list[str] = []
+        self._guard: Guard | None = None
+        self._writing = sum(_cells(plan, load) for load in plan.loads if writes(load))  # measurements to come
 
     async def run(self, directory: Path) -> None:
         """`samples` has what was measured, also when it fails."""
         plan = self._plan
         spec, flags = split_target(self._name)
+        if plan.terms.confine(spec) and any(flag.startswith(LEASING) for flag in flags):
+            raise TargetSpecError(f"{LEASING} cannot be confined to a key prefix: it needs --disposable")
         once = [TIMED[load] for load in plan.loads if load in TIMED]
         options = TargetOptions(
             directory=directory,
@@ -136,6 +151,7 @@ class _Visit:
             proxied=bool(plan.delay),
             toxiproxy=plan.toxiproxy,
             say=self._say,
+            prefix=plan.prefix,
         )
         try:
             async with create_target(spec, options) as target:
@@ -143,10 +159,29 @@ class _Visit:
                     slow = [Toxic("latency", way, {"latency": plan.delay}) for way in (UPSTREAM, DOWNSTREAM)]
                     await target.links.poison("delay", target.links.all(), slow)
                 self.version = ", ".join(dict.fromkeys(target.versions.values()))
-                for load, sizes in in_order(plan):
-                    await (self._once if load in TIMED else self._load)(target, load, sizes)
+                if is_external(spec):
+                    self.caveats.append(
+                        f"{spec} is a running cluster: it has its own size, whatever the tables say."
+                    )
+                await (self._confined if plan.terms.confine(spec) else self._all_loads)(target)
         finally:
             shutil.rmtree(directory, ignore_errors=True)
+
+    async def _confined(self, target: Target) -> None:
+        plan = self._plan
+        budget = plan.write_budget / (plan.rounds * len(plan.nodes))
+        load = f"{', '.join(plan.loads)} as fast as it responds, with up to {max(plan.in_flight):,} callers"
+        async with Claim(target, new_run_prefix(plan.prefix), budget, load, self._say) as claim:
+            self._guard = claim.guard
+            await self._all_loads(target)
+        if claim.trouble:
+            raise BenchError(claim.trouble)
+
+    async def _all_loads(self, target: Target) -> None:
+        for load, sizes in in_order(self._plan):
+            if self._guard is not None:
+                sizes = replace(sizes, prefix=self._guard.begin + b"bench/")
+            await (self._once if load in TIMED else self._load)(target, load, sizes)
 
     async def _load(self, target: Target, load: str, sizes: Sizes) -> None:
         """Closed loops, then open ones."""
@@ -175,6 +210,10 @@ class _Visit:
         job = Job(
             cell.load, sizes, endpoints, asked[0].tls, min(plan.connections, callers), callers, cell.rate
         )
+        if (guard := self._guard) is not None:
+            sharing = max(self._writing, 1) + 1 if writes(cell.load) else 1  # the count is an estimate
+            job = replace(job, guard=guard, budget=(guard.budget - guard.spent) // sharing)
+            self._writing -= writes(cell.load)
         begin: list[Cost] = []
 
         async def look() -> None:
@@ -182,6 +221,12 @@ class _Visit:
 
         found = await self._generators.measure(job, plan.seconds, look, lag)
         target.check()
+        if found.cut_short is not None:
+            self._say(f"  {cell.words()}: the write budget ended it after {found.cut_short:.2f} s")
+            self.caveats.append(
+                f"The write budget cut {cell.load} on {self._name} short, so those figures are rough: use a"
+                " larger --write-budget, fewer measurements, or --disposable."
+            )
         if not (found.latencies.get_total_count() or found.errors):
             self._say(f"  {cell.words()}: nothing ended within {plan.seconds:g} s; give more --seconds")
         sample = self._sample(
@@ -227,7 +272,7 @@ class _Visit:
         for pid in began:
             forget_peak(pid)
         try:
-            figures = await kind().measure(target, leader, sizes)
+            figures = await kind(self._guard).measure(target, leader, sizes)
         except (RpcError, TimeoutError) as error:
             raise BenchError(f"{load}: {error or 'no connection'}") from error
         if ended := _processes(target):
@@ -244,7 +289,7 @@ class _Visit:
         if self._filled == wanted:
             return
         member = next(iter(target.members.values()))
-        to = channel(member.direct, member.tls)
+        to = channel(member.direct, member.tls, self._guard)
         try:
             async with asyncio.timeout(SETUP_SECONDS):
                 await to.ready()
@@ -262,15 +307,18 @@ def _processes(target: Target) -> dict[int | None, tuple[float, int]]:
     return {pid: (each.cpu or 0.0, each.memory or 0) for pid, each in costs.items() if each}
 
 
+def _cells(plan: BenchPlan, load: str) -> int:
+    """About how many measurements the load has on one target in one round."""
+    open_loops = (len(plan.given_rates) or (USUAL_RATES if plan.rates == AUTO else 0)) * plan.has_rates(load)
+    return sum(
+        1 if load in TIMED else len(callers_of(load, plan, sizes)) + open_loops
+        for sizes in sizes_of(load, plan)
+    )
+
+
 def minutes(plan: BenchPlan) -> float:
     """About how long it takes, where the machine has nothing else to do."""
-    cells = 0
-    for load in plan.loads:
-        open_loops = len(plan.given_rates) or (USUAL_RATES if plan.rates == AUTO else 0)
-        for sizes in sizes_of(load, plan):
-            cells += (
-                1 if load in TIMED else len(callers_of(load, plan, sizes)) + open_loops * plan.has_rates(load)
-            )
+    cells = sum(_cells(plan, load) for load in plan.loads)
     visits = len(plan.targets) * len(plan.nodes) * plan.rounds
     return visits * (START_SECONDS + cells * (plan.seconds * (1 + WARM_UP) + CELL_SECONDS)) / 60
 

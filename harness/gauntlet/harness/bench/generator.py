@@ -16,15 +16,17 @@ import time
 from collections import Counter
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import AsyncExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from multiprocessing.connection import Connection
 from typing import Final
 
 import uvloop
 from gauntlet.api.errors import RpcError
 from gauntlet.api.wire.http2_client import Http2Channel
+from gauntlet.harness.bench.channel import channel
 from gauntlet.harness.bench.loads import LOADS, SETUP_SECONDS, Sizes
 from gauntlet.harness.bench.loops import Loop, Tally, Window
+from gauntlet.harness.confinement.guard import Guard, Refused
 from gauntlet.harness.tasks import ended
 from gauntlet.harness.tls import Tls
 from google.protobuf.message import Message
@@ -47,6 +49,8 @@ class Job:
     connections: int
     callers: int  # of a closed loop
     rate: float = 0.0  # operations a second; then the loop is open
+    guard: Guard | None = None  # on an external cluster
+    budget: int = 0  # bytes of the guard's that all processes may write
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +61,8 @@ class Measured:
     errors: Counter[str]
     cpu: float  # seconds of this process
     busy: float  # of the time: 1.0 when it had no time left
+    window: Window | None = None  # as it ended
+    guard: Guard | None = None  # that of the job, afterwards
 
 
 def histogram(encoded: bytes | None = None) -> HdrHistogram:
@@ -71,12 +77,6 @@ def encoded(latencies: Sequence[float]) -> bytes:
         found.record_value(min(us, LONGEST_US), count)
     code: bytes = found.encode()
     return code
-
-
-def channel(endpoint: str, tls: Tls | None) -> Http2Channel:
-    if tls is None:
-        return Http2Channel(f"http://{endpoint}")
-    return Http2Channel(f"https://{endpoint}", tls=tls.context(), server_name=tls.server_name)
 
 
 class _Scheduler:
@@ -104,7 +104,8 @@ def _event_loop(job: Job) -> asyncio.AbstractEventLoop:
 async def measure(job: Job, pipe: Connection) -> Measured:
     async with AsyncExitStack() as stack:
         channels = [
-            channel(job.endpoints[number % len(job.endpoints)], job.tls) for number in range(job.connections)
+            channel(job.endpoints[number % len(job.endpoints)], job.tls, job.guard)
+            for number in range(job.connections)
         ]
         for each in channels:
             stack.push_async_callback(each.close)
@@ -136,7 +137,9 @@ async def measure(job: Job, pipe: Connection) -> Measured:
 def measured(tally: Tally, cpu: float) -> Measured:
     """cpu: seconds that the load has cost this process, up to now."""
     busy = cpu / max(time.monotonic() - tally.window.start, 1e-3)
-    return Measured(encoded(tally.latencies), tally.operations, tally.within, tally.errors, cpu, busy)
+    return Measured(
+        encoded(tally.latencies), tally.operations, tally.within, tally.errors, cpu, busy, tally.window
+    )
 
 
 def work(job: Job, pipe: Connection) -> Measured | str:
@@ -145,8 +148,8 @@ def work(job: Job, pipe: Connection) -> Measured | str:
     gc.disable()
     try:
         with asyncio.Runner(loop_factory=lambda: _event_loop(job)) as runner:
-            return runner.run(_of(job, pipe))
-    except (RpcError, OSError) as error:
+            return replace(runner.run(_of(job, pipe)), guard=job.guard)
+    except (RpcError, OSError, Refused) as error:
         return f"{job.load}: {type(error).__name__ if not str(error) else error}"
     finally:
         gc.enable()

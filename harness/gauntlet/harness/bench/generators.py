@@ -13,15 +13,16 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from math import isclose
 from multiprocessing import Pipe
 from pathlib import Path
 from typing import Any, Final, Self
 
 from gauntlet.harness.bench.generator import GRACE, Job, Measured, histogram
-from gauntlet.harness.bench.loads import SETUP_SECONDS
+from gauntlet.harness.bench.loads import SETUP_SECONDS, writes
 from gauntlet.harness.bench.loops import Window
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.tasks import readable
+from gauntlet.harness.tasks import readable, shielded
 from gauntlet.harness.tools.spawn import spawn, tail
 from hdrh.histogram import HdrHistogram
 
@@ -44,6 +45,7 @@ class Load:
     errors: Counter[str]
     cpu: float  # seconds of the processes
     busy: float  # the busiest one: at 1.0 it is the client that is measured
+    cut_short: float | None = None  # seconds after which the write budget ended it
 
 
 class Generators:
@@ -68,6 +70,15 @@ class Generators:
     ) -> Load:
         """`ready` is awaited when all clients are connected, before the first request. `lag`: the seconds
         that an answer takes, by which the warm-up is longer. BenchError where there is no measurement."""
+        try:
+            return await self._measure(job, seconds, ready, lag)
+        except asyncio.CancelledError:
+            await shielded(self.__aexit__())  # or they would write on while their keys are removed
+            raise
+
+    async def _measure(
+        self, job: Job, seconds: float, ready: Callable[[], Awaitable[object]], lag: float
+    ) -> Load:
         parts = list(zip(self._processes, shares(job, self._count), strict=False))
         for process, part in parts:
             process.tell(part)
@@ -75,7 +86,8 @@ class Generators:
         if fit := not any(said):
             await ready()
         start = time.monotonic() + SOON
-        begin = start + (WARM_UP * seconds + lag) * fit
+        warms_up = fit and not (job.guard and writes(job.load))  # that could take all of the budget
+        begin = start + (WARM_UP * seconds + lag) * warms_up
         for (process, _), problem in zip(parts, said, strict=True):
             if not problem:
                 process.tell(Window(start, begin, begin + seconds * fit))
@@ -86,6 +98,8 @@ class Generators:
         for problem in found:
             if isinstance(problem, str):
                 raise BenchError(problem)
+        if job.guard is not None:
+            job.guard.join([part.guard for part in found])
         return _together(found, seconds)
 
 
@@ -93,6 +107,7 @@ def shares(job: Job, processes: int) -> list[Job]:
     """What each process does; fewer than there are where there is not enough to share. Watchers are not
     shared: each process writes a key of its own, which has them all."""
     count = min(processes, job.connections, job.callers)
+    guards = job.guard and job.guard.split(count, job.budget)
 
     def share(whole: int, number: int) -> int:
         return len(range(number, whole, count))
@@ -109,9 +124,11 @@ def shares(job: Job, processes: int) -> list[Job]:
             connections=share(job.connections, number),
             callers=share(job.callers, number),
             rate=job.rate / count,
+            guard=guards[number] if guards else None,
             sizes=replace(
                 job.sizes,
                 part=number,
+                lease_ids=job.guard.leases[number::count] if job.guard else None,
                 leases=max(1, share(job.sizes.leases, number)),
             ),
         )
@@ -123,13 +140,16 @@ def _together(parts: Sequence[Measured], seconds: float) -> Load:
     latencies = histogram()
     for part in parts:
         latencies.decode_and_add(part.latencies)
+    lasted = max(part.window.end - part.window.begin if part.window else seconds for part in parts)
+    cut_short = None if isclose(lasted, seconds, abs_tol=1e-6) else max(lasted, 1e-6)
     return Load(
         latencies=latencies,
         operations=sum(part.operations for part in parts),
-        rate=sum(part.within for part in parts) / seconds,
+        rate=sum(part.within for part in parts) / (cut_short or seconds),
         errors=sum((part.errors for part in parts), Counter()),
         cpu=sum(part.cpu for part in parts),
         busy=max(part.busy for part in parts),
+        cut_short=cut_short,
     )
 
 

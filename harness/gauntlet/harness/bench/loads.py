@@ -54,6 +54,7 @@ class Sizes:
     seed: int = 1
     part: int = 0
     prefix: bytes = b"/bench/"
+    lease_ids: range | None = None  # that this process may grant; None: any
 
     def key(self, number: int) -> bytes:
         return b"%s%08d" % (self.prefix, number)
@@ -80,6 +81,7 @@ class Load(Described):
     unit: ClassVar[str] = "requests"
     sizes: ClassVar[tuple[str, ...]] = ("keys", "value_size")
     """The sizes that matter to it, by their names in `Sizes`."""
+    writes: ClassVar[bool] = True
 
     def __init__(self, sizes: Sizes) -> None:
         self.of = sizes
@@ -129,6 +131,8 @@ class Put(_OneRequest):
 class Range(_OneRequest):
     """One key is read, linearizably."""
 
+    writes = False
+
     def request(self, key: bytes) -> tuple[str, Message]:
         return RANGE, pb.RangeRequest(key=key)
 
@@ -136,12 +140,16 @@ class Range(_OneRequest):
 class Serializable(_OneRequest):
     """One key is read from the member that is asked, without a look at the others."""
 
+    writes = False
+
     def request(self, key: bytes) -> tuple[str, Message]:
         return RANGE, pb.RangeRequest(key=key, serializable=True)
 
 
 class Range100(Load):
     """A hundred keys are read, linearizably."""
+
+    writes = False
 
     def operation(self) -> Operation:
         """By the range's end. With a limit, etcd would count all the keys behind them."""
@@ -154,6 +162,8 @@ class Range100(Load):
 
 class Pages(Load):
     """All keys are read, in pages of 500 of one revision; each page counts."""
+
+    writes = False
 
     def __init__(self, sizes: Sizes) -> None:
         super().__init__(sizes)
@@ -315,11 +325,14 @@ class Lease(Load):
 
     unit = "renewals"
     sizes = ("leases",)
+    writes = False
 
     async def begin(self, channels: Sequence[Http2Channel]) -> Sequence[Calls]:
         """The same leases each time, so that there are never more of them."""
         first = 1 + self.of.part * FAR
         self._leases = range(first, first + self.of.leases)
+        if self.of.lease_ids is not None:
+            self._leases = self.of.lease_ids[: self.of.leases]
         waiting = iter(self._leases)
 
         async def grant(channel: Http2Channel) -> None:
@@ -389,6 +402,11 @@ LOADS: Final[dict[str, type[Load]]] = {
     load.name(): load
     for load in (Put, Range, Serializable, Range100, Pages, Kubernetes, Txn, Watch, Lease, Lock)
 }
+
+
+def writes(load: str) -> bool:
+    """May the load of this name write? Workload classes may."""
+    return load not in LOADS or LOADS[load].writes
 
 
 async def _watch(channel: Http2Channel, creates: Sequence[pb.WatchCreateRequest]) -> ClientStream:

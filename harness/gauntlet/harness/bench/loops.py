@@ -11,6 +11,7 @@ Rules:
 4. What ends within the window makes the rate. What was planned for the window makes the latencies of an open
    loop, whenever it ends; one that never ends counts with the time it has waited.
 5. Who was refused rests for REST seconds, or a server that is down would see more callers than any other.
+6. When the write budget is spent, the window ends.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from math import ceil, inf
 from typing import Final, Protocol
 
 from gauntlet.api.errors import RpcError
+from gauntlet.harness.confinement.guard import OverBudget
 
 REST: Final = 0.1
 MOST: Final = 20_000
@@ -80,6 +82,10 @@ class Tally:
         if (window.begin <= planned < window.end) if self.planned else in_time:
             self.latencies.append(now - planned)
 
+    def cut_short(self, now: float) -> None:
+        window = self.window
+        self.window = Window(window.start, min(window.begin, now), min(window.end, now))
+
     def unanswered(self, planned: float, now: float) -> None:
         self.errors["no answer"] += 1
         if self.window.begin <= planned < self.window.end:
@@ -108,7 +114,6 @@ class Loop:
         self.under_way: set[_Caller] = set()
         self.again_until = -inf if rate else window.end  # when callers make no next operation any more
         self._calls = calls
-        self._window = window
         self._over = over
         self._rate = rate
         self._started = 0
@@ -126,17 +131,24 @@ class Loop:
             self.tally.unanswered(caller.planned, now)
         self.under_way.clear()
 
+    def cut_short(self, caller: _Caller) -> None:
+        """This caller's request was not sent, and no further operation begins."""
+        self.tally.cut_short(self.scheduler.time())
+        self.again_until, self._planning = -inf, False
+        self.under_way.remove(caller)
+        self.check()
+
     def add_caller(self, calls: Calls) -> None:
         if (now := self.scheduler.time()) < self.again_until:
             _Caller(self, calls, now)
 
     def check(self) -> None:
-        if not (self.under_way or self._planning) and self.scheduler.time() >= self._window.end:
+        if not (self.under_way or self._planning) and self.scheduler.time() >= self.tally.window.end:
             self._over()
 
     def _due(self) -> None:
         """Starts what should have left by now, `_started` telling how much has."""
-        window, now = self._window, self.scheduler.time()
+        window, now = self.tally.window, self.scheduler.time()
         while (planned := window.start + self._started / self._rate) <= now and planned < window.end:
             if len(self.under_way) >= MOST:
                 self.tally.errors[NOT_SENT] += ceil((window.end - planned) * self._rate)
@@ -144,7 +156,7 @@ class Loop:
                 return
             _Caller(self, self._calls[self._started % len(self._calls)], planned)
             self._started += 1
-        self._planning = planned < window.end
+        self._planning = self._planning and planned < window.end
         if self._planning:
             self.scheduler.call_at(planned, self._due)
 
@@ -168,6 +180,8 @@ class _Caller:
         except RpcError as error:
             scheduler = self._loop.scheduler
             scheduler.call_at(scheduler.time(), partial(self._answered, error))
+        except OverBudget:
+            self._loop.cut_short(self)
 
     def _answered(self, answer: Answer) -> None:
         loop = self._loop

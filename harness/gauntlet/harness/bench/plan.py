@@ -8,6 +8,7 @@ import shlex
 from dataclasses import dataclass
 from typing import Any
 
+from gauntlet.harness.confinement.terms import PREFIX, WRITE_BUDGET, Terms
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.target_spec import without_proxy
 
@@ -40,8 +41,17 @@ class BenchPlan:
     toxiproxy: str = AUTO
     processes: int = 1  # that put the load on
     seed: int = 1
+    prefix: str = PREFIX  # these three are for external clusters
+    write_budget: float = WRITE_BUDGET  # MiB on each, for all rounds together
+    disposable: bool = False
+
+    @property
+    def terms(self) -> Terms:
+        return Terms(self.prefix, self.write_budget, self.disposable)
 
     def __post_init__(self) -> None:
+        if self.terms.mistake:
+            raise BenchPlanError(self.terms.mistake)
         if len(set(self.targets)) < len(self.targets):
             raise BenchPlanError("each --target is given once")
         if "simulated" in self.targets:
@@ -49,7 +59,13 @@ class BenchPlan:
         for field in dataclasses.fields(self):
             value = getattr(self, field.name)
             numbers = [each for each in (value if isinstance(value, tuple) else (value,)) if _number(each)]
-            least = 0 if field.name in ("delay", "seed") else 1 if field.name != "seconds" else 0.01
+            least = (
+                0
+                if field.name in ("delay", "seed", "write_budget")
+                else 1
+                if field.name != "seconds"
+                else 0.01
+            )
             if any(not least <= number < math.inf for number in numbers):
                 raise BenchPlanError(f"{option(field.name)} must be at least {least:g}, not {min(numbers):g}")
         if max(self.keys) > 10**8:  # their numbers have eight digits

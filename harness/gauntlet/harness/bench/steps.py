@@ -19,6 +19,9 @@ from gauntlet.harness.bench.loads import SETUP_SECONDS
 from gauntlet.harness.bench.loops import Tally, Window
 from gauntlet.harness.channel import wire_channel
 from gauntlet.harness.client import EtcdClient
+from gauntlet.harness.confinement.channel import guarded
+from gauntlet.harness.confinement.guard import Guard
+from gauntlet.harness.confinement.terms import PREFIX, probe_key
 from gauntlet.workloads.client import Client
 from gauntlet.workloads.registry import find
 from gauntlet.workloads.workload import Place, Settings
@@ -50,27 +53,30 @@ async def measure_steps(job: Job, pipe: Connection) -> Measured:
     """Every caller is a client with a connection of its own. In an open loop a step waits for a client that
     is free, and its time counts all the same."""
     history, members, shared = _Errors(), list(job.endpoints), dict[str, Any]()
-    settings = Settings(job.sizes.seed + job.sizes.part, job.callers, job.sizes.keys)
+    guard = job.guard
+    settings = Settings(
+        job.sizes.seed + job.sizes.part, job.callers, job.sizes.keys, guard.prefix if guard else PREFIX
+    )
     kinds = find(job.load)
     async with AsyncExitStack() as stack:
 
         def connect(member: str) -> Client:
-            connection = EtcdClient(member, tls=job.tls, timeout=TIMEOUT, dial=wire_channel)
+            connection = EtcdClient(member, tls=job.tls, timeout=TIMEOUT, dial=guarded(wire_channel, guard))
             stack.push_async_callback(connection.close)
             return Client(history.number(), member, connection, history, TIMEOUT)
 
         clients = []
         for number in range(job.callers):
             first = connect(members[number % len(members)])
-            place = Place(number, members, connect, shared)
+            place = Place(number, members, connect, shared, new_lease=guard.new_lease if guard else None)
             clients.append(kinds[number % len(kinds)](first, settings, place))
         async with asyncio.timeout(SETUP_SECONDS):
-            await asyncio.gather(*(client.etcd.range("ready") for client in clients))
+            await asyncio.gather(*(client.etcd.range(probe_key(settings.prefix)) for client in clients))
         pipe.send(None)
         window: Window = pipe.recv()
         tally = history.tally = Tally(window, bool(job.rate))
         cpu = time.process_time()
-        turns = _Turns(tally, job.rate, history.failed)
+        turns = _Turns(tally, job.rate, history.failed, guard)
         living = [asyncio.create_task(client.live(turns.turn)) for client in clients]
         await asyncio.wait(living, timeout=window.end + GRACE - asyncio.get_running_loop().time())
         for task in living:
@@ -79,13 +85,16 @@ async def measure_steps(job: Job, pipe: Connection) -> Measured:
         for planned in turns.under_way.values():
             tally.unanswered(planned, asyncio.get_running_loop().time())
         await asyncio.gather(*living, return_exceptions=True)
+        if guard is not None and guard.trespass is not None:
+            raise guard.trespass
         return measured(tally, time.process_time() - cpu)
 
 
 class _Turns:
     """Says when a client takes its next step, which is also when its last one has ended."""
 
-    def __init__(self, tally: Tally, rate: float, failed: set[object]) -> None:
+    def __init__(self, tally: Tally, rate: float, failed: set[object], guard: Guard | None) -> None:
+        self._guard = guard
         self.under_way: dict[object, float] = {}  # by task: when its step was planned
         self._failed = failed
         self._tally = tally
@@ -95,6 +104,9 @@ class _Turns:
     async def turn(self) -> bool:
         now, window, task = asyncio.get_running_loop().time(), self._tally.window, asyncio.current_task()
         last = self.under_way.pop(task, None)
+        if self._guard is not None and self._guard.refusals:
+            self._tally.cut_short(now)
+            return False
         if last is not None and task not in self._failed:  # else its errors are counted
             self._tally.ended(last, now)
         self._failed.discard(task)

@@ -96,7 +96,11 @@ def how_to_read(results: Results) -> list[str]:
             "Like etcd with its default flags, the reference node writes and syncs its log before it"
             " answers, and keeps its store in a database. It has the store in memory besides."
         )
-    return [*(f"Not measured: {failure}" for failure in results.about["failures"]), *said]
+    return [
+        *(f"Not measured: {failure}" for failure in results.about["failures"]),
+        *results.about.get("caveats", ()),
+        *said,
+    ]
 
 
 def machine_of(results: Results) -> str:
@@ -192,7 +196,7 @@ def as_text(results: Results, width: int | None) -> str:
                 columns.remove(name)
                 lines = _lines(table, columns)
         parts.append("\n".join([table.title, *lines]))
-    return "\n\n".join(parts)
+    return "\n\n".join([*parts, *results.about.get("caveats", ())])
 
 
 def _lines(table: Table, columns: Sequence[str]) -> list[str]:

@@ -15,9 +15,11 @@ from typing import ClassVar, Final
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.wire.http2_client import Http2Channel
-from gauntlet.harness.bench.generator import channel, send_all
+from gauntlet.harness.bench.channel import channel
+from gauntlet.harness.bench.generator import send_all
 from gauntlet.harness.bench.loads import PUT, RANGE, Described, Sizes
 from gauntlet.harness.bench.meter import process_cost
+from gauntlet.harness.confinement.guard import Guard
 from gauntlet.harness.targets import PROCESS, Member, Target, TargetError
 from gauntlet.harness.targets.cluster import LocalMember
 from gauntlet.harness.tasks import ended
@@ -49,6 +51,10 @@ class Timed(Described, ABC):
     members: ClassVar[int] = 1  # that it takes
     spares: ClassVar[int] = 0
     processes: ClassVar[bool] = True  # does it start and end members?
+    whole_store: ClassVar[bool] = False  # does it read other keys than its own?
+
+    def __init__(self, guard: Guard | None = None) -> None:
+        self._guard = guard
 
     @classmethod
     def possible(cls, target: Target) -> bool:
@@ -132,7 +138,7 @@ class Disturbing(Timed):
         read = pb.RangeRequest(key=sizes.key(0), serializable=True).SerializeToString()
         waits = []
         async with AsyncExitStack() as stack:
-            to, bystander = await _to(stack, leader), await _to(stack, leader)
+            to, bystander = [await _to(stack, leader, self._guard) for _ in range(2)]
             before, begin = process_cost(leader.pid), time.monotonic()
             work = asyncio.create_task(self.work(to, sizes))
             stack.push_async_callback(ended, work)
@@ -150,6 +156,8 @@ class Disturbing(Timed):
 
 class Snapshot(Disturbing):
     """A client fetches the whole store, as `etcdctl snapshot save` does. Latencies are a bystander's."""
+
+    whole_store = True
 
     async def work(self, to: Http2Channel, sizes: Sizes) -> int:
         async for _ in _snapshot(to):
@@ -219,9 +227,9 @@ async def _snapshot(to: Http2Channel) -> AsyncIterator[bytes]:
         yield message
 
 
-async def _to(stack: AsyncExitStack, member: Member) -> Http2Channel:
+async def _to(stack: AsyncExitStack, member: Member, guard: Guard | None = None) -> Http2Channel:
     """A connection that stands."""
-    found = channel(member.direct, member.tls)
+    found = channel(member.direct, member.tls, guard)
     stack.push_async_callback(found.close)
     async with asyncio.timeout(LONGEST):
         await found.ready()

@@ -7,7 +7,8 @@ Rules:
    cannot spoil the next.
 3. The leases of a case are revoked after it: one that expires later would change the revision under another.
    Its keys are deleted, because two targets that are compared need not have run the same cases before.
-4. `endpoints:` targets are somebody's: only cases with plain needs run there.
+4. `endpoints:` targets are somebody's: only cases with plain needs run there, behind the guard unless the
+   cluster is disposable.
 5. A target that is no whole etcd (a `command:`, say) is not tidied up: every case has keys of its own.
 Conformance wants no network between: local processes get no links, and requests go past those of others.
 """
@@ -17,7 +18,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import shutil
+import sys
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -25,10 +28,12 @@ from gauntlet.api.errors import LEASE_NOT_FOUND, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness import http1
 from gauntlet.harness.client import EtcdClient
+from gauntlet.harness.confinement.claim import Claim
+from gauntlet.harness.confinement.terms import Terms, new_run_prefix
 from gauntlet.harness.conformance.case import Needs, Version, parse_version
 from gauntlet.harness.conformance.talk import Place
 from gauntlet.harness.plan import SIMULATED
-from gauntlet.harness.target_spec import takes_flags, without_proxy
+from gauntlet.harness.target_spec import is_external, takes_flags
 from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.base import MemberDied, TargetError, TargetSpecError
 from gauntlet.harness.targets.programs import REFERENCE
@@ -46,8 +51,17 @@ class NotPossible(Exception):
 class Arena:
     """All clusters of one target specification. Use it as an async context manager, or call `close`."""
 
-    def __init__(self, spec: str, directory: Path, toxiproxy: str = "auto") -> None:
-        """TargetSpecError for a target in simulated time: there a loop has one cluster."""
+    def __init__(
+        self, spec: str, directory: Path, toxiproxy: str = "auto", terms: Terms | None = None, root: str = ""
+    ) -> None:
+        """TargetSpecError for a target in simulated time: there a loop has one cluster. root: the run's
+        prefix, where this target is compared with a confined one."""
+        self._terms = terms = terms or Terms()
+        if terms.mistake:
+            raise TargetSpecError(terms.mistake)
+        self.confined = terms.confine(spec)
+        self.root = root or (new_run_prefix(terms.prefix) if self.confined else "")
+        self._claim: Claim | None = None
         if spec == SIMULATED.target:
             raise TargetSpecError("the simulated target is the reference node: use --target reference here")
         self.spec = spec
@@ -64,7 +78,7 @@ class Arena:
 
     @property
     def ours(self) -> bool:
-        return not without_proxy(self.spec).startswith("endpoints:")
+        return not is_external(self.spec)
 
     async def place(self, needs: Needs) -> Place:
         """A cluster as needed, started if need be. NotPossible; TargetError when it does not start."""
@@ -80,7 +94,15 @@ class Arena:
         if len(target.members) < needs.nodes:
             raise NotPossible(f"needs {needs.nodes} members")
         assert self.version is not None
+        if self.confined:
+            claim = self._claim = self._claim or await self._claimed(target)
+            return Place(target.tested_endpoints, self.version, claim.connect, self._token, guard=claim.guard)
         return Place(target.tested_endpoints, self.version, target.connect, self._token)
+
+    async def _claimed(self, target: Target) -> Claim:
+        load = "conformance cases, one at a time and without a pause"
+        say = partial(print, file=sys.stderr, flush=True)
+        return await Claim(target, self.root, self._terms.write_budget, load, say).__aenter__()
 
     def crash(self, needs: Needs) -> str:
         """How a member ended by itself since the cluster started, with the line of its log that says most; or
@@ -119,6 +141,9 @@ class Arena:
 
     async def after(self, needs: Needs, place: Place) -> None:
         """Tidies up behind a case, by throwing the cluster away where that is needed."""
+        if self._claim is not None:
+            with contextlib.suppress(RpcError):  # `close` tries again
+                await self._claim.clear()
         if not self.ours:
             return
         if needs.fresh or not await self._serves(place, needs):
@@ -132,8 +157,16 @@ class Arena:
             shutil.rmtree(target.options.directory, ignore_errors=True)
 
     async def close(self) -> None:
-        for needs in list(self._clusters):
-            await self.discard(needs)
+        """TargetError if keys or leases may be left in an external cluster."""
+        claim, self._claim = self._claim, None
+        try:
+            if claim is not None:
+                await claim.__aexit__()
+                if claim.trouble:
+                    raise TargetError(claim.trouble)
+        finally:
+            for needs in list(self._clusters):
+                await self.discard(needs)
 
     async def _start(self, needs: Needs) -> Target:
         self._count += 1
@@ -143,7 +176,7 @@ class Arena:
             folder, nodes=needs.nodes, toxiproxy=self._toxiproxy, proxied=False, flags=flags
         )
         if not self.ours:
-            options = replace(options, start_timeout=_THERE)
+            options = replace(options, start_timeout=_THERE, prefix=self.root or self._terms.prefix)
         target = create_target(self.spec, options)
         try:
             await target.start()
@@ -160,8 +193,12 @@ class Arena:
                 raise TargetError(f"{self.spec} says that its version is {version!r}") from error
             self.version, self.version_text = NEWEST, version or "no version"
         if target.user:
-            async with target.connect(next(iter(target.direct_endpoints.values())), 5.0) as client:
-                self._token = (await client.authenticate(target.user, "")).token
+            try:
+                async with target.connect(next(iter(target.direct_endpoints.values())), 5.0) as client:
+                    self._token = (await client.authenticate(target.user, "")).token
+            except RpcError as error:
+                await target.stop()
+                raise TargetError(f"cannot log in as {target.user}: {error.message}") from error
         return target
 
     async def _serves(self, place: Place, needs: Needs) -> bool:

@@ -12,17 +12,22 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from gauntlet.harness.confinement.terms import Terms
 from gauntlet.harness.conformance.arena import Arena
 from gauntlet.harness.conformance.case import Case
 from gauntlet.harness.conformance.runner import Result, run_case
+from gauntlet.harness.plan import Plan
+from gauntlet.harness.pytest_plugin import configured
 
 
 class Bench:
     """Runs cases one after the other on clusters that live as long as the session."""
 
-    def __init__(self, spec: str, folder: Path, toxiproxy: str, seed: int) -> None:
+    def __init__(
+        self, spec: str, folder: Path, toxiproxy: str, seed: int, terms: Terms | None = None
+    ) -> None:
         self._runner = asyncio.Runner()
-        self._arena = Arena(spec, folder, toxiproxy)
+        self._arena = Arena(spec, folder, toxiproxy, terms)
         self._nonce = f"{seed:x}"
 
     def run(self, case: Case) -> Result:
@@ -44,7 +49,13 @@ def conformance_bench(
     toxiproxy = option("--gauntlet-toxiproxy", None) or "auto"
     seed = option("--gauntlet-seed", None)
     folder = tmp_path_factory.mktemp("conformance")
-    bench = Bench(str(spec), folder, str(toxiproxy), secrets.randbelow(2**31) if seed is None else int(seed))
+    plan = Plan().changed(
+        configured(request.config) if hasattr(request.config.option, "gauntlet_target") else {}
+    )
+    terms = Terms(plan.prefix, plan.write_budget, plan.disposable)
+    bench = Bench(
+        str(spec), folder, str(toxiproxy), secrets.randbelow(2**31) if seed is None else int(seed), terms
+    )
     try:
         yield bench
     finally:

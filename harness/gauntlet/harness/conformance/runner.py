@@ -9,23 +9,32 @@ import time
 import zlib
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum
 from itertools import zip_longest
 from pathlib import Path
 
 from gauntlet.api.errors import RpcError
+from gauntlet.harness.confinement.guard import LEAST_LEASES, OverBudget, Refused, lease_ids
+from gauntlet.harness.confinement.terms import DISPOSABLE, Terms, new_run_prefix
 from gauntlet.harness.conformance.arena import Arena, NotPossible
 from gauntlet.harness.conformance.case import Case, Needs
 from gauntlet.harness.conformance.expect import Mismatch, words
+from gauntlet.harness.conformance.external import needs_disposable, needs_quiet, obstacle
+from gauntlet.harness.conformance.interference import compacted_since, written_since, written_while_idle
 from gauntlet.harness.conformance.known import known
 from gauntlet.harness.conformance.talk import Exchange, Place, Talk
-from gauntlet.harness.target_spec import without_proxy
+from gauntlet.harness.target_spec import is_external
 from gauntlet.harness.targets.base import TargetError
+from gauntlet.harness.tasks import shielded
+from gauntlet.workloads.workload import together
 
 JOBS = 4
 OVER_HTTP = ("gateway.", "http.", "health.", "auth.the_gateway_")  # how the names of cases begin
 PIECE = 60  # cases of a piece of work at most
+ATTEMPTS = 5  # of a case that other clients disturb
+IDLE_SECONDS = 3.0  # in which such clients have to show themselves
+NEEDS_DISPOSABLE = f"cannot be confined to a key prefix: needs {DISPOSABLE}"
 
 
 class Status(Enum):
@@ -48,6 +57,7 @@ class Result:
     detail: str = ""
     seconds: float = 0.0
     record: tuple[Exchange, ...] = field(default=(), repr=False)
+    disturbed: bool = False  # by other clients, so that its revisions are not those of another target
 
 
 @dataclass(slots=True)
@@ -87,8 +97,27 @@ def lease_base_of(case: Case, nonce: str) -> int:
     return (zlib.crc32(f"{nonce}{case.name}".encode()) >> 1) * 1_000_000
 
 
-async def run_case(case: Case, arena: Arena, nonce: str) -> Result:
-    """One case on one target; never raises for what the target does."""
+async def run_case(case: Case, arena: Arena, nonce: str, compared: bool = False) -> Result:
+    """One case on one target; never raises for what the target does. compared: its record will be."""
+    if arena.confined and case.needs.plain and needs_disposable(case):
+        return Result(case, Status.NOT_POSSIBLE, NEEDS_DISPOSABLE)
+    for attempt in range(1, ATTEMPTS + 1):
+        fresh = nonce if attempt == 1 else f"{nonce}-{attempt}"  # a case may read the history of its keys
+        result = await _run_once(case, arena, fresh, compared, last=attempt == ATTEMPTS)
+        if not (result.disturbed and result.status is Status.FAIL):
+            return replace(result, disturbed=result.disturbed or attempt > 1)
+    why = f"needs a quiet cluster: other clients wrote or compacted during all {ATTEMPTS} attempts"
+    return Result(case, Status.NOT_POSSIBLE, f"{why}; the last: {result.detail}", result.seconds)
+
+
+async def _disturbed(talk: Talk, by_writes: bool, for_certain: bool) -> bool:
+    async with talk.place.client() as client:
+        if by_writes and await written_since(client, talk.prefix, talk.base):
+            return not for_certain or await written_while_idle(client, talk.prefix, IDLE_SECONDS)
+        return (by_writes or talk.met_compaction) and await compacted_since(client, talk.prefix, talk.base)
+
+
+async def _run_once(case: Case, arena: Arena, nonce: str, compared: bool, last: bool) -> Result:
     started = time.monotonic()
     try:
         if arena.version is None:
@@ -101,16 +130,27 @@ async def run_case(case: Case, arena: Arena, nonce: str) -> Result:
         place = await arena.place(case.needs)
         if case.name.startswith(OVER_HTTP) and not await arena.has_pages():
             return Result(case, Status.NOT_OFFERED, "there is no plain HTTP/1.1 for clients")
+        if not arena.ours:
+            async with place.client() as client:
+                if why := await obstacle(case, client):
+                    raise NotPossible(why)
     except NotPossible as error:
         return Result(case, Status.NOT_POSSIBLE, str(error))
     except TargetError as error:
         return Result(case, Status.FAIL, f"the target does not start: {error}", time.monotonic() - started)
     record: tuple[Exchange, ...] = ()
-    lacking = ""
+    lacking, disturbed = "", False
     try:
-        talk = await _talk(case, place, nonce)
+        talk = await _talk(case, place, nonce, arena.root)
         detail = await _attempt(case, talk)
         record, lacking = tuple(talk.record), talk.lacking
+        if not (arena.ours or needs_disposable(case)) and (compared or detail):
+            disturbed = await _disturbed(talk, by_writes=needs_quiet(case) or not detail, for_certain=last)
+    except OverBudget:
+        raise
+    except Refused as refusal:
+        await arena.after(case.needs, place)
+        return Result(case, Status.NOT_POSSIBLE, str(refusal))
     except RpcError as error:
         detail = f"the target does not answer: {error}"
     crash = arena.crash(case.needs)
@@ -122,16 +162,20 @@ async def run_case(case: Case, arena: Arena, nonce: str) -> Result:
         if detail and lacking:
             return Result(case, Status.NOT_OFFERED, lacking, seconds, record)
     if not detail:
-        return Result(case, Status.PASS, "", seconds, record)
+        return Result(case, Status.PASS, "", seconds, record, disturbed)
     detail = crash or detail
     bug = known(case.name, arena.version)
     if bug is not None:
         return Result(case, Status.KNOWN, f"{bug.where}: {bug.why}", seconds, record)
-    return Result(case, Status.FAIL, detail, seconds, record)
+    return Result(case, Status.FAIL, detail, seconds, record, disturbed)
 
 
-async def _talk(case: Case, place: Place, nonce: str) -> Talk:
-    talk = Talk(place, prefix_of(case, nonce), 0, lease_base_of(case, nonce))
+async def _talk(case: Case, place: Place, nonce: str, root: str) -> Talk:
+    prefix, leases = prefix_of(case, nonce), lease_base_of(case, nonce)
+    if root:  # each case's leases are revoked before the next begins
+        half = LEAST_LEASES // 2
+        prefix, leases = f"{root}/".encode() + prefix, lease_ids(root, half)[zlib.crc32(prefix) % half]
+    talk = Talk(place, prefix, 0, leases)
     try:
         base = await talk.revision()
     except RpcError:
@@ -175,6 +219,8 @@ def compare(case: Case, one: Result, other: Result, names: Sequence[str]) -> Res
             return Result(case, Status.DIFFERENT, text, seconds)
         return Result(case, Status.KNOWN, f"{bug.detail}; {text}", seconds)
 
+    if (one.disturbed or other.disturbed) and one.status is other.status is Status.PASS:
+        return Result(case, Status.NOT_POSSIBLE, "passes on both; comparing needs a quiet cluster", seconds)
     if case.compared and (one.status is other.status or (one.record and other.record)):
         for number, (left, right) in enumerate(zip_longest(one.record, other.record), 1):
             text = difference(left, right, names)
@@ -224,6 +270,7 @@ async def run_suite(
     toxiproxy: str = "auto",
     jobs: int = JOBS,
     tell: Tell = _quiet,
+    terms: Terms | None = None,
 ) -> Outcome:
     """All the cases; `tell` is called after each. The results come in the order of the cases.
 
@@ -236,24 +283,37 @@ async def run_suite(
     chosen = list(cases)
     specs = [target] if against is None else [target, against]
     work = deque(shares(chosen))
-    if any(without_proxy(spec).startswith("endpoints:") for spec in specs):
+    if any(map(is_external, specs)):
         jobs = 1
+    terms = terms or Terms()
+    root = new_run_prefix(terms.prefix) if any(map(terms.confine, specs)) else ""
+    if (
+        root
+        and (plain := [case for case in chosen if case.needs.plain])
+        and all(map(needs_disposable, plain))
+    ):
+        raise TargetError(f"{plain[0].name} {NEEDS_DISPOSABLE}")
     results: dict[str, Result] = {}
     with tempfile.TemporaryDirectory(prefix="gauntlet-conformance-") as scratch:
         folder = directory or Path(scratch)
         lanes = [
-            [Arena(spec, folder / f"{job}-{number}", toxiproxy) for number, spec in enumerate(specs)]
+            [
+                Arena(spec, folder / f"{job}-{number}", toxiproxy, terms, root)
+                for number, spec in enumerate(specs)
+            ]
             for job in range(min(jobs, len(work)))
         ]
         arenas = lanes[0]
         try:
-            await asyncio.gather(*(arena.place(Needs()) for arena in arenas))
+            await together(arena.place(Needs()) for arena in arenas)
             names = [f"{arena.spec} ({arena.version_text})" for arena in arenas]
 
             async def run(lane: list[Arena]) -> None:
                 while work:
                     for case in work.popleft():
-                        found = await asyncio.gather(*(run_case(case, arena, nonce) for arena in lane))
+                        found = await asyncio.gather(
+                            *(run_case(case, arena, nonce, len(lane) > 1) for arena in lane)
+                        )
                         result = found[0] if len(found) == 1 else compare(case, found[0], found[1], names)
                         results[case.name] = result
                         tell(result)
@@ -261,8 +321,10 @@ async def run_suite(
             async with asyncio.TaskGroup() as running:
                 for lane in lanes:
                     running.create_task(run(lane))
+        except ExceptionGroup as errors:
+            raise errors.exceptions[0] from errors
         finally:
-            await asyncio.shield(asyncio.gather(*(arena.close() for lane in lanes for arena in lane)))
+            await shielded(together(arena.close() for lane in lanes for arena in lane))
     versions = [arena.version_text for arena in arenas]
     return Outcome(
         target=target,

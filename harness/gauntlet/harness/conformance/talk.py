@@ -13,11 +13,13 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
-from gauntlet.api.errors import RpcError
+from gauntlet.api.errors import COMPACTED, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
 from gauntlet.harness import http1
 from gauntlet.harness.client import EtcdClient, Stream
+from gauntlet.harness.confinement.channel import admit_http
+from gauntlet.harness.confinement.guard import Guard
 from gauntlet.harness.conformance.case import Version
 from gauntlet.harness.conformance.expect import Mismatch, expect_error
 from gauntlet.harness.conformance.normalise import Normaliser
@@ -86,6 +88,13 @@ class Place:
     connect: Connect = _plainly
     token: str | None = None  # where one has to log in
     pages: Mapping[str, str] = field(default_factory=dict)  # where HTTP/1.1 is served, if elsewhere
+    guard: Guard | None = None  # that `connect` has, for what is sent in other ways
+
+    def client(self) -> EtcdClient:
+        """A new one of the first member, for calls beside those of a case."""
+        client = self.connect(next(iter(self.addresses.values())), 10.0)
+        client.token = self.token
+        return client
 
 
 class Talk:
@@ -96,6 +105,7 @@ class Talk:
         self.base = base
         self.record: list[Exchange] = []
         self.lacking = ""  # what the target said first when it had no such call
+        self.met_compaction = False  # did an error or a watch say that a revision is compacted?
         self.names = Normaliser(base, prefix)
         self._clients: dict[str, EtcdClient] = {}
         self._tokens: dict[str, str] = {}
@@ -160,6 +170,7 @@ class Talk:
             await self.client(via).call(path_of(request), request)
 
     def note_lack(self, error: RpcError) -> None:
+        self.met_compaction |= error.message == COMPACTED.message
         if not self.lacking and not_offered(error):
             self.lacking = f"{error.code.name}: {error.message}"
 
@@ -237,7 +248,7 @@ class Talk:
 
     async def revision(self) -> int:
         """The store's revision now."""
-        answer = await self.client().range(pb.RangeRequest(key=b"\0", count_only=True))
+        answer = await self.client().range(pb.RangeRequest(key=self.prefix, count_only=True))
         return answer.header.revision
 
     async def until_keys(self, count: int) -> None:
@@ -285,6 +296,7 @@ class Talk:
         headers: Mapping[str, str] | None = None,
         via: str = "",
     ) -> HttpAnswer:
+        body, headers = self.admitted(method, path, body), self._with_token(headers)
         answer = await http1.request(self.page_address(via), method, path, body, headers)
         shown = self.names.http(answer) if path != "/metrics" else str(answer.status)
         self.record.append(Exchange(via, f"{method} {path}", "", shown))
@@ -292,7 +304,15 @@ class Talk:
 
     async def http_stream(self, path: str, body: bytes, via: str = "") -> HttpCall:
         """POST whose answer comes by and by; the caller closes it."""
-        return await HttpCall.send(self.page_address(via), "POST", path, body)
+        sent = self.admitted("POST", path, body)
+        return await HttpCall.send(self.page_address(via), "POST", path, sent, self._with_token(None))
+
+    def admitted(self, method: str, path: str, body: bytes | None) -> bytes | None:
+        """The body to send in an HTTP request. Refused if the guard does not admit it."""
+        return body if self.place.guard is None else admit_http(self.place.guard, method, path, body)
+
+    def _with_token(self, headers: Mapping[str, str] | None) -> Mapping[str, str] | None:
+        return {"Authorization": self.place.token, **(headers or {})} if self.place.token else headers
 
     # ---- the end ----
 
@@ -333,7 +353,9 @@ class Channel:
     async def receive_quietly(self, timeout: float = _WAIT) -> Any:
         """The same, but kept out of the record: for what comes in pieces that vary."""
         try:
-            return await self._stream.receive(timeout)
+            answer = await self._stream.receive(timeout)
+            self.talk.met_compaction |= bool(getattr(answer, "compact_revision", 0))
+            return answer
         except TimeoutError as error:
             raise Mismatch(f"answer on {self.path}", "one", f"none within {timeout:g} s") from error
 

@@ -99,6 +99,7 @@ class V2Talk:
         headers = {} if body is None else {"Content-Type": kind}
         if self.user:
             headers["Authorization"] = "Basic " + base64.b64encode(self.user.encode()).decode()
+        body = self.talk.admitted(method, target, body)
         self.last = await http1.request(self.talk.page_address(via), method, target, body, headers)
         return self.last
 

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any, Self
 
 from gauntlet.harness.cli_errors import in_a_line
+from gauntlet.harness.confinement import verdict as guard_verdict
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults import Command
 from gauntlet.harness.hunt.symptoms import START, Symptom, alike, evidence, symptoms
@@ -46,6 +47,7 @@ class Outcome:
     digest: str = ""  # of a simulated run: the hash of everything that happened
     summary: RunSummary | None = None
     directory: Path | None = None  # where the run lies, if anything was kept of it
+    written: int | None = None  # bytes of the write budget, where a confined run has accounted for them
 
     def __str__(self) -> str:
         said = self.failed or "; ".join(self.reasons) or self.verdict.value
@@ -83,6 +85,9 @@ class Outcome:
 
 
 class _Aloud(Observer):
+    def announce(self, message: str) -> None:
+        """The hunt has said it for all its runs."""
+
     def say(self, message: str) -> None:
         print(message, file=sys.stderr, flush=True)
 
@@ -130,6 +135,7 @@ def attempt(plan: Plan, path: Path, observer: Observer | None = None) -> Outcome
         digest=told.get("digest", ""),
         summary=summary(directory.path),
         directory=directory.path,
+        written=directory.read_members().get(guard_verdict.NAME, {}).get("written"),
     )
 
 

@@ -21,6 +21,7 @@ from typing import Any, Final
 from gauntlet.harness.faults import Command, known_faults, make_plan, parse_faults
 from gauntlet.harness.faults.recovery import SnapshotRecovery
 from gauntlet.harness.plan import SIMULATED, Plan
+from gauntlet.harness.target_spec import is_external
 from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.base import FAILPOINTS, TargetSpecError
 from gauntlet.harness.targets.programs import MODULE
@@ -34,6 +35,12 @@ SIZES: Final = (1, 1, 1, 3, 3, 3, 3, 3, 3, 5)  # of clusters; some faults need f
 # How often a workload comes, where not once: these reach most of the API, or what no other does.
 MORE_CARDS: Final = {"api": 8, MIXED: 6, "auth": 3, "membership": 3, "lease": 2}
 CARDS: Final = {each.name(): 1 for each in BUILT_IN} | MORE_CARDS
+CONFINED_CARDS: Final = {
+    name: times
+    for name, times in CARDS.items()
+    if not any(kind.needs_whole_cluster() for kind in BUILT_IN if kind.name() == name)
+}
+RATES: Final = (100.0, 300.0, 1000.0)  # steps a second
 
 # These change who leads, or what a member knows, where most others make it slow. Runs with faults have one.
 SEVERE: Final = (
@@ -91,7 +98,8 @@ def drawn(seed: int, target: str, given: Mapping[str, Any], settings: Sequence[S
     if target == SIMULATED.target:
         return with_seed(replace(SIMULATED, **given), seed)
     random = Random(f"{seed}:hunt")
-    workload = given.get("workload") or _dealt(seed, "workloads", CARDS)
+    confined = is_external(target) and not given.get("disposable")
+    workload = given.get("workload") or _dealt(seed, "workloads", CONFINED_CARDS if confined else CARDS)
     severe = _dealt(seed, "faults", {**dict.fromkeys(SEVERE, 1), "": CALM})
     nodes, there = _cluster(random, target, given, given.get("faults") or severe or "none")
     faults = given.get("faults") or _faults(random, there, severe)
@@ -99,7 +107,7 @@ def drawn(seed: int, target: str, given: Mapping[str, Any], settings: Sequence[S
         "workload": workload,
         "faults": faults,
         "duration": _duration(random, there, faults, seed),
-        "rate": random.choice((100.0, 300.0, 1000.0)),
+        "rate": random.choice(RATES),
         "clients": random.choice(_crowds(workload)),
         "keys": random.choice((2, 4, 8, 20)),
         **given,

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import re
 import shutil
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
@@ -82,8 +83,16 @@ def requests(directory: RunDirectory, until_ns: int | None) -> list[Sent]:
             continue  # nobody logs in here
         if rpc == "Lease/LeaseGrant" and line["outcome"] == "ok":
             request = {**request, "ID": line["response"]["ID"]}
+        if "peerURLs" in request:
+            request = {**request, "peerURLs": list(map(_unreachable, request["peerURLs"]))}
         times[at, line["id"]] = Sent(rpc, filled(INFO[rpc].request, request), line.get("stream"))
     return [times[moment] for moment in sorted(times)]
+
+
+def _unreachable(url: str) -> str:
+    """The ports of a run are not reserved after it. Different URLs stay different, all on port 0."""
+    port = r"127\.0\.0\.1:([1-9]\d*)"
+    return re.sub(port, lambda found: "127.1.{}.{}:0".format(*divmod(int(found[1]), 256)), url)
 
 
 class Bench:

@@ -8,11 +8,13 @@ import shutil
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 from gauntlet.harness.faults import Command, parse_faults
 from gauntlet.harness.hunt.attempt import Outcome
+from gauntlet.harness.hunt.budget import Budget, Spent
 from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.hunt.findings import Finding, Findings
 from gauntlet.harness.hunt.shrink import Repeats, showing, shrink
@@ -51,8 +53,18 @@ class Search:
         self.broken = ""
         """Why a run with commands failed. What they have left, the next one would add to: there is none."""
         self._cluster = asyncio.Lock()
+        self.budget: Budget | None = None
 
     async def _run(self, plan: Plan, place: Path | None = None) -> Outcome:
+        run = partial(self._in_turn, place=place)
+        return await (run(plan) if self.budget is None else self.budget.spend(plan, run))
+
+    @property
+    def within_budget(self) -> bool:
+        """May the search begin another run?"""
+        return self.budget is None or self.budget.allows_search(bool(self.unexamined))
+
+    async def _in_turn(self, plan: Plan, place: Path | None) -> Outcome:
         if not (self.broken or commanded(plan.faults)):
             return await self.workers.run(plan, place)
         async with self._cluster:
@@ -67,8 +79,9 @@ class Search:
         clusters is avoided once it has been met."""
 
         async def one_after_the_other() -> None:
-            while more() and not self.broken and (plan := next(plans, None)) is not None:
-                await self._look(replace(plan, avoid=self.findings.spoilers) if plan.strict else plan)
+            while more() and self.within_budget and not self.broken and (plan := next(plans, None)):
+                with suppress(Spent):
+                    await self._look(replace(plan, avoid=self.findings.spoilers) if plan.strict else plan)
 
         await _together(*(one_after_the_other() for _ in range(self.workers.size)))
 
@@ -84,7 +97,7 @@ class Search:
 
     async def examine(self, left: Callable[[], float] = lambda: math.inf) -> None:
         """Makes every finding small that counts and was not looked at yet, while there are seconds left."""
-        with suppress(_Broken):
+        with suppress(_Broken, Spent):
             await _together(*(self._examine(finding, left) for finding in self.unexamined))
 
     @property

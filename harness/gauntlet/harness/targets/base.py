@@ -14,6 +14,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Protocol, Self
 
+from gauntlet.harness.confinement.terms import PREFIX
 from gauntlet.harness.targets import http
 from gauntlet.harness.targets.failpoints import Failpoints
 from gauntlet.harness.targets.links import Links
@@ -103,6 +104,7 @@ class TargetOptions:
     credentials: str = ""  # a file, for somebody's cluster (credentials.py)
     start_timeout: float = 60.0  # seconds until every member serves
     say: Callable[[str], None] = _silent
+    prefix: str = PREFIX  # health checks read a key below it
 
     def flags_of(self, member: str) -> list[str]:
         return [*self.flags, *self.member_flags.get(member, ())]
@@ -318,18 +320,18 @@ class Member:
 
     async def received_snapshots(self) -> int:
         """How many snapshots this process has had from other members; 0 when it does not say."""
-        return await self._metric(b"etcd_network_snapshot_receive_success")
+        return await self.metric(b"etcd_network_snapshot_receive_success")
 
     async def defragmentations(self) -> int:
         """How often this process has written its database anew; 0 when it does not say."""
-        return await self._metric(b"etcd_disk_backend_defrag_duration_seconds_count")
+        return await self.metric(b"etcd_disk_backend_defrag_duration_seconds_count")
 
     async def applied_index(self) -> int:
         """The last entry of the log that it has carried out; 0 when it does not say."""
-        return await self._metric(b"etcd_server_proposals_applied_total")
+        return await self.metric(b"etcd_server_proposals_applied_total")
 
-    async def _metric(self, name: bytes) -> int:
-        """The sum over all labels."""
+    async def metric(self, name: bytes) -> int:
+        """The value of a metric, summed over all labels; 0 when it does not say."""
         host, _, port = self.direct.rpartition(":")
         try:
             page = (await http.request(host.strip("[]"), int(port), "/metrics", 3.0, tls=self.tls)).body
@@ -387,6 +389,11 @@ class Target(ABC):
     def gateway(self) -> Dial | None:
         """Makes channels to the JSON gateways of its members, where they have them for certain."""
         return None
+
+    def reserved_addresses(self, count: int) -> Sequence[str]:
+        """So many `HOST:PORT` for members to dial in vain, reserved until the target stops. None where the
+        members' machine is not this one."""
+        return ()
 
     @property
     def user(self) -> str:

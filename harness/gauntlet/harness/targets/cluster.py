@@ -451,6 +451,11 @@ class LocalCluster(Target):
         finally:
             shorten_data(self.options.directory)
 
+    def reserved_addresses(self, count: int) -> Sequence[str]:
+        assert self._ports is not None, "the cluster is started"
+        self._reserved += (f"{_HOST}:{self._ports.take()}" for _ in range(count - len(self._reserved)))
+        return self._reserved[:count]
+
     async def members_changed(self) -> None:
         if self._switchboard is not None:
             pids = {name: member.pid for name, member in self._local.items()}
@@ -462,6 +467,7 @@ class LocalCluster(Target):
 
     async def _start(self) -> None:
         ports = self._ports = PortPool(_HOST)
+        self._reserved: list[str] = []
         names = [*self.member_names, *self.spare_names]
         certificates = await asyncio.to_thread(self._certificates)
         scheme = "http" if certificates is None else "https"

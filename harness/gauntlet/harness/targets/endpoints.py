@@ -1,12 +1,14 @@
 """Target `endpoints:HOST:PORT,...`: somebody's cluster. Only the clients' own links are ours to break; the
 rest is for commands of the user's own (faults/command.py).
 
-Connections are encrypted where an address begins with `https://`, or where credentials.py finds certificates.
+Connections are encrypted where an address begins with `https://`, or where it has no scheme and
+credentials.py finds certificates.
 """
 
 from __future__ import annotations
 
 import os
+import re
 import ssl
 from dataclasses import replace
 from typing import TYPE_CHECKING
@@ -33,7 +35,7 @@ from gauntlet.harness.toxiproxy.launch import check_spec as check_toxiproxy
 if TYPE_CHECKING:
     from gauntlet.harness.channel import Channel, Dial, Metadata
 
-_HTTPS = "https://"
+_ENDPOINT = re.compile(r"(?:https?://)?(?P<address>(?:[\w.-]+|\[[\w:.%]+\]):(?P<port>[0-9]{1,5}))/?")
 _LOGIN = "/etcdserverpb.Auth/Authenticate"
 
 
@@ -42,18 +44,18 @@ class RemoteMember(Foreign):
 
 
 def parse_endpoints(spec: str) -> list[str]:
-    """`HOST:PORT,HOST:PORT` as a list; TargetSpecError names the one that is not."""
+    """The `HOST:PORT` of each endpoint of a list, as etcdctl takes or prints it; TargetSpecError names the
+    one that is none."""
     found = []
-    for part in spec.split(","):
-        endpoint = part.strip()
-        host, colon, port = endpoint.rpartition(":")
-        if not colon or not host or not port.isascii() or not port.isdigit() or not 0 < int(port) < 65536:
-            raise TargetSpecError(f"{endpoint!r} is not HOST:PORT (in --target endpoints:HOST:PORT,...)")
-        if host.startswith("http"):
-            raise TargetSpecError(f"{endpoint!r}: give HOST:PORT, or https://HOST:PORT for all of them")
-        if endpoint in found:
-            raise TargetSpecError(f"{endpoint} is given twice")
-        found.append(endpoint)
+    for part in re.split(r"\s*,\s*|\s+", spec.strip()):
+        parsed = _ENDPOINT.fullmatch(part)
+        if parsed is None or not 0 < int(parsed["port"]) < 65536:
+            raise TargetSpecError(
+                f"{part!r} is not HOST:PORT, nor its http or https URL (in --target endpoints:...)"
+            )
+        if parsed["address"] in found:
+            raise TargetSpecError(f"{parsed['address']} is given twice")
+        found.append(parsed["address"])
     return found
 
 
@@ -61,16 +63,18 @@ class EndpointsTarget(Target):
     def __init__(self, spec: str, options: TargetOptions) -> None:
         super().__init__(spec, options)
         addresses = spec.removeprefix("endpoints:")
-        self._addresses = parse_endpoints(addresses.replace(_HTTPS, ""))
-        encrypted = addresses.count(_HTTPS)
+        self._addresses = parse_endpoints(addresses)
+        encrypted = addresses.count("https://")
         if encrypted not in (0, len(self._addresses)):
             raise TargetSpecError(f"{spec}: either all or none are https")
         self._credentials = Credentials.read(options.credentials)
         self._tls = self._credentials.tls or (Tls() if encrypted else None)
+        if addresses.count("http://") == len(self._addresses):  # as etcdctl, whatever the environment says
+            self._tls = None
         check_toxiproxy(options.toxiproxy)
         self.toxiproxy: ToxiproxyServer | None = None
         self._ports: PortPool | None = None
-        self._remote: list[RemoteMember] = []
+        self._remote: dict[str, RemoteMember] = {}
 
     @property
     def capabilities(self) -> frozenset[str]:
@@ -110,12 +114,23 @@ class EndpointsTarget(Target):
 
         return dial_as_user if known.user else dial
 
-    async def start(self) -> None:
+    def attach(self) -> None:
+        """Makes the members known at their own addresses, without links and without a request."""
         try:
             if self._tls is not None:
                 self._tls.context()
         except ssl.SSLError as error:
             raise TargetError(f"cacert, cert or key cannot be used: {error}") from error
+        for name, address in zip(self.member_names, self._addresses, strict=True):
+            member = RemoteMember(name, "", address, None)
+            member.connect, member.prefix = self.connect, self.options.prefix
+            self.members[name] = self._remote[name] = member
+            if self._tls is not None:
+                # Its certificate is for its own name, also when a client comes through the link.
+                member.tls = replace(self._tls, server_name=address.rpartition(":")[0].strip("[]"))
+
+    async def start(self) -> None:
+        self.attach()
         self.options.directory.mkdir(parents=True, exist_ok=True)
         server = await start_toxiproxy(self.options.toxiproxy, self.options.directory / "toxiproxy.log")
         self.toxiproxy = server
@@ -128,15 +143,9 @@ class EndpointsTarget(Target):
             listen = f"127.0.0.1:{self._ports.take()}" if server.is_local else "0.0.0.0:0"
             link = await self._links.create(CLIENT, "client", name, address, listen)
             host = link.listen[0] if server.is_local else server.host
-            member = RemoteMember(name, f"{host}:{link.listen[1]}", address, None)
-            member.connect = self.connect
-            self.members[name] = member
-            self._remote.append(member)
-            if self._tls is not None:
-                # Its certificate is for its own name, also when a client comes through the link.
-                member.tls = replace(self._tls, server_name=address.rpartition(":")[0].strip("[]"))
+            self.members[name].endpoint = f"{host}:{link.listen[1]}"
         await self.wait_healthy(self.options.start_timeout)
-        for member in self._remote:
+        for member in self._remote.values():
             member.version = self.versions[member.name] = await member.ask_version()
             self.whole = self.whole and await member.offers_all()
 

@@ -34,7 +34,7 @@ def create_target(spec: str, options: TargetOptions) -> Target:
         return ProxiedTarget(spec, options, create_target)
     if colon and kind == "etcd":
         return LocalCluster(spec, options, parse_programs(rest, options.nodes))
-    if rest.partition(",")[0].isdigit():  # HOST:PORT
+    if kind in ("http", "https") or rest.partition(",")[0].isdigit():  # a URL, or HOST:PORT
         raise TargetSpecError(unknown("target", spec, [f"endpoints:{spec}"]))
     raise TargetSpecError(unknown("target", spec, _like(rest)))
 

@@ -10,9 +10,9 @@ import re
 from typing import Final
 
 from gauntlet.api.errors import Code, RpcError
+from gauntlet.harness.confinement.terms import PREFIX, probe_key
 from gauntlet.harness.targets.base import Member
 
-_KEY: Final = b"/gauntlet"  # any will do
 # What a member says that has been reached, and was refused by its users or its quota, not by its health.
 _SERVING: Final = frozenset((Code.INVALID_ARGUMENT, Code.PERMISSION_DENIED, Code.UNAUTHENTICATED))
 _UNSUPPORTED: Final = re.compile(r"unsupported|not (?:yet )?(?:supported|implemented)", re.IGNORECASE)
@@ -26,11 +26,13 @@ def not_offered(error: object) -> bool:
 
 
 class Foreign(Member):
+    prefix = PREFIX  # below which it may be read
+
     async def is_healthy(self, timeout: float = 3.0, through_link: bool = False) -> bool:
         """Completes a linearizable read, or refuses it to one who is not logged in."""
         async with self.connect(self.endpoint if through_link else self.direct, timeout) as client:
             try:
-                await client.get(_KEY)
+                await client.get(probe_key(self.prefix))
             except RpcError as error:
                 return error.code in _SERVING
         return True
@@ -46,7 +48,7 @@ class Foreign(Member):
         """Has it what only a whole etcd has, a hash of all revisions?"""
         async with self.connect(self.direct, 3.0) as client:
             try:
-                await client.hash_kv()
+                await client.hash_kv(1 << 62)  # refused at once, where the present would cost a full scan
             except RpcError as error:
                 return not not_offered(error)
         return True

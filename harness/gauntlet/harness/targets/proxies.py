@@ -23,6 +23,7 @@ from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
 
 from gauntlet.api.errors import PERMISSION_DENIED, USER_EMPTY, RpcError
+from gauntlet.harness.confinement.terms import probe_key
 from gauntlet.harness.errors import unknown
 from gauntlet.harness.target_spec import PROXY, without_proxy
 from gauntlet.harness.targets.base import (
@@ -46,10 +47,11 @@ if TYPE_CHECKING:
 _HOST = "127.0.0.1"
 _GRACE_SECONDS = 3.0
 _KINDS = ("grpc", "gateway")
+LEASING = "--experimental-leasing-prefix="  # the proxy then has keys and a lease of its own
 # Flags that go to the gRPC proxies. A limit on a client's connection belongs where that connection ends.
 _OWN_FLAGS = (
     "--max-concurrent-streams=",
-    "--experimental-leasing-prefix=",
+    LEASING,
     "--experimental-serializable-ordering",
 )
 
@@ -93,6 +95,9 @@ class ProxiedTarget(Target):
     @property
     def gateway(self) -> Dial | None:
         return self._behind.gateway if self.passes_http else None
+
+    def reserved_addresses(self, count: int) -> Sequence[str]:
+        return self._behind.reserved_addresses(count)
 
     @property
     def user(self) -> str:
@@ -189,7 +194,7 @@ class ProxiedTarget(Target):
             return await super()._serves(member, through_link)
         async with self.connect(member.endpoint, 3.0) as client:
             try:
-                await client.get(b"health")
+                await client.get(probe_key(self.options.prefix))
             except RpcError as error:
                 return error.message in (USER_EMPTY.message, PERMISSION_DENIED.message)
         return True

@@ -85,7 +85,7 @@ admin("add_roles", pb.AuthRoleAddRequest(name="x"))
 admin("disable", pb.AuthDisableRequest())
 admin("list_users", pb.AuthUserListRequest())
 admin("list_roles", pb.AuthRoleListRequest())
-admin("add_members", pb.MemberAddRequest(peerURLs=["http://127.0.0.1:1"]))
+admin("add_members", pb.MemberAddRequest(peerURLs=["http://127.0.0.1:0"]))
 
 
 @auth_case(until="3.6")

@@ -12,7 +12,7 @@ from gauntlet.harness.conformance.case import case
 from gauntlet.harness.conformance.expect import Mismatch, expect, expect_in, expect_that, expect_values
 from gauntlet.harness.conformance.talk import Talk
 
-NOBODY = ["http://127.0.0.1:1"]  # a peer URL where nobody listens
+NOBODY = ["http://127.0.0.1:0"]  # a peer URL on the port where nothing can listen
 
 
 async def members(t: Talk, via: str = "") -> list[Any]:
@@ -63,7 +63,7 @@ refusal(
     "to_add_a_url_without_port", pb.MemberAddRequest(peerURLs=["http://127.0.0.1"]), errors.MEMBER_BAD_URLS
 )
 refusal(
-    "to_add_a_url_with_a_path", pb.MemberAddRequest(peerURLs=["http://127.0.0.1:1/x"]), errors.MEMBER_BAD_URLS
+    "to_add_a_url_with_a_path", pb.MemberAddRequest(peerURLs=["http://127.0.0.1:0/x"]), errors.MEMBER_BAD_URLS
 )
 refusal(
     "to_add_a_url_with_a_variable", pb.MemberAddRequest(peerURLs=["http://${HOST}:1"]), errors.MEMBER_BAD_URLS
@@ -111,7 +111,7 @@ async def a_learner_does_not_count_for_the_quorum(t: Talk) -> None:
 @case("cluster", fresh=True)
 async def a_second_learner_is_too_many(t: Talk) -> None:
     await t.call(pb.MemberAddRequest(peerURLs=NOBODY, isLearner=True))
-    request = pb.MemberAddRequest(peerURLs=["http://127.0.0.1:2"], isLearner=True)
+    request = pb.MemberAddRequest(peerURLs=["http://127.0.0.2:0"], isLearner=True)
     await t.refused(request, errors.TOO_MANY_LEARNERS)
 
 
@@ -124,7 +124,7 @@ async def a_learner_that_never_started_is_not_promoted(t: Talk) -> None:
 @case("cluster", fresh=True)
 async def a_learner_may_get_other_urls(t: Talk) -> None:
     learner = (await t.call(pb.MemberAddRequest(peerURLs=NOBODY, isLearner=True))).member
-    urls = ["http://127.0.0.1:3", "http://127.0.0.1:2"]
+    urls = ["http://127.0.0.3:0", "http://127.0.0.2:0"]
     answer = await t.call(pb.MemberUpdateRequest(ID=learner.ID, peerURLs=urls))
     found = next(member for member in answer.members if member.ID == learner.ID)
     expect("peerURLs", sorted(found.peerURLs), sorted(urls))

@@ -8,6 +8,7 @@ import grpc
 from gauntlet.api import errors
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.harness.confinement.guard import Refused
 from gauntlet.harness.conformance.case import case
 from gauntlet.harness.conformance.expect import expect, expect_that
 from gauntlet.harness.conformance.talk import Talk
@@ -50,7 +51,7 @@ refusal(
 refusal(
     "put_with_lease_and_ignore_lease",
     errors.LEASE_PROVIDED,
-    lambda t: pb.PutRequest(key=t.k("k"), lease=5, ignore_lease=True),
+    lambda t: pb.PutRequest(key=t.k("k"), lease=t.new_lease(), ignore_lease=True),
 )
 refusal(
     "put_ignoring_the_value_of_an_absent_key",
@@ -64,11 +65,17 @@ refusal(
 )
 refusal("range_of_the_future", errors.FUTURE_REV, lambda t: t.range("k", revision=2**62))
 refusal("compact_the_future", errors.FUTURE_REV, lambda t: pb.CompactionRequest(revision=2**62))
-refusal("put_with_an_unknown_lease", errors.LEASE_NOT_FOUND, lambda t: pb.PutRequest(key=b"x", lease=4242))
-refusal("put_with_a_negative_lease", errors.LEASE_NOT_FOUND, lambda t: pb.PutRequest(key=b"x", lease=-4242))
-refusal("revoke_an_unknown_lease", errors.LEASE_NOT_FOUND, lambda t: pb.LeaseRevokeRequest(ID=4242))
 refusal(
-    "grant_for_too_long", errors.LEASE_TTL_TOO_LARGE, lambda t: pb.LeaseGrantRequest(ID=1, TTL=9_000_000_001)
+    "put_with_an_unknown_lease",
+    errors.LEASE_NOT_FOUND,
+    lambda t: pb.PutRequest(key=t.k("x"), lease=t.new_lease()),
+)
+refusal("put_with_a_negative_lease", errors.LEASE_NOT_FOUND, lambda t: pb.PutRequest(key=b"x", lease=-4242))
+refusal("revoke_an_unknown_lease", errors.LEASE_NOT_FOUND, lambda t: pb.LeaseRevokeRequest(ID=t.new_lease()))
+refusal(
+    "grant_for_too_long",
+    errors.LEASE_TTL_TOO_LARGE,
+    lambda t: pb.LeaseGrantRequest(ID=t.new_lease(), TTL=9_000_000_001),
 )
 refusal(
     "txn_with_an_empty_operation", errors.KEY_NOT_FOUND, lambda t: pb.TxnRequest(success=[pb.RequestOp()])
@@ -76,7 +83,7 @@ refusal(
 refusal(
     "value_provided_comes_before_key_not_found",
     errors.VALUE_PROVIDED,
-    lambda t: pb.PutRequest(key=b"x", value=b"1", ignore_value=True),
+    lambda t: pb.PutRequest(key=t.k("x"), value=b"1", ignore_value=True),
 )
 refusal("empty_key_comes_first", errors.EMPTY_KEY, lambda t: pb.PutRequest(value=b"1", ignore_value=True))
 refusal("bad_members_urls", errors.MEMBER_BAD_URLS, lambda t: pb.MemberAddRequest(peerURLs=["x://y"]))
@@ -123,6 +130,8 @@ async def a_token_without_authentication_is_ignored(t: Talk) -> None:
 
 async def raw(t: Talk, path: str, data: bytes) -> RpcError | bytes:
     """Bytes to a path, whatever they are."""
+    if t.place.guard is not None:
+        raise Refused("is sent as raw bytes", path)
     async with grpc.aio.insecure_channel(t.address()) as channel:
         try:
             return bytes(await channel.unary_unary(path)(data, timeout=5))

@@ -343,7 +343,7 @@ def _bad(t: Talk, what: str) -> pb.TxnRequest:
         "two nested, one else": pb.TxnRequest(success=[t.op_txn(then=[a]), t.op_txn(otherwise=[a])]),
         "too many": pb.TxnRequest(success=[t.op_put(f"{n}") for n in range(129)]),
         "too many else": pb.TxnRequest(failure=[t.op_get("a") for _ in range(129)]),
-        "too many compares": pb.TxnRequest(compare=[pb.Compare(key=b"a") for _ in range(129)]),
+        "too many compares": pb.TxnRequest(compare=[pb.Compare(key=t.k("a")) for _ in range(129)]),
         "too many nested": pb.TxnRequest(
             success=[t.op_put("x"), t.op_txn(then=[t.op_put(f"{n}") for n in range(128)])]
         ),
@@ -355,7 +355,7 @@ def _bad(t: Talk, what: str) -> pb.TxnRequest:
         "empty key, else": pb.TxnRequest(failure=[t.op_put(b"")]),
         "empty nested key": pb.TxnRequest(success=[t.op_txn(then=[t.op_put(b"")])]),
         "value given": pb.TxnRequest(success=[t.op_put("k", b"1", ignore_value=True)]),
-        "lease given": pb.TxnRequest(success=[t.op_put("k", lease=5, ignore_lease=True)]),
+        "lease given": pb.TxnRequest(success=[t.op_put("k", lease=t.new_lease(), ignore_lease=True)]),
         "no lease": pb.TxnRequest(success=[t.op_put("a", lease=t.new_lease())]),
         "no key to keep": pb.TxnRequest(success=[t.op_put("none", ignore_value=True)]),
         "future": pb.TxnRequest(success=[t.op_get("k", revision=2**62)]),

@@ -21,17 +21,17 @@ async def members_are_those_of_v3(v: V2Talk) -> None:
 async def bad_changes_of_members_are_refused(v: V2Talk) -> None:
     await v.page(404, "GET", "members/other")
     await v.page(415, "POST", "members")
-    await v.page(400, "POST", "members", {"peerURLs": ["ftp://127.0.0.1:1"]})
+    await v.page(400, "POST", "members", {"peerURLs": ["ftp://127.0.0.1:0"]})
     await v.page(400, "POST", "members", {"peerURLs": []})
     await v.page(405, "DELETE", "members")
     await v.page(404, "DELETE", "members/abc")
-    await v.page(404, "PUT", "members/abc", {"peerURLs": ["http://127.0.0.1:1"]})
+    await v.page(404, "PUT", "members/abc", {"peerURLs": ["http://127.0.0.1:0"]})
 
 
 @v2_case(fresh=True, compared=False)
 async def members_are_updated_removed_and_added(v: V2Talk) -> None:
-    learner = await v.talk.call(pb.MemberAddRequest(peerURLs=["http://127.0.0.1:1"], isLearner=True))
-    path, urls = f"members/{learner.member.ID:x}", {"peerURLs": ["http://127.0.0.1:2"]}
+    learner = await v.talk.call(pb.MemberAddRequest(peerURLs=["http://127.0.0.1:0"], isLearner=True))
+    path, urls = f"members/{learner.member.ID:x}", {"peerURLs": ["http://127.0.0.2:0"]}
     await v.page(204, "PUT", path, urls)
     await v.page(409, "PUT", "members/" + (await v.page(200, "GET", "members/leader"))["id"], urls)
     await v.page(204, "DELETE", path)

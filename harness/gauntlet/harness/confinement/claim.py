@@ -1,0 +1,167 @@
+"""One run's share of an external cluster, from its announcement to the removal of its keys and leases.
+
+    async with Claim(target, prefix, budget, "30 clients for 20 s", print) as claim:
+        client = claim.connect(endpoint, 5.0)
+
+Nothing compacts a run's revisions for it, so they count against the cluster's quota. A run may use SHARE of
+the space that is left below CEILING of the quota. That is measured again while it runs, because other clients
+and other runs use the same space.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import sys
+from collections.abc import Callable
+from contextlib import AsyncExitStack, aclosing, suppress
+from typing import Final, Self
+
+from gauntlet.api.errors import PERMISSION_DENIED, USER_EMPTY, RpcError
+from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.harness.client import EtcdClient
+from gauntlet.harness.confinement import cleanup
+from gauntlet.harness.confinement.channel import guarded
+from gauntlet.harness.confinement.guard import Guard
+from gauntlet.harness.confinement.session import Session
+from gauntlet.harness.confinement.terms import MIB, chosen_prefix, in_mib, probe_key
+from gauntlet.harness.confinement.verdict import Account
+from gauntlet.harness.targets.base import Member, Target, TargetError
+from gauntlet.harness.tasks import ended, shielded
+
+CEILING: Final = 0.8
+SHARE: Final = 0.25
+DEFAULT_QUOTA: Final = 2 << 30  # bytes; etcd's, for a member that reports none
+LEAST_ROOM: Final = 32 << 10  # bytes; with less, a run does not begin
+MEASURED_EVERY: Final = 1.0  # seconds
+
+
+def announcement(load: str, prefix: str, budget: float, cleanup_command: str) -> str:
+    """What is about to be done to the cluster. budget: bytes."""
+    return (
+        f"external cluster: {load}\n"
+        f"  uses only keys below {prefix}/ and leases of its own, and writes at most {in_mib(budget)}\n"
+        f"  removes them at the end; after a kill, run: {cleanup_command}"
+    )
+
+
+class Claim:
+    """An async context manager. TargetError when the prefix cannot be had. `trouble` says what went wrong
+    with giving it back: that must not pass, but what the run has found is still worth reporting."""
+
+    def __init__(
+        self, target: Target, prefix: str, budget: float, load: str, say: Callable[[str], None]
+    ) -> None:
+        """prefix: from `new_run_prefix`. budget: MiB. load: what will be done at what rate, in words."""
+        self.guard = Guard(prefix, int(budget * MIB))
+        self.trouble = ""
+        self._marked = self._slowed = False
+        self._target = target
+        self._load = load
+        self._say = say
+        self._quotas: dict[str, int] = {}
+
+    def connect(self, endpoint: str, timeout: float) -> EtcdClient:
+        """Like the target's, behind the guard."""
+        return EtcdClient(endpoint, timeout=timeout, dial=guarded(self._target.dial, self.guard))
+
+    def is_ahead(self, progress: float) -> bool:
+        """Has the run written more than its budget allows at this share of its duration? A load that waits
+        meanwhile lasts to its end, and leaves some for the requests that are under way."""
+        ahead = self.guard.spent > self.guard.budget * min(0.1 + 0.6 * progress, 0.8)
+        self._slowed |= ahead
+        return ahead
+
+    @property
+    def account(self) -> Account:
+        guard = self.guard
+        return Account(
+            guard.prefix, guard.spent, guard.budget, self._slowed, {**guard.refusals}, self.trouble
+        )
+
+    async def clear(self) -> None:
+        """Removes the keys and leases so far. RpcError."""
+        await cleanup.clear(self._session, self.guard.prefix, tuple(self.guard.granted))
+        self.guard.granted.clear()
+
+    async def __aenter__(self) -> Self:
+        guard = self.guard
+        async with AsyncExitStack() as stack:
+            self._session = await stack.enter_async_context(aclosing(Session(self._target)))
+            try:
+                await self._check_cluster()
+                self._say(announcement(self._load, guard.prefix, guard.budget, self._command))
+                stack.push_async_callback(lambda: shielded(self._give_back()))
+                await shielded(cleanup.write_marker(self._session, guard.prefix, guard.leases))
+            except RpcError as error:
+                raise TargetError(self._why_not(error)) from error
+            self._marked = True
+            stack.push_async_callback(ended, asyncio.create_task(self._keep_measuring(), name="room"))
+            self._held = stack.pop_all()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._held.aclose()
+
+    @property
+    def _command(self) -> str:
+        return cleanup.command(self._target.name, self.guard.prefix, self._target.options.credentials)
+
+    def _why_not(self, error: RpcError) -> str:
+        advice = ""
+        if error == PERMISSION_DENIED:
+            advice = "; grant the user readwrite on that prefix, or choose another with --prefix"
+        elif error == USER_EMPTY:
+            advice = "; set ETCDCTL_USER and ETCDCTL_PASSWORD"
+        return f"cannot use the keys below {chosen_prefix(self.guard.prefix)}/: {error.message}{advice}"
+
+    async def _check_cluster(self) -> None:
+        session, read = self._session, pb.RangeRequest(key=probe_key(self.guard.prefix))
+        await session.call("KV/Range", read)
+        responses = [await session.call_at(each, "KV/Range", read) for each in session.clients]
+        if len(clusters := {each.header.cluster_id for each in responses}) > 1:
+            raise TargetError(f"{self._target.name}: the endpoints belong to {len(clusters)} clusters")
+        if await self._limit_to_room() < LEAST_ROOM:
+            raise TargetError(
+                f"{self._target.name}: a member's database is near or above {CEILING:.0%} of its quota, so"
+                " nothing is written; compact and defragment it first"
+            )
+
+    async def _keep_measuring(self) -> None:
+        while True:
+            await asyncio.sleep(MEASURED_EVERY)
+            await self._limit_to_room()
+
+    async def _limit_to_room(self) -> int:
+        """Lowers the budget to what the fullest member has room for, and returns that in bytes."""
+        rooms = await asyncio.gather(*map(self._room, self._target.members.values(), self._session.clients))
+        self.guard.budget = min(self.guard.budget, self.guard.spent + min(rooms))
+        return min(rooms)
+
+    async def _room(self, member: Member, client: EtcdClient) -> int:
+        """Status has the quota only since 3.6, and some releases refuse it to all but root."""
+        status = pb.StatusResponse()
+        with suppress(RpcError):
+            status = await self._session.call_at(client, "Maintenance/Status", pb.StatusRequest())
+        if member.name not in self._quotas:
+            quota = status.dbSizeQuota or await member.metric(b"etcd_server_quota_backend_bytes")
+            self._quotas[member.name] = sys.maxsize if quota < 0 else quota or DEFAULT_QUOTA
+        size = status.dbSize or await member.metric(b"etcd_mvcc_db_total_size_in_bytes")
+        return max(0, int(SHARE * (CEILING * self._quotas[member.name] - size)))
+
+    async def _give_back(self) -> None:
+        guard, session = self.guard, self._session
+        try:
+            marked = await cleanup.has_marker(session, guard.prefix)
+            if marked or self._marked:
+                leases = await cleanup.existing(session, guard.leases) if guard.is_split else guard.granted
+                await cleanup.remove(session, guard.prefix, tuple(leases))
+        except RpcError as error:
+            self.trouble = f"keys and leases may be left ({error.message}); run: {self._command}"
+        else:
+            if self._marked and not marked:
+                self.trouble = (
+                    f"{guard.prefix} is gone: the store lost it, or a cleanup removed this run's keys"
+                )
+        if self.trouble:
+            logging.getLogger(__name__).warning(self.trouble)  # also after an interrupt, when nothing reports

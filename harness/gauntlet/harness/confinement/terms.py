@@ -1,0 +1,70 @@
+"""What a user allows on an external cluster: a key prefix and a write budget.
+
+Each run has a prefix of its own below the user's, PREFIX/run-ID. So it shares no key with another run, nor
+with an application whose prefix was given by mistake.
+"""
+
+from __future__ import annotations
+
+import re
+import secrets
+from dataclasses import dataclass
+from typing import Final
+
+from gauntlet.harness.target_spec import is_external
+
+PREFIX: Final = "/gauntlet"
+WRITE_BUDGET: Final = 64.0  # MiB
+MIB: Final = 1 << 20
+RUN: Final = "/run-"
+DISPOSABLE: Final = "--disposable (in pytest: --gauntlet-disposable)"
+
+_OF_A_RUN: Final = re.compile(rf"{RUN}[0-9a-f]{{12}}\Z")
+_MOST: Final = 1 << 20  # MiB
+
+
+@dataclass(frozen=True, slots=True)
+class Terms:
+    """`write_budget`: MiB. A `disposable` cluster has no limits."""
+
+    prefix: str = PREFIX
+    write_budget: float = WRITE_BUDGET
+    disposable: bool = False
+
+    def confine(self, target: str) -> bool:
+        """Do the limits apply to this --target?"""
+        return is_external(target) and not self.disposable
+
+    @property
+    def mistake(self) -> str | None:
+        """What is wrong with the values, in a line."""
+        if not self.prefix or self.prefix.endswith("/") or not self.prefix.isprintable():
+            return f"the key prefix must be a word that does not end in a slash, not {self.prefix!r}"
+        if not 0 < self.write_budget <= _MOST:
+            return f"--write-budget takes MiB, above 0 and up to {_MOST}, not {self.write_budget:g}"
+        return None
+
+
+def as_typed(prefix: str) -> str:
+    """People write a prefix with its final slash, as etcdctl wants it."""
+    return prefix.rstrip("/") or prefix
+
+
+def new_run_prefix(prefix: str) -> str:
+    """Not from the seed: two runs of one seed must not meet."""
+    return f"{chosen_prefix(prefix)}{RUN}{secrets.token_hex(6)}"
+
+
+def chosen_prefix(prefix: str) -> str:
+    """The user's part of a run's prefix."""
+    return _OF_A_RUN.sub("", prefix)
+
+
+def probe_key(prefix: str) -> bytes:
+    """A key that is never written, to read when only the response's header matters."""
+    return f"{prefix}/gauntlet-probe".encode()
+
+
+def in_mib(size: float) -> str:
+    """Bytes, for people."""
+    return f"{size / MIB:,.0f} MiB" if size >= 100 * MIB else f"{size / MIB:.3g} MiB"
