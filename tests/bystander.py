@@ -105,6 +105,23 @@ class Bystander:
         )
         assert self.watched[:count] == self.written[:count]
 
+    def keep_pausing(self, name):
+        """From now on the member is paused for half of the time, so that it lags."""
+
+        async def stutter(member):
+            while True:
+                await member.pause()
+                try:
+                    await asyncio.sleep(0.1)
+                finally:
+                    await member.resume()
+                await asyncio.sleep(0.1)
+
+        async def start():
+            self._stack.push_async_callback(ended, asyncio.create_task(stutter(self.cluster.members[name])))
+
+        self.do(start())
+
     def __enter__(self):
         self._thread.start()
         try:

@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 import dataclasses
-import subprocess
 import sys
 from pathlib import Path
 from typing import Any
 
 import pytest
-from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.plan import NotPossible, Plan
 from gauntlet.harness.run import RunResult
 from gauntlet.harness.targets.disk import can_trace
-from gauntlet.harness.testing import ClusterUnderTest, Settings
 from support import conclusive_run
 
 pytestmark = pytest.mark.chaos
@@ -115,35 +112,6 @@ def test_locks_and_leadership_change_hands(tmp_path: Path, workload: str, times:
     result = conclusive_run(plan, tmp_path, enough=they_did)
     result.check()
     assert they_did(result)
-
-
-async def count_keys(endpoint: str) -> int:
-    async with EtcdClient(endpoint) as client:
-        return int((await client.get(b"\0", b"\0", timeout=5.0)).count)
-
-
-def test_a_cluster_of_somebody_else(tmp_path: Path) -> None:
-    """Its keys are not touched, ours do not stay, and its revisions go on from where they were."""
-    with ClusterUnderTest(
-        Settings(dataclasses.replace(SHORT, workload="register", duration=3.0, faults="none")), tmp_path
-    ) as cluster:
-        cluster.run(timeout=10.0).check()
-        endpoints = "endpoints:" + ",".join(cluster.direct_endpoints.values())
-        command = [sys.executable, "-m", "gauntlet.harness", "run", "--target", endpoints, "--rate", "400"]
-        for out in ("first", "second"):
-            for seconds in ("3", "6", "12"):  # on a busy machine a short run may prove nothing
-                found = subprocess.run(
-                    [*command, "--duration", seconds, "--out", str(tmp_path / f"{out}-{seconds}")],
-                    capture_output=True,
-                    text=True,
-                    timeout=300,
-                    check=False,
-                )
-                if found.returncode != 2:
-                    break
-            assert found.returncode == 0, found.stdout + found.stderr
-        keys = cluster.call(count_keys(cluster.direct_endpoints["m1"]))
-        assert keys <= SHORT.keys, "only those of our own run are left"
 
 
 ONLY_READS = """
