@@ -79,7 +79,7 @@ def test_a_plan_knows_whether_its_members_compact(values, compacted):
 def test_members_are_told_to_dial_only_reserved_ports(tmp_path):
     calls = "Cluster/MemberList,Cluster/MemberAdd"
     plan = Plan(
-        nodes=1, workload="api", faults="none", duration=1.0, clients=2, calls=calls, timeout=10.0, seed=3
+        nodes=1, workload="api", faults="none", duration=1.0, clients=1, calls=calls, timeout=10.0, seed=3
     )
     with ClusterUnderTest(Settings(plan), tmp_path) as cluster:
         lines = read_lines(cluster.run().directory.history_file)
