@@ -364,12 +364,7 @@ class StateMachine:
         self.cluster.set_version(request.ver)
         if self.cluster.downgrade.enabled:
             self.downgraded_at = self.applied_index
-        version = self.cluster.version
-        if version is not None and self.cluster.at_least(STORAGE_VERSIONS):
-            minor = version.rpartition(".")[0]
-            self.backend.put(buckets.META, buckets.STORAGE_VERSION, f"{minor}.0".encode())
-        else:
-            self.backend.delete(buckets.META, buckets.STORAGE_VERSION)
+        store_storage_version(self.backend, self.cluster)
         return Applied()
 
     def _cluster_member_attr_set(self, request: Any, now: float) -> Applied:
@@ -380,6 +375,15 @@ class StateMachine:
     def _downgrade_info_set(self, request: Any, now: float) -> Applied:
         self.cluster.set_downgrade(Downgrade(request.enabled, request.ver if request.enabled else ""))
         return Applied()
+
+
+def store_storage_version(backend: buckets.Backend, cluster: Cluster) -> None:
+    """Lets the storage version follow the cluster's version."""
+    if cluster.version is not None and cluster.at_least(STORAGE_VERSIONS):
+        minor = cluster.version.rpartition(".")[0]
+        backend.put(buckets.META, buckets.STORAGE_VERSION, f"{minor}.0".encode())
+    else:
+        backend.delete(buckets.META, buckets.STORAGE_VERSION)
 
 
 def encode_conf_state(conf_state: ConfState) -> bytes:

@@ -13,7 +13,7 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import NamedTuple, Protocol
 
 from gauntlet.reference.bucket import Bucket
@@ -158,6 +158,10 @@ class MemoryBackend:
 
     def view(self) -> dict[str, Bucket]:
         return {name: bucket.copy() for name, bucket in self._buckets.items()}
+
+    def pairs(self) -> dict[str, Iterable[Pair]]:
+        """Those of each bucket in key order, to fill a database with."""
+        return {name: bucket.pairs() for name, bucket in self._buckets.items()}
 
 
 def load(reader: Reader) -> MemoryBackend:

@@ -46,6 +46,7 @@ def prepare(given: Mapping[str, str], arguments: Sequence[str]) -> tuple[Config,
         given = with_srv(given)
     try:
         config = build(given)
+        _check_trace(config)
         log = Logger(config.log_level, config.log_outputs, config.log_format, config.log_rotation)
     except ValueError as error:
         raise UsageError(str(error)) from None
@@ -58,6 +59,19 @@ def prepare(given: Mapping[str, str], arguments: Sequence[str]) -> tuple[Config,
     )
     tell(config, given, log, path, arguments)
     return config, log
+
+
+def _check_trace(config: Config) -> None:
+    """UsageError for a trace that cannot be written. It may lie in a data directory yet to be made."""
+    if not config.raft_trace:
+        return
+    path = os.path.abspath(config.raft_trace)
+    folder = os.path.dirname(path)
+    made = os.path.abspath(os.path.join(config.data_dir, "member", "snap"))
+    if not os.path.exists(folder) and os.path.commonpath((folder, made)) == folder:
+        return
+    if os.path.isdir(path) or not os.access(path if os.path.exists(path) else folder, os.W_OK):
+        raise UsageError(f"--experimental-raft-trace: cannot write {config.raft_trace}")
 
 
 def tell(

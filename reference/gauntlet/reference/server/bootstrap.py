@@ -8,6 +8,7 @@ Rules (etcd's static bootstrap):
 - A member that joins starts with an empty log: it is told everything by the leader. Until then it knows the
   members by what its flags and the running cluster say.
 - Member and cluster ids come from peer URLs and token alone, so that nobody needs to ask anybody.
+- Everything is read and checked before anything is written, so a refused start changes nothing.
 """
 
 from __future__ import annotations
@@ -17,11 +18,14 @@ from dataclasses import dataclass, field
 
 from gauntlet.reference import membership
 from gauntlet.reference.backend import MemoryBackend
+from gauntlet.reference.formats import store_dump
+from gauntlet.reference.formats.bolt.pages import CorruptFileError
 from gauntlet.reference.membership import Member
 from gauntlet.reference.ports import Recovered
 from gauntlet.reference.raft.encoding import encode_conf_change
 from gauntlet.reference.raft.storage import MemoryStorage
 from gauntlet.reference.raft.types import ConfState, Entry, EntryType, HardState, Snapshot
+from gauntlet.reference.server import migration
 from gauntlet.reference.server.config import Config
 from gauntlet.reference.server.database import MemberDatabase
 from gauntlet.reference.server.disk import WAY_OUT, CorruptDataError, FileDisk
@@ -56,7 +60,8 @@ class Bootstrap:
 
 
 def bootstrap(config: Config, host: Host, existing: ExistingCluster | None = None) -> Bootstrap:
-    """Opens or makes the data directory. UsageError and DataDirError say in one line what is wrong.
+    """Opens or makes the data directory. UsageError, DataDirError and NewerFormatError say in one line what
+    is wrong.
 
     `existing` is the cluster that a new member with --initial-cluster-state existing joins.
     """
@@ -78,25 +83,48 @@ def bootstrap(config: Config, host: Host, existing: ExistingCluster | None = Non
     joining: list[Member] = []
     try:
         if restarted:
-            recovered = disk.load()
-            backend = database.load(_first(recovered))
-            _check_together(recovered, backend)
+            recovered, backend = reopen(disk, database)
             if config.force_new_cluster:
                 added = force_alone(recovered, list(config.advertise_peer_urls))
                 disk.save(recovered.hard_state, added, True)
         else:
-            backend = database.load(0)
+            backend = database.read(0)
             if backend.position()[0]:
                 raise CorruptDataError(f"{disk.snap_dir} has a member's database, and {disk.wal_dir} no log")
+            disk.check_unused()
             if existing is None:
-                recovered = _create(config, disk, comparison)
+                recovered = _create(config, comparison)
             else:
-                recovered, joining = _join(config, disk, existing, comparison)
+                recovered, joining = _join(config, existing, comparison)
+            database.resume(backend)
+            disk.create(recovered.node_id, recovered.cluster_id, recovered.hard_state, recovered.entries)
     except BaseException:
         database.close()
-        disk.close()
+        disk.abandon()
         raise
     return Bootstrap(disk, database, backend, recovered, restarted, joining)
+
+
+def reopen(disk: FileDisk, database: MemberDatabase) -> tuple[Recovered, MemoryBackend]:
+    """Opens the files of a member that has run before, and migrates them if they are of format 1."""
+    try:
+        recovered = disk.read()
+        backend = database.read(_first(recovered))
+    except CorruptDataError:
+        database.check_format()  # a later format may look like damage
+        raise
+    old = recovered.snapshot if recovered.snapshot and migration.holds_store(recovered.snapshot) else None
+    if old is not None and backend.position()[0] <= old.index:
+        try:
+            backend = migration.convert_store(store_dump.decode(old.data))
+        except CorruptFileError as error:
+            raise CorruptDataError(f"{disk.snap_dir}: snapshot {old.index}: {error}") from error
+    _check_together(recovered, backend)
+    disk.resume()
+    database.resume(backend, rewrite=old is not None)
+    if old is not None:
+        recovered.snapshot = migration.convert_snapshot_files(disk, old)
+    return recovered, backend
 
 
 def _first(recovered: Recovered) -> int:
@@ -117,15 +145,14 @@ def _check_together(recovered: Recovered, backend: MemoryBackend) -> None:
 
 
 def _join(
-    config: Config, disk: FileDisk, existing: ExistingCluster, comparison: UrlComparison
+    config: Config, existing: ExistingCluster, comparison: UrlComparison
 ) -> tuple[Recovered, list[Member]]:
-    """Starts an empty log under the id that the cluster has given to this member's URLs."""
+    """An empty log under the id that the cluster has given to this member's URLs."""
     try:
         members = match_existing(_described_members(config), existing.members, comparison.same)
     except membership.ClusterConfigError as error:
         raise UsageError(f"error validating peerURLs {existing.members}: {error}") from error
     own = next(member.id for member in members if member.name == config.name)
-    disk.create(own, existing.cluster_id)
     return Recovered(own, existing.cluster_id), members
 
 
@@ -168,8 +195,8 @@ def _mismatch(name: str, described: Sequence[str], advertised: Sequence[str], re
     return f"--initial-advertise-peer-urls has {unknown} but missing from --initial-cluster={named}"
 
 
-def _create(config: Config, disk: FileDisk, comparison: UrlComparison) -> Recovered:
-    """Starts the log with the entries that add every initial member."""
+def _create(config: Config, comparison: UrlComparison) -> Recovered:
+    """A log with the entries that add every initial member."""
     members = _first_members(config, comparison)
     own = next(member.id for member in members if member.name == config.name)
     cluster = membership.cluster_id(member.id for member in members)
@@ -178,7 +205,6 @@ def _create(config: Config, disk: FileDisk, comparison: UrlComparison) -> Recove
         data = encode_conf_change(membership.add_change(member))
         entries.append(Entry(term=1, index=index, type=EntryType.CONF_CHANGE, data=data))
     state = HardState(term=1, vote=0, commit=len(entries))
-    disk.create(own, cluster, state, entries)
     return Recovered(own, cluster, state, None, entries)
 
 

@@ -15,14 +15,23 @@ One thread calls everything but `sizes` and `received_file`.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import PurePath
 
-from gauntlet.reference.backend import BUCKETS, CONSISTENT_INDEX, META, Changes, MemoryBackend, Sizes, load
+from gauntlet.reference.backend import (
+    CONSISTENT_INDEX,
+    META,
+    STORAGE_VERSION,
+    Changes,
+    MemoryBackend,
+    Sizes,
+    load,
+)
 from gauntlet.reference.formats.bolt.database import Database, Pin, Write, empty_file
 from gauntlet.reference.formats.bolt.pages import PAGE_BYTES, CorruptFileError, Pair
-from gauntlet.reference.formats.bolt.reader import Reader
+from gauntlet.reference.formats.bolt.reader import Read, Reader
 from gauntlet.reference.formats.varint import MASK64
+from gauntlet.reference.formats.version import HEAD_BYTES, check_storage_version, format_of
 from gauntlet.reference.ports import DiskFailedError
 from gauntlet.reference.server.disk import CorruptDataError, DataDirLockedError
 from gauntlet.reference.server.host import Files
@@ -84,25 +93,55 @@ class MemberDatabase:
         self._path = directory / "db"
         self._sync = sync
         self._file: File | None = None
+        self._source = self._path  # of what `read` gave
 
     def load(self, index: int) -> MemoryBackend:
-        """What it holds; an empty one where there is none. `index` is that of the newest snapshot that the
-        log names. CorruptDataError, DataDirLockedError."""
+        """`read`, then `resume`."""
+        backend = self.read(index)
+        self.resume(backend)
+        return backend
+
+    def read(self, index: int) -> MemoryBackend:
+        """What it holds; an empty one where there is none. Nothing is written. `index` is that of the newest
+        snapshot that the log names. CorruptDataError, DataDirLockedError, NewerFormatError."""
         with self._fatal("open"):
             names = self._files.listdir(self._directory)
-            if self._path.name not in names:
-                self._make(PAGE_BYTES, dict.fromkeys(BUCKETS, ()))
-            received = self.received_file(index)
-            if received.name in names and self._index() < index:
-                self._files.rename(received, self._path)
-                self._sync_directory()
-            file = File(self._files, self._path)
+            received, missing = self.received_file(index), self._path.name not in names
+            behind = received.name in names and (missing or self._index() < index)
+            self._source = received if behind else self._path
+            if missing and not behind:
+                return MemoryBackend()
+            file = self._file = File(self._files, self._source)
+            if format_of(self._source, file.read(0, HEAD_BYTES)) == 1:
+                raise CorruptDataError(
+                    f"{self._source} is a saved snapshot of format 1: use `gauntlet utl snapshot restore`"
+                )
             reader = Reader(file.read)
             backend = load(reader)
-            self._take(file, reader)
+            check_storage_version(self._source, backend.get(META, STORAGE_VERSION))
+            self._database = Database(file.read, whole=reader)
+            self._measure()
+            return backend
+
+    def check_format(self) -> None:
+        """NewerFormatError if a later release wrote it."""
+        self.close()
+        with suppress(OSError):
+            self._file = File(self._files, self._path)
+            check_format(self._path, self._file.read)
+
+    def resume(self, backend: MemoryBackend, *, rewrite: bool = False) -> None:
+        """Makes the file ready for commits. `backend` is what `read` gave; with `rewrite`, what the file is
+        to hold instead."""
+        with self._fatal("open"):
+            if rewrite or self._file is None:
+                self._make(PAGE_BYTES, backend.pairs())
+                self._take(File(self._files, self._path))
+            elif self._source != self._path:
+                self._files.rename(self._source, self._path)
+                self._sync_directory()
             backend.follow(self.sizes)
         self.remove_received(MASK64)  # the database is further
-        return backend
 
     def received_file(self, index: int) -> PurePath:
         return self._directory / f"{index:016x}.snap.db"
@@ -176,13 +215,13 @@ class MemberDatabase:
         """Of the entry at which the present file stands."""
         file = File(self._files, self._path)
         try:
-            return int.from_bytes(dict(Reader(file.read).pairs(META)).get(CONSISTENT_INDEX, b""), "big")
+            return int.from_bytes(read_meta(Reader(file.read)).get(CONSISTENT_INDEX, b""), "big")
         finally:
             file.retire()
 
-    def _take(self, file: File, reader: Reader | None = None) -> None:
+    def _take(self, file: File) -> None:
         self.close()
-        self._file, self._database = file, Database(file.read, whole=reader)
+        self._file, self._database = file, Database(file.read)
         self._measure()
 
     def _measure(self) -> None:
@@ -222,6 +261,17 @@ class MemberDatabase:
         except OSError as error:
             reason = error.strerror or error
             raise DiskFailedError(f"cannot {doing} the database: {self._path}: {reason}") from error
+
+
+def read_meta(reader: Reader) -> dict[bytes, bytes]:
+    return dict(reader.pairs(META)) if META in reader.buckets else {}
+
+
+def check_format(path: PurePath, read: Read) -> None:
+    """NewerFormatError if a later release wrote the database. Damage is left to whoever reads it."""
+    format_of(path, read(0, HEAD_BYTES))
+    with suppress(CorruptFileError):
+        check_storage_version(path, read_meta(Reader(read)).get(STORAGE_VERSION))
 
 
 def _whole(reader: Reader, name: str) -> Iterator[Pair]:

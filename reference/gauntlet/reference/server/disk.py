@@ -19,6 +19,7 @@ Rules (their sources: etcd 3.7, storage/wal and etcdserver/api/snap; fsync: Rebe
    formats/wal.py says how the two are told apart, docs/recovery.md what an operator can do.
 8. Released segments are removed without a sync, so a power loss may bring back any of them. What precedes a
    gap is therefore no part of the log, as long as a snapshot reaches what follows it.
+9. `read` changes nothing. Repairs wait for `resume`, when nothing can refuse the start any more.
 """
 
 from __future__ import annotations
@@ -26,12 +27,13 @@ from __future__ import annotations
 import itertools
 import logging
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import PurePath
 
 from gauntlet.reference.formats import snapshot as snapfile
 from gauntlet.reference.formats import wal
 from gauntlet.reference.formats.varint import DecodeError
+from gauntlet.reference.formats.version import format_of
 from gauntlet.reference.ports import DiskFailedError, Recovered
 from gauntlet.reference.raft.types import Entry, HardState, Snapshot
 from gauntlet.reference.server.host import Files
@@ -122,6 +124,10 @@ class FileDisk:
         self._last_index = 0
         self._segments: list[tuple[int, int]] = []
         self._released = 0
+        self._made: list[PurePath] = []  # directories, outermost first
+        self._broken: set[str] = set()  # names of snapshot files
+        self._torn: wal.TornWalError | None = None
+        self._leftovers = False  # behind the last whole record
         self._lock_fd = self._claim()
 
     # ---- opening
@@ -148,12 +154,20 @@ class FileDisk:
         except FileNotFoundError:
             self._make_directory(directory.parent)
             self._files.mkdir(directory)
+        self._made.append(directory)
         self._sync_dir(directory.parent)
 
     @property
     def has_log(self) -> bool:
         """Whether a member lived here before."""
         return bool(segments_in(self._files, self.wal_dir))
+
+    def check_unused(self) -> None:
+        """DataDirError unless a new member can start here."""
+        if self.has_log:
+            raise DataDirError(f"data directory {self.data_dir} already holds a member")
+        if self._snapshot_names():
+            raise CorruptDataError(f"{self.snap_dir} has snapshots of a member, and {self.wal_dir} no log")
 
     def create(
         self,
@@ -163,10 +177,7 @@ class FileDisk:
         entries: Sequence[Entry] = (),
     ) -> None:
         """Starts the log of a new member. It appears with these entries and this state, or not at all."""
-        if self.has_log:
-            raise DataDirError(f"data directory {self.data_dir} already holds a member")
-        if self._snapshot_names():
-            raise CorruptDataError(f"{self.snap_dir} has snapshots of a member, and {self.wal_dir} no log")
+        self.check_unused()
         with self._fatal("create the log"):
             self._metadata = wal.Metadata(node_id, cluster_id)
             making = self.wal_dir.with_name(self.wal_dir.name + ".tmp")
@@ -193,14 +204,20 @@ class FileDisk:
         self._fd = self._wal_dir_fd = -1
 
     def load(self, *, node_id: int | None = None, cluster_id: int | None = None) -> Recovered:
-        """Reads the newest usable snapshot and the log after it; the log is then ready for more.
+        """`read`, then `resume`."""
+        recovered = self.read(node_id=node_id, cluster_id=cluster_id)
+        self.resume()
+        return recovered
+
+    def read(self, *, node_id: int | None = None, cluster_id: int | None = None) -> Recovered:
+        """Reads the newest usable snapshot and the log after it.
 
         Given ids must be those of the directory, else WrongOwnerError. CorruptDataError for any damage that
-        is not a torn tail.
+        is not a torn tail. NewerFormatError.
         """
         with self._fatal("read the log"):
             self._close_log()
-            self._remove_leftovers()
+            self._broken, self._torn = set(), None
             present = segments_in(self._files, self.wal_dir)
             if not present:
                 raise CorruptDataError(f"{self.wal_dir}: no log")
@@ -211,11 +228,21 @@ class FileDisk:
             if replay.metadata is None:
                 raise CorruptDataError(f"{self.wal_dir}: the log does not say whose it is")
             self._check_owner(replay.metadata, node_id, cluster_id)
-            self._resume(replay, reader)
-            for segment in present[: -len(self._segments)]:
-                self._files.unlink(self.wal_dir / wal.segment_name(*segment))
+            self._stand_at_end(replay, reader)
         owner = replay.metadata
         return Recovered(owner.node_id, owner.cluster_id, replay.hard_state, snapshot, replay.entries)
+
+    def resume(self) -> None:
+        """Repairs what `read` has found; the log is then ready for more."""
+        with self._fatal("read the log"):
+            self._remove_leftovers()
+            for name in sorted(self._broken):
+                self._files.rename(self.snap_dir / name, self.snap_dir / f"{name}.broken")
+            if self._torn is not None:
+                self._keep_torn(self.wal_dir / wal.segment_name(*self._segments[-1]), self._torn)
+            self._prepare_end()
+            for segment in segments_in(self._files, self.wal_dir)[: -len(self._segments)]:
+                self._files.unlink(self.wal_dir / wal.segment_name(*segment))
 
     def _remove_leftovers(self) -> None:
         for directory in (self.wal_dir, self.snap_dir):
@@ -224,7 +251,8 @@ class FileDisk:
                     self._files.unlink(directory / name)
 
     def _newest(self) -> tuple[Snapshot | None, wal.Replay, wal.SegmentReader]:
-        for snapshot in self._snapshots():
+        # None is the empty state that the log itself begins from.
+        for snapshot in itertools.chain(self.snapshots(), [None]):
             replay = wal.starting_point(snapshot)
             position = wal.first_needed(self._segments, replay.index)
             if position is None:
@@ -242,16 +270,18 @@ class FileDisk:
             f"{self.data_dir}: {missing}the log begins at index {index}, and no snapshot reaches it"
         )
 
-    def _snapshots(self) -> Iterator[Snapshot | None]:
-        """The readable snapshots, newest first, then None: the empty state the log itself begins from."""
+    def snapshots(self) -> Iterator[Snapshot]:
+        """The readable snapshots, newest first. NewerFormatError."""
         for name in self._snapshot_names():
             path = self.snap_dir / name
             try:
-                yield snapfile.decode_snapshot_file(self._files.read(path))
+                snapshot = snapfile.decode_snapshot_file(self._files.read(path))
             except snapfile.BrokenSnapshotError as error:
                 log.warning("snapshot %s is broken (%s), using an older one", path, error)
-                self._files.rename(path, path.with_name(name + ".broken"))
-        yield None
+                self._broken.add(name)
+                continue
+            format_of(path, snapshot.data)
+            yield snapshot
 
     def _snapshot_names(self) -> list[str]:
         names = self._files.listdir(self.snap_dir)
@@ -270,17 +300,17 @@ class FileDisk:
                 for record in reader:
                     replay.feed(record)
             except wal.TornWalError as torn:
-                self._keep_torn(path, content, torn)
+                self._torn = wal.TornWalError(str(torn), torn.offset)  # its traceback holds the segment
             except (wal.CorruptWalError, DecodeError) as error:
                 raise CorruptDataError(f"corrupt log: {path}: {error} {WAY_OUT}") from error
             crc = reader.crc
         return reader
 
-    def _keep_torn(self, path: PurePath, content: bytes, torn: wal.TornWalError) -> None:
+    def _keep_torn(self, path: PurePath, torn: wal.TornWalError) -> None:
         log.warning("cutting off a torn write: %s: %s", path, torn)
         copy = self._files.open(path.with_name(path.name + ".broken"), create=True)
         try:
-            self._write_all(copy, content, 0)
+            self._write_all(copy, self._files.read(path), 0)
         finally:
             self._files.close(copy)
 
@@ -294,7 +324,7 @@ class FileDisk:
                     f"data directory {self.data_dir} belongs to {what} {theirs:x}, not to {what} {ours:x}"
                 )
 
-    def _resume(self, replay: wal.Replay, reader: wal.SegmentReader) -> None:
+    def _stand_at_end(self, replay: wal.Replay, reader: wal.SegmentReader) -> None:
         assert replay.metadata is not None
         self._metadata = replay.metadata
         last = replay.hard_state
@@ -302,8 +332,11 @@ class FileDisk:
         self._last_index = replay.last_index
         self._encoder = wal.Encoder(reader.crc)
         self._offset = reader.offset
+        self._leftovers = reader.leftovers
+
+    def _prepare_end(self) -> None:
         self._wal_dir_fd = self._files.open_directory(self.wal_dir)
-        if reader.leftovers:
+        if self._leftovers:
             # Pieces of a write that never became durable. If they stayed, a later frame that ends just before
             # one of them would seem to be followed by it. First the log gets its end, the zeros up to the
             # next sector: the power may go between any two of these steps.
@@ -332,6 +365,15 @@ class FileDisk:
         ports.Write."""
         if not snapshot.index:
             raise ValueError("the empty snapshot is never saved")
+        self.write_snapshot_file(snapshot)
+        with self._fatal("save a snapshot"):
+            self._encoder.snapshot(snapshot.index, snapshot.term, snapshot.conf_state)
+            self._last_index = max(self._last_index, snapshot.index)
+            self._record(hard_state or self._raised(snapshot), entries)
+            self._append(sync=True)
+
+    def write_snapshot_file(self, snapshot: Snapshot) -> None:
+        """Makes or replaces the file, atomically and durably."""
         with self._fatal("save a snapshot"):
             began = self._clock()
             content = snapfile.encode_snapshot_file(snapshot)
@@ -350,10 +392,6 @@ class FileDisk:
             self._files.rename(making, self.snap_dir / name)
             self._sync_dir(self.snap_dir)
             self.tally.snapshot_save.observe(self._clock() - began)
-            self._encoder.snapshot(snapshot.index, snapshot.term, snapshot.conf_state)
-            self._last_index = max(self._last_index, snapshot.index)
-            self._record(hard_state or self._raised(snapshot), entries)
-            self._append(sync=True)
 
     def _raised(self, snapshot: Snapshot) -> HardState | None:
         """The hard state that makes the snapshot count, if the last one does not."""
@@ -452,6 +490,15 @@ class FileDisk:
             self._close_log()
             self._files.close(self._lock_fd)
             self._lock_fd = -1
+
+    def abandon(self) -> None:
+        """`close` after a refused start: the directories made for it are removed if they are empty."""
+        try:
+            for directory in reversed(self._made):
+                with suppress(OSError):
+                    self._files.rmdir(directory)
+        finally:
+            self.close()
 
     # ---- shared
 

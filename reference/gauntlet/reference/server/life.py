@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import Any, NoReturn
 
 from gauntlet.reference.backend import KEY
+from gauntlet.reference.formats.version import NewerFormatError
 from gauntlet.reference.membership import ClusterConfigError
 from gauntlet.reference.mvcc.store import Store
 from gauntlet.reference.node import Node
@@ -27,10 +28,10 @@ from gauntlet.reference.server.log import Logger
 from gauntlet.reference.server.log_files import standard
 from gauntlet.reference.server.member import Member
 from gauntlet.reference.server.system import real_host
-from gauntlet.reference.server.tls import Contexts
+from gauntlet.reference.server.tls import Contexts, provisional_certificates
 
 EXIT_FAILED = 1
-REFUSALS = (UsageError, ClusterConfigError, DiscoveryError, DataDirError, DiskFailedError)
+REFUSALS = (UsageError, ClusterConfigError, DiscoveryError, DataDirError, DiskFailedError, NewerFormatError)
 BUSY = 50  # proposals that wait
 
 
@@ -125,11 +126,12 @@ async def live_in(
 
     listeners = Listeners(config, host.open_socket)
     try:
-        contexts = Contexts(config, log)
-        log.info("starting an etcd server", **described(config))
-        existing = await look_around(config, host.files, contexts.dial)
-        config = await discover(config, log, host.files)
-        member = Member(config, log, host, end, existing, contexts, listeners)
+        with provisional_certificates(config):
+            contexts = Contexts(config, log)
+            log.info("starting an etcd server", **described(config))
+            existing = await look_around(config, host.files, contexts.dial)
+            config = await discover(config, log, host.files)
+            member = Member(config, log, host, end, existing, contexts, listeners)
     except BaseException:
         listeners.close()
         raise

@@ -79,6 +79,8 @@ class Member:
         self._on_end = on_end
         self._tls = contexts or Contexts(config, log)
         self._listeners = listeners or Listeners(config, host.open_socket)
+        # --auth-token may be refused, so this comes before the data directory is touched.
+        self._tokens = make_tokens(config.auth_token, config.auth_token_ttl, host.clock.wall)
         boot = bootstrap(config, host, existing)
         self.restarted = boot.restarted
         recovered = boot.recovered
@@ -172,7 +174,7 @@ class Member:
             quota_bytes=config.quota_bytes,
             max_learners=config.max_learners,
             compaction_batch=config.compaction_batch,
-            tokens=make_tokens(config.auth_token, config.auth_token_ttl, self._host.clock.wall),
+            tokens=self._tokens,
             lease_checkpoints=config.enabled("LeaseCheckpoint"),
             persist_checkpoints=config.enabled("LeaseCheckpointPersist"),
         )

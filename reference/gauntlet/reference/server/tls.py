@@ -17,7 +17,8 @@ from __future__ import annotations
 
 import os
 import ssl
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -222,6 +223,24 @@ class Contexts:
                 context.on_rejected = partial(_rejected, log, side)
         needs_dialing = peer.given or peer.trusted_ca_file or peer.client_cert_file
         self.dial: FileContext | None = client_context(peer, settings) if needs_dialing else None
+
+
+@contextmanager
+def provisional_certificates(config: Config) -> Iterator[None]:
+    """Removes what --auto-tls and --peer-auto-tls have made within it, if it ends with an error."""
+    paths: set[Path] = set()
+    for side, files in (("client", config.tls.client), ("peer", config.tls.peer)):
+        if files.auto:
+            directory = Path(config.data_dir, "fixtures", side)
+            paths |= {directory / "cert.pem", directory / "key.pem", directory, *directory.parents}
+    new = sorted((path for path in paths if not os.path.lexists(path)), reverse=True)
+    try:
+        yield
+    except Exception:
+        for path in new:
+            with suppress(OSError):
+                (path.rmdir if path.is_dir() else path.unlink)()
+        raise
 
 
 def _rejected(log: Logger, side: str, reason: str) -> None:
