@@ -5,7 +5,9 @@ from __future__ import annotations
 import json
 import os
 import sys
+import time
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import closing
 from itertools import chain
 from pathlib import Path
 
@@ -18,11 +20,17 @@ from gauntlet.reference.backend import MemoryBackend
 from gauntlet.reference.bucket import Bucket
 from gauntlet.reference.formats.bolt.pages import CorruptFileError, Pair
 from gauntlet.reference.formats.bolt.reader import Reader
+from gauntlet.reference.formats.version import HEAD_BYTES, NewerFormatError, format_of
 from gauntlet.reference.membership import ClusterConfigError
 from gauntlet.reference.mvcc import revision
 from gauntlet.reference.mvcc.store import Store
-from gauntlet.reference.server.disk import DataDirError
+from gauntlet.reference.ports import DiskFailedError
+from gauntlet.reference.server.bootstrap import reopen
+from gauntlet.reference.server.config import SEGMENT_BYTES
+from gauntlet.reference.server.database import MemberDatabase, check_format
+from gauntlet.reference.server.disk import DataDirError, FileDisk
 from gauntlet.reference.server.release import VERSION
+from gauntlet.reference.server.system import SystemFiles
 from gauntlet.reference.steps import finished
 from gauntlet.reference.utl.file import (
     DatabaseFile,
@@ -33,6 +41,7 @@ from gauntlet.reference.utl.file import (
     whole,
 )
 from gauntlet.reference.utl.log_reader import read_log
+from gauntlet.reference.utl.source import file_format, open_database, unmigrated_directory
 from google_crc32c import extend
 
 BAD_FEATURE = 4
@@ -48,7 +57,7 @@ def run(command: Callable[[], None]) -> int:
         return _fail(error, error.code)
     except OSError as error:
         return _fail(f"{error.filename}: {error.strerror}" if error.filename else error, 1)
-    except (CorruptFileError, ClusterConfigError, DataDirError) as error:
+    except (CorruptFileError, ClusterConfigError, DataDirError, DiskFailedError, NewerFormatError) as error:
         return _fail(error, 1)
     return 0
 
@@ -63,7 +72,7 @@ def status(path: Path, write_out: str, patience: float) -> None:
     _check_format(write_out)
     total, newest, size, version = 0, 0, 0, ""
     keys: set[bytes] = set()
-    with DatabaseFile(path, patience) as file:
+    with open_database(path, patience) as file:
         reader = Reader(file.read)
         for name in reader.buckets:
             total = extend(total, name.encode())
@@ -90,7 +99,7 @@ def status(path: Path, write_out: str, patience: float) -> None:
 def hash_kv(path: Path, at: int, write_out: str, patience: float) -> None:
     """The hash of all changes up to a revision, as members compare it."""
     _check_format(write_out)
-    with DatabaseFile(path, patience) as file:
+    with open_database(path, patience) as file:
         reader = Reader(file.read)
         kept = {name: Bucket(reader.pairs(name)) for name in reader.buckets if name in buckets.BUCKETS}
         complain(path, reader)
@@ -111,8 +120,12 @@ def hash_kv(path: Path, at: int, write_out: str, patience: float) -> None:
 def defragment(data_dir: Path, patience: float) -> None:
     """Writes the database anew, without its free pages."""
     path = database_of(data_dir)
+    if unmigrated_directory(path, patience) or file_format(path) == 1:
+        print(f"{data_dir}: format 1 has no free pages, so it stays as it is", file=sys.stderr)
+        return
     making = path.with_name("db.tmp.defrag")
     with DatabaseFile(path, patience, write=True) as old:
+        check_format(path, old.read)
         reader = whole(path, old)
         try:
             with DatabaseFile(making, patience, write=True, create=True) as new:
@@ -129,7 +142,14 @@ def migrate(data_dir: Path, target: str, force: bool, patience: float) -> None:
     """Makes a data directory one that another minor version of etcd starts on."""
     wanted = _minor_version(target)
     path = database_of(data_dir)
+    if (directory := unmigrated_directory(path, patience)) is not None:
+        if not force:
+            _check_migration(directory, _VERSIONS[-1], wanted)
+        _convert_directory(directory)
     with DatabaseFile(path, patience, write=True) as file:
+        format_of(path, file.read(0, HEAD_BYTES))
+        if not force:
+            check_format(path, file.read)
         reader = Reader(file.read)
         meta = dict(reader.pairs(buckets.META))
         complain(path, reader)
@@ -147,6 +167,18 @@ def migrate(data_dir: Path, target: str, force: bool, patience: float) -> None:
         version = None if wanted < (3, 6) else b"%d.%d.0" % wanted
         file.change(reader, {buckets.META: {buckets.STORAGE_VERSION: version}})
     print(f"updated storage version: {target}", file=sys.stderr)
+
+
+def _convert_directory(data_dir: Path) -> None:
+    """From format 1 to format 2, as the member does when it starts."""
+    if not read_log(data_dir / "member" / "wal").newest_mark:
+        raise UtlError(f"{data_dir} has a log, but no snapshot or database yet: start its member once")
+    files, clock = SystemFiles(), time.monotonic
+    with (
+        closing(FileDisk(files, clock, data_dir, segment_bytes=SEGMENT_BYTES)) as disk,
+        closing(MemberDatabase(files, clock, disk.snap_dir, disk.tally)) as database,
+    ):
+        reopen(disk, database)
 
 
 def _minor_version(text: str) -> tuple[int, int]:

@@ -15,11 +15,12 @@ from gauntlet.reference.mvcc import revision
 from gauntlet.reference.mvcc.compaction import FINISHED, SCHEDULED
 from gauntlet.reference.mvcc.hashing import hash_everything
 from gauntlet.reference.steps import finished
-from gauntlet.reference.utl.file import DatabaseFile, UtlError, complain, database_of
+from gauntlet.reference.utl.file import UtlError, complain, database_of
+from gauntlet.reference.utl.source import open_database
 
 
 def list_buckets(path: Path, patience: float) -> None:
-    with DatabaseFile(database_of(path), patience) as file:
+    with open_database(database_of(path), patience) as file:
         for name in Reader(file.read).buckets:
             print(name)
 
@@ -27,7 +28,7 @@ def list_buckets(path: Path, patience: float) -> None:
 def dump_bucket(path: Path, name: str, limit: int, decode: bool, patience: float) -> None:
     """Its pairs, the last one first."""
     describe = _DECODERS.get(name, _plain) if decode else _plain
-    with DatabaseFile(database_of(path), patience) as file:
+    with open_database(database_of(path), patience) as file:
         reader = Reader(file.read)
         if name not in reader.buckets:
             raise UtlError(f"there is no bucket {name}; there are {', '.join(reader.buckets)}")
@@ -39,7 +40,7 @@ def dump_bucket(path: Path, name: str, limit: int, decode: bool, patience: float
 
 def scan_keys(path: Path, start: int, patience: float) -> None:
     """The changes from a revision on, in order."""
-    with DatabaseFile(database_of(path), patience) as file:
+    with open_database(database_of(path), patience) as file:
         reader = Reader(file.read)
         for pair in reader.pairs(buckets.KEY):
             if revision.main_of(pair[0]) >= start:
@@ -49,7 +50,7 @@ def scan_keys(path: Path, start: int, patience: float) -> None:
 
 def hash_database(path: Path, patience: float) -> None:
     """Of all buckets, but for what differs between members that agree."""
-    with DatabaseFile(database_of(path), patience) as file:
+    with open_database(database_of(path), patience) as file:
         reader = Reader(file.read)
         kept = {name: Bucket(reader.pairs(name)) for name in reader.buckets}
         complain(database_of(path), reader)

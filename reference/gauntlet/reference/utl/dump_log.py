@@ -12,6 +12,7 @@ from gauntlet.api.messages import raftpb as raft_messages
 from gauntlet.reference.apply import encode_conf_state
 from gauntlet.reference.formats import raftpb, wal
 from gauntlet.reference.formats import snapshot as snapfile
+from gauntlet.reference.formats.version import format_of
 from gauntlet.reference.raft.types import Entry, EntryType
 from gauntlet.reference.utl.file import UtlError
 from gauntlet.reference.utl.log_reader import read_log, records
@@ -83,6 +84,7 @@ def _show_snapshot(directory: Path, name: str) -> int:
         except snapfile.BrokenSnapshotError as error:
             print(f"{each} is broken: {error}", file=sys.stderr)
             continue
+        format_of(directory / each, snapshot.data)
         nodes = " ".join(f"{voter:x}" for voter in snapshot.conf_state.voters)
         print(f"Snapshot:\nterm={snapshot.term} index={snapshot.index} nodes=[{nodes}]", end=" ")
         print(f"confstate={encode_conf_state(snapshot.conf_state).decode()}")

@@ -56,6 +56,11 @@ class DatabaseFile:
     def __exit__(self, *_error: object) -> None:
         os.close(self._fd)
 
+    @property
+    def size(self) -> int:
+        """In bytes."""
+        return os.fstat(self._fd).st_size
+
     def read(self, offset: int, length: int) -> bytes:
         return os.pread(self._fd, length, offset)
 

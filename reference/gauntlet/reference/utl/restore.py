@@ -7,8 +7,10 @@ is restored from the same file, with the same --initial-cluster and token.
 from __future__ import annotations
 
 import hashlib
+import sys
 import time
 from collections.abc import Sequence
+from contextlib import closing
 from pathlib import Path
 
 from gauntlet.reference import backend as buckets
@@ -30,6 +32,7 @@ from gauntlet.reference.server.system import SystemFiles, first_address
 from gauntlet.reference.server.urls import UrlComparison
 from gauntlet.reference.utl.commands import BAD_ARGUMENTS
 from gauntlet.reference.utl.file import DatabaseFile, UtlError, whole
+from gauntlet.reference.utl.source import is_blank, open_database
 
 _DIGEST = hashlib.sha256().digest_size
 _SECTOR = 512
@@ -64,26 +67,41 @@ def restore(
         raise UtlError(f'data-dir "{data_dir}" not empty or could not be read')
     if wal_dir is not None and wal_dir.exists():
         raise UtlError(f'wal-dir "{wal_dir}" exists')
-    size = _checked_size(snapshot, skip_hash_check)
-    with DatabaseFile(snapshot, patience) as file:
-        keys = whole(snapshot, file).pairs(buckets.KEY)
-        bumped = bump_revision and max((revision.main_of(key) for key, _ in keys), default=1) + bump_revision
-    if bumped > _LAST_BUMPED:
-        raise UtlError(f"--bump-revision leaves no revisions to go on with: {bump_revision}", BAD_ARGUMENTS)
-    disk = FileDisk(
-        SystemFiles(), time.monotonic, data_dir, wal_dir=wal_dir, segment_bytes=SEGMENT_BYTES, max_wals=0
-    )
-    try:
-        cluster, state = _write_database(snapshot, size, Path(disk.snap_dir, "db"), members, bumped, patience)
-        entries = [
-            Entry(_TERM, index, EntryType.CONF_CHANGE, encode_conf_change(membership.add_change(member)))
-            for index, member in enumerate(members, 1)
-        ]
-        cluster_id = membership.cluster_id(member.id for member in members)
-        disk.create(own.id, cluster_id, HardState(_TERM, members[0].id, len(entries)), entries)
-        disk.save_snapshot(Snapshot(len(entries), _TERM, state, cluster.in_v2_form()))
-    finally:
-        disk.close()
+    with open_database(snapshot, patience) as source:
+        if not skip_hash_check:
+            _check_digest(snapshot)
+        newest = _newest_revision(snapshot, source)
+        bumped = bump_revision and newest + bump_revision
+        if bumped > _LAST_BUMPED:
+            raise UtlError(
+                f"--bump-revision leaves no revisions to go on with: {bump_revision}", BAD_ARGUMENTS
+            )
+        disk = FileDisk(
+            SystemFiles(), time.monotonic, data_dir, wal_dir=wal_dir, segment_bytes=SEGMENT_BYTES, max_wals=0
+        )
+        with closing(disk):
+            cluster, state = _write_database(source, Path(disk.snap_dir, "db"), members, bumped, patience)
+            entries = [
+                Entry(_TERM, index, EntryType.CONF_CHANGE, encode_conf_change(membership.add_change(member)))
+                for index, member in enumerate(members, 1)
+            ]
+            cluster_id = membership.cluster_id(member.id for member in members)
+            disk.create(own.id, cluster_id, HardState(_TERM, members[0].id, len(entries)), entries)
+            disk.save_snapshot(Snapshot(len(entries), _TERM, state, cluster.in_v2_form()))
+
+
+def _newest_revision(snapshot: Path, source: DatabaseFile) -> int:
+    """UtlError for a database that is damaged or was never used; a warning for one without keys."""
+    reader = whole(snapshot, source)
+    if is_blank(reader) or buckets.KEY not in reader.buckets:
+        raise UtlError(
+            f"{snapshot} has never held a member's state, so restoring it would give an empty store. "
+            "Start the member on its data directory, or restore member/snap/db from within that directory."
+        )
+    newest = max((revision.main_of(key) for key, _ in reader.pairs(buckets.KEY)), default=1)
+    if newest == 1:
+        print(f"Warning: {snapshot} has no keys, so the restored store has none", file=sys.stderr)
+    return newest
 
 
 def _members(name: str, described: str, token: str, advertised: Sequence[str]) -> list[Member]:
@@ -100,33 +118,29 @@ def _members(name: str, described: str, token: str, advertised: Sequence[str]) -
     return first_members(urls, token)
 
 
-def _checked_size(snapshot: Path, skip_hash_check: bool) -> int:
-    """How long the database in the file is, without the digest behind it, which is compared."""
-    size = snapshot.stat().st_size
+def _check_digest(snapshot: Path) -> None:
+    """Compares the SHA-256 at the end of a saved snapshot."""
+    size = snapshot.stat().st_size if snapshot.exists() else 0  # format 1 has no member/snap/db
     if size % _SECTOR != _DIGEST:
-        if not skip_hash_check:
-            raise UtlError("snapshot missing hash but --skip-hash-check=false")
-        return size
-    size -= _DIGEST
-    if not skip_hash_check:
-        digest = hashlib.sha256()
-        with snapshot.open("rb") as file:
-            while left := size - file.tell():
-                digest.update(file.read(min(_CHUNK, left)))
-            expected = file.read(_DIGEST)
-        if digest.digest() != expected:
-            raise UtlError(f"expected sha256 {expected.hex()}, got {digest.hexdigest()}")
-    return size
+        raise UtlError("snapshot missing hash but --skip-hash-check=false")
+    digest = hashlib.sha256()
+    with snapshot.open("rb") as file:
+        while left := size - _DIGEST - file.tell():
+            digest.update(file.read(min(_CHUNK, left)))
+        expected = file.read(_DIGEST)
+    if digest.digest() != expected:
+        raise UtlError(f"expected sha256 {expected.hex()}, got {digest.hexdigest()}")
 
 
 def _write_database(
-    snapshot: Path, size: int, path: Path, members: list[Member], bumped: int, patience: float
+    source: DatabaseFile, path: Path, members: list[Member], bumped: int, patience: float
 ) -> tuple[Cluster, ConfState]:
     """Copies the database, and puts the new members in the place of the old ones. `bumped`: the revision
     from which it goes on, 0 for its own."""
-    with snapshot.open("rb") as source, path.open("xb") as copy:
-        while left := size - source.tell():
-            copy.write(source.read(min(_CHUNK, left)))
+    size = source.size - _DIGEST if source.size % _SECTOR == _DIGEST else source.size
+    with path.open("xb") as copy:
+        for offset in range(0, size, _CHUNK):
+            copy.write(source.read(offset, min(_CHUNK, size - offset)))
     backend = MemoryBackend()
     cluster = Cluster(backend)
     for member in members:

@@ -17,12 +17,14 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from gauntlet.reference import backend as buckets
+from gauntlet.reference.formats import store_dump
 from gauntlet.reference.formats.bolt.pages import (
     BUCKET,
     HEADER,
     IN_VALUE,
     LEAF,
     NO_FREELIST,
+    PAGE_BYTES,
     PAGE_SIZES,
     CorruptFileError,
     Meta,
@@ -31,8 +33,10 @@ from gauntlet.reference.formats.bolt.pages import (
 )
 from gauntlet.reference.formats.bolt.reader import Damage, Read, Reader, read_metas
 from gauntlet.reference.mvcc import revision
+from gauntlet.reference.server.migration import convert_store
 from gauntlet.reference.utl.commands import rewrite
-from gauntlet.reference.utl.file import DatabaseFile, UtlError
+from gauntlet.reference.utl.file import UtlError
+from gauntlet.reference.utl.source import file_format, open_database
 
 _STATES = 5
 
@@ -47,8 +51,11 @@ class State:
 
 def salvage(path: Path, target: Path, patience: float) -> None:
     """Writes `target`, and says what is not in it."""
-    with DatabaseFile(path, patience) as file:
-        size = path.stat().st_size
+    if path.exists() and file_format(path) == 1:
+        _salvage_dump(path, target, patience)
+        return
+    with open_database(path, patience) as file:
+        size = file.size
         metas = read_metas(file.read)
         page_bytes = metas[0].page_bytes if metas else _page_bytes(file.read, size)
         roots = sorted(_roots(file.read, size, page_bytes), reverse=True)[:_STATES]
@@ -72,6 +79,18 @@ def salvage(path: Path, target: Path, patience: float) -> None:
         print(f"Page {page} has a wrong checksum. It is saved as it is: something in it may be altered.")
     if filled:
         print(f"{filled} of the pairs in these places were found elsewhere. Deleted keys may be among them.")
+
+
+def _salvage_dump(path: Path, target: Path, patience: float) -> None:
+    """Format 1 holds one state. The frames of it that are intact are saved."""
+    contents, damage = store_dump.recover(path.read_bytes())
+    if not any(contents.values()):
+        raise UtlError(f"{path}: {'; '.join(damage)}: nothing can be saved")
+    rewrite(target, PAGE_BYTES, convert_store(contents).pairs(), patience)
+    for name, pairs in contents.items():
+        print(f"{name}: {len(pairs)} saved")
+    for line in damage:
+        print(f"Lost: {line}")
 
 
 def _state(read: Read, meta: Meta, index: int) -> State:
