@@ -15,20 +15,29 @@ from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 from typing import Any, NoReturn
 
+from porcupine import certificate
 from porcupine.checking import Result, check
 from porcupine.evidence import summary
 from porcupine.formats.detect import FORMATS, decoded, detect, read
 from porcupine.history import History, HistoryError
+from porcupine.jsonl import VERSION_FIELD
 from porcupine.kernel import KernelError
 from porcupine.model import Model
 from porcupine.models import MODELS, by_name
 from porcupine.models.keyed import Keyed, On
 from porcupine.names import unknown, where
 from porcupine.search import Budget, Verdict
+from porcupine.verify import CertificateError
 from porcupine.words import table
 
 EXIT_CODES = {Verdict.VALID: 0, Verdict.INVALID: 1, Verdict.UNKNOWN: 2}
 FAILED = 3
+FORMAT = 1  # of --json
+MEANING = {
+    Verdict.VALID: "an order explains every answer",
+    Verdict.INVALID: "no order explains the answers",
+    Verdict.UNKNOWN: "not decided",
+}
 
 
 class _Parser(argparse.ArgumentParser):
@@ -48,6 +57,8 @@ def parser() -> argparse.ArgumentParser:
     made.add_argument("--kernel", help="python or native; the best one when not given")
     made.add_argument("--json", action="store_true", help="print JSON")
     made.add_argument("--html", metavar="FILE", help="write a page that shows the history and the order")
+    made.add_argument("--certificate", metavar="FILE", help="write the evidence for the verdict")
+    made.add_argument("--verify-certificate", metavar="FILE", help="verify such a file against the history")
     return made
 
 
@@ -58,6 +69,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return _run(asked)
     except HistoryError as error:
         return _fail(f"{asked.file}: {error}")
+    except CertificateError as error:
+        return _fail(f"{asked.verify_certificate or asked.file}: {error}")
     except OSError as error:
         return _fail(f"cannot open {error.filename}: {error.strerror}")
     except Exception as error:  # a model may raise anything, and Python's exit code 1 would say "invalid"
@@ -103,6 +116,8 @@ def _run(asked: argparse.Namespace) -> int:
     format, history = load(asked.file, asked.format, asked.model)
     model = model_for(asked.model, history)
     read_in = time.monotonic() - begun
+    if asked.verify_certificate:
+        return _verify(asked.verify_certificate, history, model)
     begun = time.monotonic()
     if asked.jobs > 1:
         with ProcessPoolExecutor(asked.jobs) as pool:
@@ -110,6 +125,11 @@ def _run(asked: argparse.Namespace) -> int:
     else:
         result = _check(asked, history, model, None)
     seconds = time.monotonic() - begun
+    if asked.certificate and result.verdict is Verdict.UNKNOWN:
+        print("no certificate: nothing is proven", file=sys.stderr)
+    elif asked.certificate:
+        lines = (json.dumps(line, default=repr) + "\n" for line in certificate.lines(result, model.name))
+        Path(asked.certificate).write_text("".join(lines), encoding="utf-8")
     about = {
         "file": asked.file,
         "format": format,
@@ -126,6 +146,16 @@ def _run(asked: argparse.Namespace) -> int:
     return EXIT_CODES[result.verdict]
 
 
+def _verify(path: str, history: History, model: Model[Any]) -> int:
+    with open(path, "rb") as file:
+        try:
+            verdict, how = certificate.recheck(decoded(file), history, model)
+        except HistoryError as error:
+            raise CertificateError(str(error)) from error
+    print(f"{verdict.value.upper()}: {how}")
+    return EXIT_CODES[verdict]
+
+
 def _check(asked: argparse.Namespace, history: History, model: Model[Any], pool: Any) -> Result:
     budget = Budget(seconds=asked.budget)
     return check(history, model, budget=budget, clock=time.monotonic, kernel=asked.kernel, executor=pool)
@@ -134,6 +164,7 @@ def _check(asked: argparse.Namespace, history: History, model: Model[Any], pool:
 def as_json(result: Result) -> dict[str, Any]:
     explanation = result.explanation
     return {
+        VERSION_FIELD: FORMAT,
         "verdict": result.verdict.value,
         "reason": result.reason,
         "certificate": summary(result),

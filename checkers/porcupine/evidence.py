@@ -31,6 +31,9 @@ def summary(result: Result) -> dict[str, Any]:
         proven = sum(len(part.order) for part in result.parts)
         what = {"kind": "none", "explained": proven}
         text = f"none: not decided; {proven} of {result.stats.operations} operations are explained"
+    return what | {"text": text, **costs(result)}
+
+
+def costs(result: Result) -> dict[str, Any]:
     stats = result.stats
-    cost = {"kernel": result.kernel, "steps": stats.steps, "peak_bytes": stats.peak_bytes}
-    return what | {"text": text, **cost}
+    return {"kernel": result.kernel, "steps": stats.steps, "peak_bytes": stats.peak_bytes}

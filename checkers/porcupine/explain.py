@@ -171,3 +171,6 @@ def _no_order(
         sentences.append("It contradicts " + ", and ".join(others))
     text = ". ".join(sentences) or "No order explains the operations"
     return Finding("no order", text + ".", named)
+
+
+name = describe_fully  # an alias

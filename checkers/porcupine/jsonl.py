@@ -23,7 +23,9 @@ Record = Mapping[str, Any]
 Decode = Callable[[Record], tuple[Hashable, Hashable]]
 """From a record to (call, response). Raises KeyError, TypeError or ValueError for one that makes no sense."""
 
-ENVELOPE = frozenset({"id", "client", "call_ns", "return_ns", "outcome", "call", "response"})
+VERSION_FIELD = "format_version"
+HISTORY_FORMAT = 2  # the envelope is the same in formats 1 and 2
+ENVELOPE = frozenset({"id", "client", "call_ns", "return_ns", "outcome", "call", "response", VERSION_FIELD})
 _OUTCOMES = {outcome.value: outcome for outcome in Outcome}
 
 
@@ -62,9 +64,23 @@ def read_records(
         yield number, record
 
 
+def check_version(record: Record, what: str, newest: int, line: int | None = None) -> None:
+    """HistoryError if the record states a format that this release cannot read."""
+    found = record.get(VERSION_FIELD, newest)
+    if type(found) is not int or found < 1:
+        raise HistoryError(f"{VERSION_FIELD} is {found!r}, not a version number", line)
+    if found > newest:
+        raise HistoryError(
+            f"{what} format {found} is newer than this release reads (up to {newest}): upgrade to open it",
+            line,
+        )
+
+
 def read_operations(lines: Iterable[str], decode: Decode = plain_call) -> Iterator[Operation]:
     """The operations of a file of JSON lines, in its order. Raises HistoryError with the line's number."""
     for number, record in read_records(lines):
+        if VERSION_FIELD in record:
+            check_version(record, "history", HISTORY_FORMAT, number)
         try:
             yield operation_of(record, decode)
         except KeyError as error:

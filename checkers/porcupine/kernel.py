@@ -98,6 +98,7 @@ class Kernel:
         clock: Clock | None = None,
         first_failure: bool = False,
         verdict_only: bool = False,
+        hasty: bool = False,  # an alias of verdict_only
     ) -> tuple[list[Found], list[Hashable]] | None:
         """All partitions at once, the valid ones verified, and the keys of those that were left out; None
         where this kernel cannot do that. Of `first_failure` and `verdict_only` see `porcupine.check`.
@@ -106,7 +107,7 @@ class Kernel:
             return None  # a set is partitioned here
         limits = _limits(reductions or ALL, budget or Budget(), clock)
         try:
-            limits.update(first_failure=first_failure, verdict_only=verdict_only)
+            limits.update(first_failure=first_failure, verdict_only=verdict_only or hasty)
             return self._judge(self.columns(history), model, True, limits)
         except (NotImplementedError, OverflowError):
             return None

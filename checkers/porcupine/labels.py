@@ -18,6 +18,7 @@ STALE_READ = "stale read"
 LOST_WRITE = "lost write"
 OVERWRITTEN = "read of an overwritten value"
 GARBAGE_READ = "garbage read"
+PHANTOM_WRITE = GARBAGE_READ  # an alias
 FUTURE_READ = "read from the future"
 NON_REPEATABLE = "non-repeatable read"
 LOST_UPDATE = "lost update"

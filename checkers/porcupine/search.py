@@ -60,7 +60,7 @@ from porcupine.search_result import (
 )
 from porcupine.tokens import Tokens
 
-__all__ = ["Budget", "Clock", "DeadEnd", "SearchResult", "Stats", "Verdict", "search"]
+__all__ = ["Budget", "Clock", "DeadEnd", "Outcome", "SearchResult", "Stats", "Verdict", "search"]
 
 CHECK_EVERY = 512
 STAY = 1 << 62  # the number of a branch that places nothing
@@ -445,3 +445,6 @@ class _Search:
             problem.contradiction,
             crowded,
         )
+
+
+Outcome = SearchResult  # an alias

@@ -14,7 +14,7 @@ from typing import Final
 
 from porcupine.formats import jepsen
 from porcupine.history import History, HistoryError
-from porcupine.jsonl import read_operations
+from porcupine.jsonl import VERSION_FIELD, read_operations
 
 JSONL, LOG, EDN, KV = "jsonl", "jepsen-log", "edn", "kv"
 FORMATS: Final = {
@@ -49,7 +49,9 @@ def _is_operation(line: str) -> bool:
         record = json.loads(line)
     except ValueError:
         return '"call_ns"' in line or '"outcome"' in line
-    return isinstance(record, dict) and ("call_ns" in record or "outcome" in record)
+    return isinstance(record, dict) and (
+        "call_ns" in record or "outcome" in record or VERSION_FIELD in record
+    )
 
 
 def read(lines: Iterable[str], format: str, model: str) -> History:
@@ -72,6 +74,6 @@ def decoded(lines: Iterable[bytes]) -> Iterator[str]:
     """Lines as text. HistoryError for the first that is not UTF-8."""
     for number, line in enumerate(lines, start=1):
         try:
-            yield line.decode("utf-8")
+            yield line.decode("utf-8-sig" if number == 1 else "utf-8")
         except UnicodeDecodeError as error:
             raise HistoryError(f"not UTF-8 at byte {error.start + 1}", number) from error
