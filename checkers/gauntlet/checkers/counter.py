@@ -15,7 +15,7 @@ Rules:
 Promise: what is reported cannot be explained by any order. Missed: sums within the bounds that no choice of
 the possible adds makes (bounds 0 to 10 made of one add of 10, and a read of 3), and reads that contradict
 each other without going back (two reads during the same two adds, one showing only the first, one only the
-second). In histories that are not too large the search then decides these (objects.py).
+second). The search then decides these (objects.py).
 """
 
 from __future__ import annotations

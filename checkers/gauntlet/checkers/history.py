@@ -26,6 +26,8 @@ the kind and the name of the object, and the call and the answer as porcupine's 
     {"id": 30, "client": 3, "object": "queue", "key": "q1", "call": ["enqueue", 5], "call_ns": 90,
      "return_ns": 150, "outcome": "ok", "response": null}
 
+The first line also has ``"format_version": 2``. Format 1 is recognised by its fields, and read by `v1`.
+
 All of it is decoded once, for every check: calls on keys and leases as `etcd.calls`, the answers of
 keep-alive and range streams as calls of their own, watches as `watch.records`, and the rest as `calls.Other`.
 """
@@ -37,17 +39,27 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
+from itertools import chain, islice
 from operator import attrgetter
 from sys import intern
 from typing import Any, Final, NamedTuple
 
 import msgspec
 from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.v1.history import operations_of
+from gauntlet.checkers.v1.watches import watchers_of
 from gauntlet.checkers.watch.leftovers import return_leftovers
 from gauntlet.checkers.watch.records import Delivery, Event, KeyValue, Request, Watcher, text_of
 from porcupine.gc_paused import gc_paused
 from porcupine.history import HistoryError, Operation, Outcome
-from porcupine.jsonl import operation_of, plain_call, read_records
+from porcupine.jsonl import (
+    HISTORY_FORMAT,
+    VERSION_FIELD,
+    check_version,
+    operation_of,
+    plain_call,
+    read_records,
+)
 
 Fields = Mapping[str, Any]
 
@@ -132,14 +144,32 @@ def _loads(line: str) -> object:
         return json.loads(line)
 
 
+def is_format_1(record: Fields) -> bool:
+    """Is it an operation, or a line of a watcher, of format 1?"""
+    return ("op" in record or "watcher" in record) and record.keys().isdisjoint(("rpc", "call"))
+
+
 def decoded(records: Iterable[tuple[int, Fields]]) -> Run:
     """The run of (number, line as an object)."""
+    rest = iter(records)
+    head = list(islice(rest, 1))
+    records = chain(head, rest)
+    for number, first in head:
+        check_version(first, "history", HISTORY_FORMAT, number)
+        if is_format_1(first):
+            with gc_paused():
+                if "op" not in first:
+                    return Run(watches=watchers_of(records))
+                history, objects = operations_of(records)
+                return Run(history, objects=objects)
     found = _Found()
     headers: list[Header] = []
     streams: dict[int, _Stream] = {}
     with gc_paused(), ExitStack() as reading:
         reading.callback(_told_before.clear)
         for number, record in records:
+            if VERSION_FIELD in record:
+                check_version(record, "history", HISTORY_FORMAT, number)
             try:
                 if "rpc" not in record:
                     found.objects.append(_object(record))

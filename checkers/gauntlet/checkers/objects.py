@@ -15,6 +15,8 @@ from typing import Any, NamedTuple
 
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.verdict import CheckResult
+from porcupine import evidence
+from porcupine.checking import Result
 from porcupine.checking import check as search
 from porcupine.gc_paused import gc_paused
 from porcupine.history import Operation, Outcome
@@ -23,8 +25,11 @@ from porcupine.model import Model
 from porcupine.search import Budget, Verdict
 
 NO_ORDER = "no order"
-SEARCHED = 5_000  # operations of one object
-CONFIGURATIONS = 50_000
+SEARCHED = 5_000  # operations of one object, for `LOCATE`
+LOCATE = "locate"  # in Run.notes: also search where a rule is broken, to tell how far an order gets
+CONFIGURATIONS = 50_000  # of a search, beside `PER_OPERATION` for each operation
+PER_OPERATION = 4
+STANDALONE = 20  # times as many for a history of objects alone
 KEPT = 20  # violations that are told; the rest are counted
 NEVER = float("inf")
 _OK, _UNKNOWN, _FAILED = Outcome.OK, Outcome.UNKNOWN, Outcome.FAILED
@@ -71,6 +76,7 @@ class Report:
     details: dict[str, Any] = field(default_factory=dict)
     unsuitable: str = ""
     exact: bool = False
+    searched: Result | None = None
 
     def add(self, label: str, text: Callable[[], str], *operations: Operation) -> None:
         """Counts a violation; the text is made for the first of each label only."""
@@ -130,14 +136,19 @@ def judge_objects(
     model_of: Callable[[Sequence[Op]], Model[Any] | None],
 ) -> CheckResult:
     """All keys of the run, each checked by itself. Where the rules are not exact and found nothing, an order
-    is searched with the model that the operations have, if they have one."""
+    is searched with the model that the operations have, if they have one.
+
+    A search that gives up makes a history of objects alone unknown. In a run, whose calls on etcd have a
+    check of their own, the summary says so."""
     with gc_paused():
         found = objects(run.objects, name, names)
         reports = {key: check(ops) for key, ops in found.items()}
         for key, report in reports.items():
-            _look_for_order(report, found[key], model_of)
+            _look_for_order(report, found[key], model_of, run)
     details: dict[str, Any] = {
         "operations": sum(map(len, found.values())),
+        "parts": len(found),
+        **_search_details([each.searched for each in reports.values() if each.searched is not None]),
         "keys": {
             str(key): report.details | {"violations": dict(report.labels)} for key, report in reports.items()
         },
@@ -153,13 +164,17 @@ def judge_objects(
         ]
         summary = ", ".join(f"{label}: {count}" for label, count in labels.most_common())
         ids = [operation.id for operation in first.operations]
+        part, searched = next(
+            (key, each.searched) for key, each in reports.items() if first in each.violations
+        )
         explanation = {
             "label": first.label,
             "text": first.text,
             "operations": ids,
             "expectations": [],
             "shrunk": ids,
-            "part": next(str(key) for key, report in reports.items() if first in report.violations),
+            "explained_operations": None if searched is None else evidence.summary(searched).get("explained"),
+            "part": None if part is None else str(part),
         }
         return CheckResult(name, Verdict.INVALID, summary, details, explanation)
     unsuitable = next((report.unsuitable for report in reports.values() if report.unsuitable), "")
@@ -168,6 +183,8 @@ def judge_objects(
     if not any(op.ok for ops in found.values() for op in ops):
         why = f"no operation of a {name} was answered"
         return CheckResult(name, Verdict.UNKNOWN, why, details, exercised=False)
+    if details["reason"] and not run.history:
+        return CheckResult(name, Verdict.UNKNOWN, f"not decided: {details['reason']}", details)
     summary = f"{details['operations']} operations on {len(found)} keys contradict nothing"
     open_keys = sum(1 for report in reports.values() if not report.exact)
     if open_keys:
@@ -177,21 +194,38 @@ def judge_objects(
     return CheckResult(name, Verdict.VALID, summary, details)
 
 
+def _search_details(results: Sequence[Result]) -> dict[str, Any]:
+    undecided = [part.found for each in results for part in each.parts if part.verdict is Verdict.UNKNOWN]
+    details: dict[str, Any] = {
+        "configurations": sum(each.stats.configurations for each in results),
+        "steps": sum(each.stats.steps for each in results),
+        "reason": undecided[0].reason if undecided else "",
+    }
+    if undecided:
+        details["crowded"] = [operation.id for operation in undecided[0].crowded]
+    if len(results) == 1:
+        numbers = evidence.summary(results[0])
+        details["certificate"] = {name: numbers[name] for name in numbers if name not in ("kind", "text")}
+    return details
+
+
 def _look_for_order(
-    report: Report, ops: Sequence[Op], model_of: Callable[[Sequence[Op]], Model[Any] | None]
+    report: Report, ops: Sequence[Op], model_of: Callable[[Sequence[Op]], Model[Any] | None], run: Run
 ) -> None:
     """What the rules miss, the search finds, where it is not too much."""
-    if report.exact or report.violations or report.unsuitable:
+    locate = bool(report.violations) and run.notes.get(LOCATE) and len(ops) <= SEARCHED
+    if (report.exact or report.violations or report.unsuitable) and not locate:
         return
     model = model_of(ops)
     if model is None:
         report.details["order"] = "not looked for: no model has all these operations"
         return
-    if len(ops) > SEARCHED and not model.has_shortcut:
-        report.details["order"] = f"not looked for: more than {SEARCHED:,} operations"
-        return
     plain = [_for_model(op, model) for op in ops]
-    result = search(plain, model, budget=Budget(configurations=CONFIGURATIONS))
+    most = CONFIGURATIONS * (1 if run.history or locate else STANDALONE) + PER_OPERATION * len(ops)
+    budget = Budget(configurations=most, seconds=run.seconds if run.clock else None)
+    result = report.searched = search(plain, model, budget=budget, clock=run.clock)
+    if locate:
+        return
     report.exact = result.verdict is not Verdict.UNKNOWN
     report.details["order"] = "found" if report.exact else f"not decided: {result.reason}"
     explanation = result.explanation

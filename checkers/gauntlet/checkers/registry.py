@@ -22,6 +22,7 @@ from gauntlet.checkers.sets import check_sets
 from gauntlet.checkers.stats import check_stats
 from gauntlet.checkers.story import tell
 from gauntlet.checkers.txn import check_transactions
+from gauntlet.checkers.v1.names import REGISTER_CHECKS, check_registers
 from gauntlet.checkers.verdict import CheckResult, overall
 from gauntlet.checkers.watch.check import check_watch
 from porcupine.names import imported, unknown
@@ -82,6 +83,8 @@ def find(name: str) -> Checker:
     if name in CHECKERS:
         return CHECKERS[name]
     points = entry_points(group=GROUP)
+    if name in REGISTER_CHECKS and name not in points.names:
+        return Checker(partial(check_registers, name), CHECKERS["etcd"].about)
     if ":" not in name and name not in points.names:
         raise UnknownCheck(unknown("check", name, sorted({*CHECKERS, *points.names})))
     try:
@@ -121,8 +124,8 @@ def judge_one(name: str, run: Run) -> CheckResult:
     seconds = run.clock() - begun if run.clock is not None else None
     if result.explanation is not None:
         tell(result.explanation, run)
-    if "certificate" not in result.details and name != "stats":
-        result.details["certificate"] = _without_order(result)
+    if name != "stats":
+        result.details["certificate"] = _without_order(result) | result.details.get("certificate", {})
     result.details["cost"] = cost(result, run, seconds)
     return result
 

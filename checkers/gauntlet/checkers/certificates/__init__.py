@@ -1,0 +1,141 @@
+"""The evidence of a run's checks as one file of JSON lines, and its judge.
+
+Each check begins with ``{"check": NAME, "verdict": ...}``, and a line with ``certificate`` follows:
+
+- of `linearizable` those of `porcupine.certificate`, for a valid history one for each of its two models;
+- of `etcd` and `txn` an order or a contradiction, as in the modules of these names, or the next;
+- ``{"certificate": "rules", "label": ..., "operations": [ids]}`` of checks that hold a history against rules
+  in one pass: there is no shorter way to judge them again than that pass, and the judge takes it;
+- ``{"certificate": "none"}`` of an unknown verdict, behind which nothing stands.
+
+The judge believes nothing in the file but what it can see in the history. A file that leaves out a check, or
+that proves another verdict than it says, is refused.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from gauntlet.checkers.certificates import etcd, txn
+from gauntlet.checkers.history import Run
+from gauntlet.checkers.registry import by_name
+from gauntlet.checkers.v1 import linearizable
+from gauntlet.checkers.v1.names import as_registers
+from gauntlet.checkers.verdict import CheckResult
+from porcupine.certificate import FORMAT
+from porcupine.jsonl import VERSION_FIELD, check_version
+from porcupine.labels import GARBAGE_READ
+from porcupine.search import Verdict
+from porcupine.verify import CertificateError
+
+Line = dict[str, Any]
+RULES, NONE = "rules", "none"
+_LABELS = {"phantom write": GARBAGE_READ}
+
+
+class Rechecked(NamedTuple):
+    check: str
+    verdict: Verdict
+    how: str
+
+
+def lines(results: Iterable[CheckResult], run: Run | None = None) -> Iterator[Line]:
+    """The file's lines. With the run, valid transactions get their order, which is computed again."""
+    for result in results:
+        yield {"check": result.name, "verdict": result.verdict.value, VERSION_FIELD: FORMAT}
+        if result.verdict is Verdict.UNKNOWN:
+            yield {"certificate": NONE}
+        elif isinstance(result, linearizable.Searched):
+            yield from result.certificate()
+        elif (
+            run
+            and (result.name, result.verdict) == ("txn", Verdict.VALID)
+            and (order := txn.order_lines(run))
+        ):
+            yield from order
+        else:
+            yield {"certificate": RULES, **_told(result)}
+
+
+def _told(result: CheckResult) -> Line:
+    told = result.explanation or {}
+    return {"label": told.get("label"), "operations": list(told.get("operations") or ())}
+
+
+def recheck(given: Iterable[Mapping[str, Any]], run: Run, names: Iterable[str]) -> list[Rechecked]:
+    """What the file proves of each of these checks. CertificateError where it does not prove what it says."""
+    proven = []
+    wanted = list(dict.fromkeys(names))
+    for name, verdict, section in _sections(given):
+        if name not in wanted:
+            raise CertificateError(f"it tells of a check {name!r} that is not one of: {', '.join(wanted)}")
+        wanted.remove(name)
+        try:
+            proven.append(Rechecked(name, verdict, _judge(name, verdict, section, run)))
+        except CertificateError as error:
+            raise CertificateError(f"{name}: {error}") from error
+        except (KeyError, TypeError) as error:
+            raise CertificateError(f"{name}: the certificate is malformed: {error!r}") from error
+    if wanted:
+        raise CertificateError(f"it tells nothing of the check {wanted[0]}")
+    return proven
+
+
+def _sections(given: Iterable[Mapping[str, Any]]) -> Iterator[tuple[str, Verdict, list[Line]]]:
+    """(check, verdict, its lines)."""
+    name, verdict, section = "", Verdict.UNKNOWN, list[Line]()
+    for line in given:
+        check_version(line, "certificate", FORMAT)
+        if "check" in line:
+            if name:
+                yield name, verdict, section
+            name, section = str(line["check"]), []
+            try:
+                verdict = Verdict(str(line.get("verdict")))
+            except ValueError as error:
+                raise CertificateError(f"{name}: {line.get('verdict')!r} is no verdict") from error
+        elif not name:
+            raise CertificateError("the file is not a certificate of checks: its first line does not say so")
+        else:
+            section.append(dict(line))
+    if name:
+        yield name, verdict, section
+
+
+_PROVES = {
+    Verdict.VALID: ("order", RULES),
+    Verdict.INVALID: ("contradiction", "anomaly", RULES),
+    Verdict.UNKNOWN: (NONE,),
+}
+
+
+def _judge(name: str, verdict: Verdict, section: Sequence[Line], run: Run) -> str:
+    head: Line = section[0] if section else {}
+    kind = head.get("certificate")
+    if kind not in _PROVES[verdict]:
+        raise CertificateError(f"a certificate {kind!r} does not prove the verdict {verdict.value}")
+    if kind == NONE:
+        if name == "etcd":
+            by_name(name)(run)  # for what it tells `stats` in the notes
+        return "nothing is proven"
+    if kind == RULES:
+        return _again(name, verdict, head, run)
+    if name in ("etcd", "txn"):
+        return (etcd.recheck if name == "etcd" else txn.recheck)(head, section[1:], run)
+    if name == linearizable.NAME and (registers := as_registers(run)):
+        return linearizable.recheck(section, verdict, registers)
+    raise CertificateError(f"this check has no certificate {kind!r} for this history")
+
+
+def _again(name: str, verdict: Verdict, head: Line, run: Run) -> str:
+    result = by_name(name)(run)
+    if result.verdict is not verdict:
+        raise CertificateError(f"judged again, it is {result.verdict.value}, not {verdict.value}")
+    if verdict is Verdict.VALID:
+        return "every rule held when they were judged again"
+    told = _told(result)
+    label = _LABELS.get(str(head.get("label")), head.get("label"))
+    if (label, head.get("operations")) != (told["label"], told["operations"]):
+        raise CertificateError(f"judged again, the broken rule is {told['label']} of {told['operations']}")
+    return f"{told['label']} of {len(told['operations'])} operations was found again"
