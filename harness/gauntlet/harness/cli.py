@@ -525,6 +525,8 @@ def simulate(seeds: int | None, seed: int | None, **values: Any) -> int:
 @option("--kernel", metavar="NAME", help="python or native; native when it is installed.")
 @as_json
 @option("--html", metavar="FILE", type=a_file, help="Write a page to this file.")
+@option("--certificate", metavar="FILE", type=a_file, help="Write the evidence for the verdict to this file.")
+@option("--verify-certificate", metavar="FILE", type=a_file, help="Verify such a file against the history.")
 def check(budget: float | None, **values: Any) -> int:
     """Judge a saved history of Jepsen, of the Go checker porcupine, of etcd's robustness tests, or of ours.
 

@@ -5,22 +5,27 @@ from __future__ import annotations
 import json
 import os
 import shlex
+import sys
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import nullcontext
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
 from gauntlet.checkers.story import describe, in_words
 from gauntlet.checkers.verdict import EXIT_CODES, first_explanation
 from gauntlet.harness import saved
+from gauntlet.harness.formats import OUTPUT_FORMAT
 from gauntlet.harness.interrupt import ignore
 from gauntlet.harness.judge import peak_memory
 from gauntlet.harness.report.about import cost
 from gauntlet.harness.report.data import RunFiles, log_of
 from gauntlet.harness.report.write import write_page
 from gauntlet.harness.saved import FORMATS, Judged, Saved, SavedError
+from porcupine.formats.detect import decoded
 from porcupine.kernel import VARIABLE, choose
 from porcupine.search import Verdict
+from porcupine.verify import CertificateError
 
 
 def check(
@@ -32,24 +37,59 @@ def check(
     kernel: str | None,
     as_json: bool,
     html: Path | None,
+    certificate: Path | None = None,
+    verify_certificate: Path | None = None,
 ) -> int:
     """The exit code of the verdict."""
     if kernel is not None:
         choose(kernel)
         os.environ[VARIABLE] = kernel  # for the checkers that search parts of a history themselves
     history = saved.read(file, format, model)
+    if verify_certificate is not None:
+        return _verify(history, verify_certificate)
+    if jobs > 1 or certificate is not None:
+        history = saved.for_search(history)
     if history.searched is None and jobs > 1:
         raise SavedError(f"--jobs is for the models of porcupine; {history.model} is none of them")
     with ProcessPoolExecutor(jobs, initializer=ignore) if jobs > 1 else nullcontext() as pool:
         judged = saved.judge(history, budget, kernel, pool)
     judged.explanation = first_explanation(judged.checks)
-    results = _results(history, judged)
+    results = OUTPUT_FORMAT.stamped(_results(history, judged))
+    if certificate is not None:
+        _write_certificate(certificate, history, judged)
     if html is not None:
         _write_html(html, history, judged, results)
     print(
         json.dumps(results, indent=2, default=str) if as_json else "\n".join(_words(history, judged, results))
     )
     return EXIT_CODES[judged.verdict]
+
+
+def _verify(history: Saved, path: Path) -> int:
+    try:
+        with path.open("rb") as file:
+            verdict, how = saved.verify(history, decoded(file))
+    except OSError as error:
+        raise SavedError(f"cannot read {path}: {error.strerror}") from error
+    except (CertificateError, ValueError) as error:
+        raise SavedError(f"{path}: {error}") from error
+    print("\n".join([f"{verdict.value.upper()}: the certificate stands", *how]))
+    return EXIT_CODES[verdict]
+
+
+def _write_certificate(path: Path, history: Saved, judged: Judged) -> None:
+    lines = (
+        json.dumps(line, separators=(",", ":"), default=repr) + "\n" for line in saved.proof(history, judged)
+    )
+    first = next(lines, None)
+    if first is None:
+        print("no certificate: nothing is proven", file=sys.stderr)
+        return
+    try:
+        with path.open("w", encoding="utf-8") as file:
+            file.writelines(chain((first,), lines))
+    except OSError as error:
+        raise SavedError(f"cannot write {path}: {error.strerror}") from error
 
 
 def _results(history: Saved, judged: Judged) -> dict[str, Any]:

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from itertools import groupby
 from typing import NamedTuple
 
+from gauntlet.harness.formats import OUTPUT_FORMAT
 from gauntlet.harness.layout import columns, folded, width_of
 
 
@@ -20,7 +21,7 @@ class Entry(NamedTuple):
 def show(entries: Sequence[Entry], note: str, as_json: bool) -> int:
     """Entries of one group stand together. `note` comes last."""
     if as_json:
-        print(json.dumps([entry._asdict() for entry in entries], indent=2))
+        print(json.dumps([OUTPUT_FORMAT.stamped(entry._asdict()) for entry in entries], indent=2))
         return 0
     width = width_of(sys.stdout)
     for group, members in groupby(entries, key=lambda entry: entry.group):

@@ -9,8 +9,9 @@ from datetime import datetime
 from pathlib import Path
 
 import click
+from gauntlet.harness.formats import OUTPUT_FORMAT, FormatError
 from gauntlet.harness.report.index import write_index
-from gauntlet.harness.runs import RunSummary, find_runs
+from gauntlet.harness.runs import UNSUPPORTED, RunSummary, find_runs
 
 COLOURS = {"valid": "green", "invalid": "red", "unknown": "yellow"}
 _HEADS = ("time (UTC)", "verdict", "workload", "target", "faults", "seed", "duration", "operations")
@@ -19,12 +20,34 @@ _WIDEST = 28  # characters of a target or a list of faults
 
 
 def runs(folder: Path, as_json: bool) -> int:
-    """The oldest first, so that the newest stands next to the prompt."""
+    """The oldest first, so that the newest stands next to the prompt. FormatError, after the list, if a later
+    release wrote one of them."""
+    of_a_hunt = _is_hunt(folder)
     found = find_runs(folder)
-    page = write_index(folder, found)
-    if as_json:
-        print(json.dumps([run.to_json() for run in found], indent=2))
-        return 0
+    unsupported = next((run for run in found if run.state == UNSUPPORTED), None)
+    page = folder / "index.html"
+    if unsupported is None or unsupported.path != folder:
+        if not (of_a_hunt and page.exists()):  # a hunt's page has its findings too
+            write_index(folder, found)
+        if as_json:
+            print(json.dumps([OUTPUT_FORMAT.stamped(run.to_json()) for run in found], indent=2))
+        else:
+            _show(folder, found, page)
+    if unsupported is not None:
+        raise FormatError(f"{unsupported.path}/{unsupported.about}")
+    return 0
+
+
+def _is_hunt(folder: Path) -> bool:
+    """FormatError for one of a later release."""
+    if not (folder / "hunt.json").exists():
+        return False
+    from gauntlet.harness.hunt.directory import read_asked
+
+    return bool(read_asked(folder))
+
+
+def _show(folder: Path, found: Sequence[RunSummary], page: Path) -> None:
     if found:
         for line in _table(found):
             click.echo(line)
@@ -33,7 +56,6 @@ def runs(folder: Path, as_json: bool) -> int:
     told = ", ".join(f"{count} {state}" for state, count in counts.most_common()) or "none"
     click.echo(f"{len(found)} run{'' if len(found) == 1 else 's'} in {folder}: {told}")
     click.echo(f"all of them, with trends and links: {page}")
-    return 0
 
 
 def _table(found: Sequence[RunSummary]) -> list[str]:

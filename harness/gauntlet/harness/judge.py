@@ -18,12 +18,15 @@ from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Any, TypeVar
 
+from gauntlet.checkers import certificates
 from gauntlet.checkers.guarantees import Finding, Known
 from gauntlet.checkers.history import Run, read
 from gauntlet.checkers.registry import judge as judge_history
 from gauntlet.checkers.stats import LOAD, Load
 from gauntlet.checkers.verdict import EXIT_CODES, CheckResult, first_explanation, overall
+from gauntlet.harness import rundir_v1
 from gauntlet.harness.confinement import verdict as guard_verdict
+from gauntlet.harness.formats import RUN_FORMAT
 from gauntlet.harness.known import avoided, known_to, recogniser
 from gauntlet.harness.member_logs import check_logs
 from gauntlet.harness.plan import Plan
@@ -63,6 +66,24 @@ def planned(directory: RunDirectory, stored: Mapping[str, Any]) -> tuple[Plan, l
         raise RunDirectoryError(f"{directory.plan_file}: {error}") from error
 
 
+def planned_checks(directory: RunDirectory) -> tuple[str, ...]:
+    """The checks of the history that its workloads and its plan ask for."""
+    plan, kinds = planned(directory, directory.read_plan())
+    if directory.is_format_1():
+        watched = directory.watches_file.exists() and directory.watches_file.stat().st_size
+        return (*rundir_v1.CHECKS, "watch") if watched else rundir_v1.CHECKS
+    return (*checks(kinds), *plan.checks)
+
+
+def note_load(run: Run, directory: RunDirectory) -> None:
+    """Tells the check `stats` which clients were the workload's."""
+    if load := directory.read_members().get("workload"):
+        clients, probes = frozenset(load["clients"]), frozenset(load.get("probes", ()))
+        run.notes[LOAD] = Load(
+            Plan.from_json(directory.read_plan()).workload, clients, load["answered"], probes
+        )
+
+
 Tell = Callable[[str], None]  # is told what begins
 
 
@@ -80,13 +101,11 @@ def judge(directory: RunDirectory, tell: Tell = quietly, strict: bool | None = N
     plan, kinds = planned(directory, stored)
     kernel = choose().name
     begin = time.monotonic()
-    asked = (*checks(kinds), *plan.checks)
+    asked = planned_checks(directory)
     members = directory.read_members()
     with gc_paused():  # the history is millions of objects, and no garbage
         run = read_run(directory, strict)
-        if load := members.get("workload"):
-            clients, probes = frozenset(load["clients"]), frozenset(load.get("probes", ()))
-            run.notes[LOAD] = Load(plan.workload, clients, load["answered"], probes)
+        note_load(run, directory)
         beside = (*Maintenance.checks, *(name for each in run.faults for name in each.get("checks", ())))
         found = _check_history(run, directory, (*asked, *beside), tell)
         known = run.known
@@ -96,6 +115,7 @@ def judge(directory: RunDirectory, tell: Tell = quietly, strict: bool | None = N
     interrupted = stored.get("state") == INTERRUPTED
     left_out = (stored.get("schedule") or {}).get("refused") or {}
     faults = {**summarize_faults(directory.faults()), "left_out": left_out}
+    faults |= rundir_v1.fault_fields(faults)
     logs = check_logs(directory.members, known)
     if not plan.foreign:  # whose logs nobody shows us
         found.append(logs)
@@ -119,10 +139,16 @@ def judge(directory: RunDirectory, tell: Tell = quietly, strict: bool | None = N
         "state": stored.get("state"),
         "command": plan.command(),
         "run_dir": str(directory.path),
+        "certificate": directory.certificate_file.name,
         "versions": {**stored.get("versions", {}), "judge": gauntlet_version(), "kernel": kernel},
         "judged_in_seconds": round(time.monotonic() - begin, 3),
     }
+    results = RUN_FORMAT.stamped(results)
     directory.write_results(results)
+    if not (directory.is_format_1() and directory.certificate_file.exists()):
+        directory.write_certificate(
+            certificates.lines(each for each in found if each.name in (*asked, "stats"))
+        )
     return results
 
 
@@ -146,6 +172,8 @@ def peak_memory() -> int:
 def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
     """Everything that the checkers look at. RunDirectoryError for a file that is missing or broken."""
     run = _read(directory.history_file, read)
+    if directory.watches_file.exists() and directory.is_format_1():
+        run.watches = _read(directory.watches_file, read).watches
     run.faults = directory.faults()
     stored = directory.read_plan()
     plan = Plan.from_json({"disposable": True, **stored})  # a plan without it had no guard

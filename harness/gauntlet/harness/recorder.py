@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from gauntlet.harness.rundir import LineWriter
+from porcupine.jsonl import HISTORY_FORMAT, VERSION_FIELD
 
 
 class RunClock:
@@ -63,6 +64,7 @@ class Recorder:
         self._writer = writer
         self._clock = clock
         self._numbers = itertools.count()
+        self._empty = True
 
     def now(self) -> int:
         return self._clock.ns()
@@ -71,6 +73,8 @@ class Recorder:
         return next(self._numbers)
 
     def write(self, line: Mapping[str, Any]) -> None:
+        if self._empty:
+            line, self._empty = {**line, VERSION_FIELD: HISTORY_FORMAT}, False
         self._writer.write(line)
         if "outcome" in line and "rpc" in line:
             self.counts.outcomes[line["outcome"]] += 1

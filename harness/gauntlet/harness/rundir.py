@@ -9,6 +9,7 @@
                     the machine: cores, load, and the wall-clock time of second 0
     members/        logs of the members, where we ran them; their data too, where the run was not valid; of
                     simulated ones also what the seed chose and the digest of all that happened
+    certificate.jsonl   the evidence for the checks of the history (`gauntlet.checkers.certificates`)
     results.json    the verdict; report.html shows it
 
 `state` goes from running to one of
@@ -16,6 +17,7 @@
     interrupted     stopped early, the history is whole up to that moment
     failed          the harness could not go on; `error` says why; nobody judges such a run
 plan.json, members.json and results.json are replaced in one step, so none of them is ever half there.
+Each has a `format_version`; that of plan.json is the directory's.
 """
 
 from __future__ import annotations
@@ -27,7 +29,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TextIO
 
+from gauntlet.harness import rundir_v1
 from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.formats import FIELD, RUN_FORMAT, FormatError
 
 RUNS = Path("gauntlet-runs")  # where runs go that are not told where
 SIMULATION = "simulation.json"
@@ -36,6 +40,10 @@ RUNNING, COMPLETE, INTERRUPTED, FAILED = "running", "complete", "interrupted", "
 
 class RunDirectoryError(HarnessError):
     """A directory that is not a whole run, said in one line."""
+
+
+class RunFormatError(RunDirectoryError, FormatError):
+    """A run that a later release wrote."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +69,15 @@ class RunDirectory:
     @property
     def members_file(self) -> Path:
         return self.path / "members.json"
+
+    @property
+    def watches_file(self) -> Path:
+        """Only in format 1."""
+        return self.path / rundir_v1.WATCHES
+
+    @property
+    def certificate_file(self) -> Path:
+        return self.path / "certificate.jsonl"
 
     @property
     def results_file(self) -> Path:
@@ -118,7 +135,11 @@ class RunDirectory:
         return run
 
     def read_plan(self) -> dict[str, Any]:
-        return _read(self.plan_file)
+        stored = _read(self.plan_file)
+        return rundir_v1.plan(stored) if rundir_v1.is_plan(stored) else stored
+
+    def is_format_1(self) -> bool:
+        return self.plan_file.exists() and rundir_v1.is_plan(_read(self.plan_file))
 
     def write_plan(self, plan: Mapping[str, Any]) -> None:
         _replace(self.plan_file, plan)
@@ -137,13 +158,25 @@ class RunDirectory:
         return _read(self.results_file)
 
     def write_results(self, results: Mapping[str, Any]) -> None:
+        """Results of format 1 are kept beside the new ones. RunFormatError for those of a later release."""
+        try:
+            before = self.read_results()
+        except RunFormatError:
+            raise
+        except RunDirectoryError:  # missing or broken: nothing to keep
+            before = {}
+        if before and FIELD not in before and self.is_format_1():
+            write_lines(self.path / rundir_v1.KEPT_RESULTS, [self.results_file.read_text(encoding="utf-8")])
         _replace(self.results_file, results)
+
+    def write_certificate(self, lines: Iterable[Mapping[str, Any]]) -> None:
+        write_lines(self.certificate_file, (_encode(line) + "\n" for line in lines))
 
     def faults(self) -> list[dict[str, Any]]:
         """Each with its ``words`` for people."""
         if not self.faults_file.exists():
             return []
-        return list(read_lines(self.faults_file))
+        return list(map(rundir_v1.fault, read_lines(self.faults_file)))
 
     def leaders(self, type: str = "leader") -> list[dict[str, Any]]:
         """The records of one type, `leader` or `rivals`; none where nobody looked."""
@@ -180,7 +213,7 @@ def read_lines(path: Path) -> Iterator[dict[str, Any]]:
         with path.open("rb") as file:
             for number, line in enumerate(file, 1):
                 try:
-                    value = json.loads(line.decode("utf-8"))
+                    value = json.loads(line.decode("utf-8").removeprefix("\ufeff"))
                 except ValueError as error:
                     raise RunDirectoryError(f"{path}: line {number}: not JSON ({error})") from error
                 if not isinstance(value, dict):
@@ -215,18 +248,19 @@ class LineWriter:
 
 def _read(path: Path) -> dict[str, Any]:
     try:
-        value = json.loads(path.read_text(encoding="utf-8"))
+        value = json.loads(path.read_text(encoding="utf-8-sig"))
     except OSError as error:
         raise RunDirectoryError(f"cannot read {path}: {error.strerror}") from error
     except ValueError as error:
         raise RunDirectoryError(f"{path} is not JSON: {error}") from error
     if not isinstance(value, dict):
         raise RunDirectoryError(f"{path} is not a JSON object")
+    RUN_FORMAT.check(value, path, RunFormatError)
     return value
 
 
 def _replace(path: Path, value: Mapping[str, Any]) -> None:
-    write_lines(path, (json.dumps(value, indent=2), "\n"))
+    write_lines(path, (json.dumps({**RUN_FORMAT.stamped(value), **value}, indent=2), "\n"))
 
 
 def write_lines(path: Path, lines: Iterable[str]) -> None:

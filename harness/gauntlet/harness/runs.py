@@ -13,10 +13,11 @@ from pathlib import Path
 from typing import Any
 
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.rundir import FAILED, RUNNING, RunDirectory, RunDirectoryError
+from gauntlet.harness.rundir import FAILED, RUNNING, RunDirectory, RunDirectoryError, RunFormatError
 
 VERDICTS = ("valid", "invalid", "unknown")
 BROKEN, NOT_JUDGED = "broken", "not judged"
+UNSUPPORTED = "unsupported"  # of a format that this release cannot read
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,7 +87,8 @@ def summary(path: Path) -> RunSummary:
         plan = run.read_plan()
         results = run.read_results() if run.results_file.exists() else {}
     except RunDirectoryError as error:
-        return RunSummary(path, BROKEN, str(error).removeprefix(f"{path}/"))
+        state = UNSUPPORTED if isinstance(error, RunFormatError) else BROKEN
+        return RunSummary(path, state, str(error).removeprefix(f"{path}/"))
     state, about = _outcome(plan, results)
     stats = results.get("stats") or {}
     return RunSummary(

@@ -11,34 +11,36 @@ A *model* here is one of three things:
 
 from __future__ import annotations
 
+import json
 import time
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import islice
 from operator import attrgetter
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
-from gauntlet.checkers import history, txn
+from gauntlet.checkers import certificates, history, txn
 from gauntlet.checkers.history import Run
+from gauntlet.checkers.objects import LOCATE
 from gauntlet.checkers.registry import CHECKERS, cost, find, installed, judge_one
 from gauntlet.checkers.registry import judge as judge_run
 from gauntlet.checkers.robustness import operations, watches
 from gauntlet.checkers.story import explained, tell
+from gauntlet.checkers.v1.names import ALIASES, REGISTER_CHECKS
 from gauntlet.checkers.verdict import CheckResult
 from gauntlet.checkers.watch.records import Watcher
 from gauntlet.harness.errors import HarnessError, unknown
-from gauntlet.harness.judge import peak_memory, planned, read_run
+from gauntlet.harness.judge import note_load, peak_memory, planned_checks, read_run
 from gauntlet.harness.rundir import RunDirectory
-from gauntlet.workloads.registry import checks as workload_checks
-from porcupine import evidence
-from porcupine.checking import Result
+from porcupine import certificate, evidence
+from porcupine.checking import Result, worst
 from porcupine.checking import check as check_model
 from porcupine.formats import detect
 from porcupine.formats.events import TIMES
 from porcupine.history import History, HistoryError, Operation
-from porcupine.jsonl import read_operations
+from porcupine.jsonl import read_operations, read_records
 from porcupine.model import Model
 from porcupine.models import MODELS, by_name
 from porcupine.models.keyed import Keyed, On
@@ -49,10 +51,12 @@ from porcupine.search import Budget, Verdict
 T = TypeVar("T")
 
 RUN_DIRECTORY, ROBUSTNESS, REPORT = "run", "robustness", "robustness report"
+WATCHES = "watches"
 FORMATS: Final = {
     **detect.FORMATS,
     ROBUSTNESS: "records of etcd's robustness tests",
     REPORT: "a report of etcd's robustness tests",
+    WATCHES: "JSON lines of what watchers were told",
     RUN_DIRECTORY: "a run directory",
 }
 GIVEN: Final = ("auto", detect.JSONL, detect.LOG, detect.EDN, detect.KV, ROBUSTNESS)
@@ -81,6 +85,8 @@ class Saved:
 
     @property
     def operations(self) -> Sequence[Operation]:
+        if self.run.objects and "op" in self.run.objects[0].tags:  # format 1: no calls lie behind them
+            return [*self.run.history, *self.run.objects]
         return self.run.history or self.run.objects
 
     @property
@@ -96,6 +102,8 @@ def known_models() -> list[str]:
 
 def read(path: Path, format: str = "auto", model: str | None = None) -> Saved:
     """The history, ready to be judged. SavedError, HistoryError or RunDirectoryError in one line."""
+    if model in ALIASES and model not in known_models():
+        return replace(read(path, format, ALIASES[model]), model=model)
     if format not in GIVEN:
         raise SavedError(unknown("format", format, GIVEN))
     if model is not None and ":" in model:
@@ -103,7 +111,7 @@ def read(path: Path, format: str = "auto", model: str | None = None) -> Saved:
             (by_name if _is_searched(model) else find)(model)
         except ValueError as error:
             raise SavedError(str(error)) from error
-    elif model is not None and model not in known_models():
+    elif model is not None and model not in (*known_models(), *REGISTER_CHECKS):
         raise SavedError(unknown("model", model, known_models(), "gauntlet checks"))
     if not path.exists():
         raise SavedError(f"{path} does not exist")
@@ -163,9 +171,9 @@ def _directory(path: Path, model: str | None) -> Saved:
         raise _unfit(path, RUN_DIRECTORY, model)
     if model is not None:
         return Saved(path, RUN_DIRECTORY, model, read_run(directory), (model,))
-    plan, kinds = planned(directory, directory.read_plan())
-    checks = (*workload_checks(kinds), *plan.checks)
-    return Saved(path, RUN_DIRECTORY, AS_RUN, read_run(directory), checks)
+    checks, run = planned_checks(directory), read_run(directory)
+    note_load(run, directory)
+    return Saved(path, RUN_DIRECTORY, AS_RUN, run, checks)
 
 
 def _report(path: Path, clients: Sequence[Path], model: str | None) -> Saved:
@@ -204,11 +212,14 @@ def _file(path: Path, format: str, model: str) -> Saved:
     elif format == detect.JSONL:
         run = _lines(path, history.read)
         run.faults = RunDirectory(path.parent).faults()
+        if "watcher" in _first_record(path):
+            format = WATCHES
     elif format in (detect.EDN, detect.LOG) and model in ("txn", *OBJECTS):
         events = txn.read_jepsen if model == "txn" else txn.read_jepsen_objects
         run = Run(objects=_lines(path, lambda lines: events(lines, format == detect.LOG)))
     else:
         raise _unfit(path, format, model)
+    run.notes[LOCATE] = not run.history
     return Saved(path, format, model, run, (model,))
 
 
@@ -247,9 +258,34 @@ def _for_search(path: Path, format: str, model: str) -> Saved:
     return Saved(path, format, model, Run(history), (), Keyed(one) if keyed else one)
 
 
+def _first_line(path: Path) -> str:
+    return _lines(path, lambda lines: next((line for line in lines if line.strip()), ""))
+
+
+def _first_record(path: Path) -> dict[str, Any]:
+    """Empty where the file does not begin with a JSON object on one line."""
+    try:
+        record = json.loads(_first_line(path))
+    except json.JSONDecodeError:
+        return {}
+    return record if isinstance(record, dict) else {}
+
+
 def _is_of_a_run(path: Path) -> bool:
-    first = _lines(path, lambda lines: next((line for line in lines if line.strip()), ""))
-    return '"rpc"' in first or '"object"' in first
+    first = _first_line(path)
+    return '"rpc"' in first or '"object"' in first or history.is_format_1(_first_record(path))
+
+
+def for_search(saved: Saved) -> Saved:
+    """A file of one set, counter or queue, read for porcupine's model of that name. Any other as it is."""
+    if saved.model not in OBJECTS or saved.path.is_dir() or _is_of_a_run(saved.path):
+        return saved
+    if len({str(each.tags.get("key")) for each in saved.run.objects}) > 1:
+        return saved
+    only_rules = (("drain",), ("read",)) if saved.model == "counter" else (("drain",),)
+    if saved.format == detect.JSONL and any(each.call in only_rules for each in saved.run.objects):
+        return saved
+    return replace(_for_search(saved.path, saved.format, saved.model), seconds=saved.seconds)
 
 
 @dataclass(slots=True)
@@ -321,3 +357,28 @@ def _as_check(saved: Saved, result: Result, seconds: float) -> CheckResult:
     check = CheckResult(name, result.verdict, summary, details, explanation)
     details["cost"] = cost(check, saved.run, seconds)
     return check
+
+
+def proof(saved: Saved, judged: Judged) -> Iterator[dict[str, Any]]:
+    """The lines of the certificate; none where nothing is proven."""
+    if judged.result is None or saved.searched is None:
+        if any(each.verdict is not Verdict.UNKNOWN for each in judged.checks):
+            yield from certificates.lines(judged.checks, saved.run)
+    elif judged.verdict is not Verdict.UNKNOWN:
+        yield from certificate.lines(judged.result, saved.searched.name)
+
+
+def verify(saved: Saved, lines: Iterable[str]) -> tuple[Verdict, list[str]]:
+    """Judge a certificate: the verdict it proves, and how. CertificateError for one that proves nothing,
+    HistoryError for a broken line."""
+    records = [record for _, record in read_records(lines)]
+    if records and "check" not in records[0]:
+        saved = for_search(saved)
+    if saved.searched is not None:
+        verdict, how = certificate.recheck_lines(iter(records), saved.run.history, saved.searched)
+        return verdict, [how]
+    names = (*saved.checks, "stats") if saved.model == AS_RUN else saved.checks
+    found = certificates.recheck(records, saved.run, names)
+    return worst(each.verdict for each in found), [
+        f"{each.check}: {each.verdict.value}, {each.how}" for each in found
+    ]

@@ -17,6 +17,7 @@ from datetime import UTC, datetime
 from gauntlet.api import errors
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.channel import Dial, wire_channel
+from gauntlet.harness.formats import RUN_FORMAT
 from gauntlet.harness.rundir import SIMULATION
 from gauntlet.harness.targets.base import (
     CLOCK,
@@ -300,7 +301,7 @@ class SimulatedTarget(Target):
             "lives": {name: process.lives for name, process in processes.items()},
             "unsynced": dict(sorted(fates.items())),
         }
-        text = json.dumps(summary, indent=2) + "\n"
+        text = json.dumps(RUN_FORMAT.stamped(summary), indent=2) + "\n"
         (self.options.directory / SIMULATION).write_text(text, encoding="utf-8")
 
     def check(self) -> None:

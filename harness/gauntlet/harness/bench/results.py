@@ -15,8 +15,9 @@ from typing import Any, Final, NamedTuple, Self
 
 from gauntlet.harness.bench.cells import Cell
 from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.formats import BASELINE_FORMAT, FIELD
 
-FORMAT: Final = 1
+FORMAT: Final = BASELINE_FORMAT.version
 PERCENTILES: Final = {"p50": 50.0, "p99": 99.0, "p99.9": 99.9, "max": 100.0}
 
 
@@ -147,9 +148,8 @@ class Results:
     @classmethod
     def load(cls, path: Path) -> Self:
         try:
-            found = json.loads(path.read_text(encoding="utf-8"))
-            if found["format"] != FORMAT:
-                raise HarnessError(f"{path} is of another format, {found['format']}")
+            found = json.loads(path.read_text(encoding="utf-8-sig"))
+            BASELINE_FORMAT.check({FIELD: found["format"]}, path)
             return cls(
                 found["about"], found["targets"], [Sample.from_json(each) for each in found["samples"]]
             )

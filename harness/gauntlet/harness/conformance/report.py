@@ -7,6 +7,7 @@ from typing import Any
 
 from gauntlet.harness.conformance.case import AREAS
 from gauntlet.harness.conformance.runner import Outcome, Result, Status
+from gauntlet.harness.formats import FIELD, OUTPUT_FORMAT
 
 _COLUMNS = tuple(Status)
 
@@ -52,6 +53,7 @@ def as_text(outcome: Outcome) -> str:
 def as_json(outcome: Outcome) -> str:
     return json.dumps(
         {
+            FIELD: OUTPUT_FORMAT.version,
             "target": outcome.target,
             "version": outcome.version,
             "against": outcome.against,

@@ -12,6 +12,7 @@ These files are all that a hunt remembers. The last line of runs.jsonl may be ha
 from __future__ import annotations
 
 import json
+import os
 import shutil
 import time
 from collections.abc import Mapping
@@ -20,6 +21,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.formats import HUNT_FORMAT
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.findings import Finding, Findings
 from gauntlet.harness.hunt.report import REPORT
@@ -36,6 +38,23 @@ HUNT: Final = "hunt.json"
 FINDING: Final = "finding.json"
 
 
+def read_asked(path: Path) -> dict[str, Any]:
+    """hunt.json of a directory. HarnessError where it holds no hunt, or one of a later release."""
+    try:
+        asked = json.loads((path / HUNT).read_text(encoding="utf-8-sig"))
+    except (OSError, ValueError) as error:
+        raise HarnessError(f"{path} holds no hunt that can go on: {error}") from error
+    if isinstance(asked, dict):
+        HUNT_FORMAT.check(asked, path / HUNT)
+        if asked.keys() >= {"given", "seconds", "settings"}:
+            return asked
+    raise HarnessError(f"{path} holds no hunt that can go on: {HUNT} does not say what was asked")
+
+
+def _write(path: Path, value: Mapping[str, Any]) -> None:
+    write_lines(path, (json.dumps(HUNT_FORMAT.stamped(value), indent=2), "\n"))
+
+
 class HuntDirectory:
     """`asked`: the content of hunt.json. `outcomes`: all runs so far. `spent`: seconds of hunting before this
     time."""
@@ -43,12 +62,7 @@ class HuntDirectory:
     def __init__(self, path: Path) -> None:
         """HarnessError for a directory that holds no hunt."""
         self.path = path.resolve()
-        try:
-            self.asked: Mapping[str, Any] = json.loads((self.path / HUNT).read_text(encoding="utf-8"))
-        except (OSError, ValueError) as error:
-            raise HarnessError(f"{path} holds no hunt that can go on: {error}") from error
-        if not (isinstance(self.asked, dict) and self.asked.keys() >= {"given", "seconds", "settings"}):
-            raise HarnessError(f"{path} holds no hunt that can go on: {HUNT} does not say what was asked")
+        self.asked: Mapping[str, Any] = read_asked(path)
         self.outcomes: list[Outcome] = []
         self.spent = 0.0
         self._runs = self.path / "runs"
@@ -66,13 +80,13 @@ class HuntDirectory:
             path.mkdir(parents=True, exist_ok=True)
         except OSError as error:
             raise HarnessError(f"cannot make {path}: {error.strerror}") from error
-        write_lines(path / HUNT, (json.dumps(asked, indent=2), "\n"))
+        _write(path / HUNT, asked)
         return cls(path)
 
     def extend(self, seconds: float) -> None:
         """The hunt is to go on for so long from now, also after another interruption."""
         self.asked = {**self.asked, "seconds": self.spent + seconds}
-        write_lines(self.path / HUNT, (json.dumps(self.asked, indent=2), "\n"))
+        _write(self.path / HUNT, self.asked)
 
     def close(self) -> None:
         self._log.close()
@@ -89,7 +103,7 @@ class HuntDirectory:
 
     def note(self, outcome: Outcome) -> None:
         self.outcomes.append(outcome)
-        self._log.write({"at": round(self.seconds, 3), "outcome": outcome.to_json()})
+        self._log.write(HUNT_FORMAT.stamped({"at": round(self.seconds, 3), "outcome": outcome.to_json()}))
         self._log.flush()
 
     def folder(self, finding: Finding) -> Path:
@@ -102,7 +116,7 @@ class HuntDirectory:
         value["tries"] = finding.tries
         folder = self.folder(finding)
         folder.mkdir(parents=True, exist_ok=True)
-        write_lines(folder / FINDING, (json.dumps(value, indent=2), "\n"))
+        _write(folder / FINDING, value)
 
     def findings(self) -> Findings:
         """From all that is there."""
@@ -111,6 +125,7 @@ class HuntDirectory:
             findings.add(outcome)
         for file in self.path.glob(f"findings/*/{FINDING}"):
             value = json.loads(file.read_text(encoding="utf-8"))
+            HUNT_FORMAT.check(value, file)
             finding = findings.found.get(Symptom(**value["symptom"]))
             if finding is not None:
                 finding.showed, finding.tries = value["showed"], value["tries"]
@@ -144,13 +159,14 @@ class HuntDirectory:
         """Takes in what is there, and removes what an interruption left half done."""
         told = self._runs_file.read_bytes() if self._runs_file.exists() else b""
         whole = told[: told.rfind(b"\n") + 1]
-        if whole != told:
-            self._runs_file.write_bytes(whole)
         for line in map(json.loads, whole.splitlines()):
+            HUNT_FORMAT.check(line, self._runs_file)
             self.spent = line["at"]
             self.outcomes.append(self._placed(line["outcome"]))
         shown = {each.directory for each in self.outcomes}
         shown |= {finding.example.directory for finding in self.findings()}
+        if whole != told:
+            os.truncate(self._runs_file, len(whole))
         left = [run for run in self._runs.glob("*") if run not in shown]
         for folder in (*left, *self.path.glob(f"findings/*/{MEMBERS}")):
             shutil.rmtree(folder, ignore_errors=True)

@@ -10,7 +10,6 @@ operations need some 80 MB.
 
 from __future__ import annotations
 
-import json
 import math
 from array import array
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
@@ -162,7 +161,7 @@ def load_run(path: Path) -> RunFiles:
     plan = run.read_plan()
     results: Record = {}
     if run.results_file.exists():
-        results = _one_object(run.results_file)
+        results = run.read_results()
     faults = [fault for fault in run.faults() if isinstance(fault.get("start_ns"), int)]
     leaders = run.leaders()
     members = run.read_members()
@@ -210,16 +209,6 @@ def log_of(operations: Sequence[Operation], counted: bool) -> Log:
         log.add(brief(operation), place)
     log.sort()
     return log
-
-
-def _one_object(path: Path) -> Record:
-    try:
-        value = json.loads(path.read_text(encoding="utf-8"))
-    except (OSError, ValueError) as error:
-        raise RunDirectoryError(f"cannot read {path}: {error}") from error
-    if not isinstance(value, dict):
-        raise RunDirectoryError(f"{path} is not a JSON object")
-    return value
 
 
 def points(run: RunFiles, marked: Iterable[int], share: int = 1) -> Record:
