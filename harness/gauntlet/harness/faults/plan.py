@@ -21,7 +21,9 @@ from random import Random
 from statistics import fmean
 from typing import Any
 
+from gauntlet.harness.faults.catalogue import FaultKind
 from gauntlet.harness.faults.fault import Fault
+from gauntlet.harness.faults.legacy import ALIASES, for_cluster_of
 
 _BURSTS = (1, 2, 3, 3, 4)
 _TRIES = 12  # draws until a fault fits the phase
@@ -37,6 +39,10 @@ class PlannedFault:
     start: float
     end: float
     params: dict[str, Any]
+
+    @property
+    def name(self) -> str:
+        return self.fault.name()
 
     def as_json(self) -> dict[str, Any]:
         return {
@@ -63,6 +69,9 @@ class FaultPlan:
     phases: tuple[Phase, ...] = ()
     refused: Mapping[str, str] = field(default_factory=dict)
     """Faults that were asked for and cannot be done: the reason by the name."""
+    seed: str = field(default="", compare=False)
+    duration: float = field(default=0.0, compare=False)
+    """The seconds that it was drawn for; 0 for a written plan."""
 
     @property
     def faults(self) -> list[PlannedFault]:
@@ -91,26 +100,29 @@ class FaultPlan:
 
 
 def make_plan(
-    kinds: Iterable[type[Fault]],
+    kinds: Iterable[type[Fault] | FaultKind],
     members: Sequence[str],
     seed: str,
     duration: float,
     capabilities: Iterable[str] | None = None,
 ) -> FaultPlan:
     """duration in seconds. Faults that the target cannot do are left out and named in `refused`."""
-    wanted = list(kinds)
+    wanted = [kind.build if isinstance(kind, FaultKind) else kind for kind in kinds]
     allowed = list(capabilities) if capabilities is not None else [kind.needs for kind in wanted]
+    # Any other list has a schedule without these variants, and its seed must keep repeating that one.
+    if all(kind.refusal(allowed, members) for kind in wanted) or set(wanted) & set(ALIASES.values()):
+        wanted = [for_cluster_of(len(members), kind) for kind in wanted]
     reasons = {kind: kind.refusal(allowed, members) for kind in wanted}
     refused = {kind.name(): reason for kind, reason in reasons.items() if reason is not None}
     usable = [kind for kind, reason in reasons.items() if reason is None]
     if not usable:
-        return FaultPlan((), refused)
+        return FaultPlan((), refused, seed, duration)
     others = [kind for kind in usable if not kind.joins] or usable
     drawing = _Drawing(others, members, Random(f"{seed}:faults"))
     phases = drawing.draw(duration)
     for kind in (kind for kind in usable if kind not in others):
         phases = [drawing.joined(phase, kind) for phase in phases]
-    return FaultPlan(tuple(phases), refused)
+    return FaultPlan(tuple(phases), refused, seed, duration)
 
 
 class _Drawing:

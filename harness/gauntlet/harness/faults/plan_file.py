@@ -29,6 +29,7 @@ from typing import Any
 from gauntlet.harness.errors import unknown
 from gauntlet.harness.faults.command import Command
 from gauntlet.harness.faults.fault import LEADER, Fault
+from gauntlet.harness.faults.legacy import for_cluster_of
 from gauntlet.harness.faults.plan import FaultPlan, Phase, PlannedFault
 from gauntlet.harness.faults.registry import FaultSpecError, parse_faults
 
@@ -76,7 +77,7 @@ def _fault(
     kinds = [Command.called(table["name"])] if own else parse_faults(table["name"])
     if len(kinds) != 1:
         raise FaultSpecError(f"{table['name']} is not one fault")
-    kind = kinds[0]
+    kind = for_cluster_of(len(members), kinds[0])
     refusal = kind.refusal(allowed, members)
     if refusal is not None:
         raise FaultSpecError(refusal)

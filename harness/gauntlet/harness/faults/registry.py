@@ -7,7 +7,7 @@ from functools import cache
 from importlib.metadata import entry_points
 
 from gauntlet.harness.errors import unknown
-from gauntlet.harness.faults import admin, failpoints, loss, machine, network, process, recovery
+from gauntlet.harness.faults import admin, failpoints, legacy, loss, machine, network, process, recovery
 from gauntlet.harness.faults.fault import Fault
 from gauntlet.harness.tools.cache import ToolError
 
@@ -70,6 +70,8 @@ def _meant(word: str, known: dict[str, type[Fault]]) -> list[type[Fault]]:
         return [each for each in BUILT_IN if each.kind in GROUPS[word]]
     if word in known:
         return [known[word]]
+    if word in legacy.ALIASES:
+        return [legacy.ALIASES[word]]
     if ":" in word:
         return [_imported(word)]
     raise FaultSpecError(unknown("fault", word, (*known, *GROUPS), "gauntlet faults"))

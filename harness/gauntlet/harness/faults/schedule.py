@@ -19,6 +19,7 @@ from typing import Any, Protocol
 
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults.fault import Fault, FaultContext, Refused
+from gauntlet.harness.faults.legacy import also_with_target
 from gauntlet.harness.faults.plan import FaultPlan, Phase, PlannedFault
 from gauntlet.harness.targets.base import TargetError
 from gauntlet.harness.tasks import ended, shielded
@@ -39,6 +40,7 @@ class Writer(Protocol):
 
 
 class Schedule:
+    @also_with_target
     def __init__(
         self,
         plan: FaultPlan,
@@ -49,6 +51,7 @@ class Schedule:
         """recovery: seconds that the cluster has to serve again after each phase."""
         self.plan = plan
         self.records: list[dict[str, Any]] = []
+        self.recovered_ns: int | None = None  # when every member last served again after a phase
         self._context = context
         self._target = context.target
         self._writer = writer
@@ -81,6 +84,7 @@ class Schedule:
             finally:
                 await shielded(self._end(tasks))
             await self._target.wait_healthy(self._recovery)
+            self.recovered_ns = clock.ns()
             for record in self.records[first:]:
                 record["served_ns"] = clock.ns()
         finally:
