@@ -4,3 +4,7 @@
 revision did: from those who watched, and where nobody did, from all answers together (`inferred`). `answers`
 judges each answer alone against that.
 """
+
+from gauntlet.checkers import legacy
+
+__getattr__ = legacy.exports(__name__)
