@@ -124,11 +124,13 @@ def mark_arguments() -> Iterator[str]:
 
 
 def pytest_options() -> Iterator[str]:
+    options = {name: (f" {value}", text) for name, (value, text) in pytest_plugin.OPTIONS.items()}
+    options |= {name: ("", text) for name, text in pytest_plugin.SWITCHES.items()}
     yield table(
         ("option", "setting", "meaning"),
         (
-            (f"`--gauntlet-{name} {value}`", f"`gauntlet_{name}`", prose(text))
-            for name, (value, text) in pytest_plugin.OPTIONS.items()
+            (f"`{pytest_plugin.option_name(name)}{value}`", f"`gauntlet_{name}`", prose(text))
+            for name, (value, text) in options.items()
         ),
     )
 

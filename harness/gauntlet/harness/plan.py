@@ -176,22 +176,28 @@ class Plan:
     def changed(self, changes: Mapping[str, Any]) -> Self:
         """With other values, by the names of the fields; a list does for a tuple, and a class for its
         `module:Class`. PlanError names everything that is wrong with them."""
-        known = [field.name for field in dataclasses.fields(self)]
         wrong = []
         plan = self.to_json()
         for name, value in changes.items():
             try:
-                if name not in known:
-                    raise PlanError(unknown("argument", name, known))
-                plan[name] = list(map(_named, value)) if isinstance(value, tuple | list) else _named(value)
-                if name == "prefix" and isinstance(value, str):
-                    plan[name] = as_typed(value)
-                self.from_json({name: plan[name]})
+                plan[name] = self.check_value(name, value)
             except PlanError as error:
                 wrong.append(str(error))
         if wrong:
             raise PlanError("; ".join(wrong))
         return self.from_json(plan)
+
+    @classmethod
+    def check_value(cls, name: str, value: Any) -> Any:
+        """One value for `changed`, as JSON. PlanError if no plan can have it, whatever its other values."""
+        known = [field.name for field in dataclasses.fields(cls)]
+        if name not in known:
+            raise PlanError(unknown("argument", name, known))
+        value = list(map(_named, value)) if isinstance(value, tuple | list) else _named(value)
+        if name == "prefix" and isinstance(value, str):
+            value = as_typed(value)
+        cls.from_json({"target": "endpoints:" if name == "credentials" else DEFAULT.target, name: value})
+        return value
 
     def command(self) -> str:
         """The command that repeats this run, quoted for a shell. What is left to its default is not in it, so

@@ -16,7 +16,8 @@
         gauntlet_campaign.check()
 
 The mark takes every field of a plan (plan.py). What it says counts, then the command line (--gauntlet-target
-and the others of `OPTIONS`), then the ini options of the same names.
+and the others of `OPTIONS`), then the ini options of the same names. --gauntlet-override-marks puts the
+command line first. The summary names every option of the command line that did not apply to a test.
 
 Every run adds its seed, directory, verdict and repeating command to the test's properties: they go into
 JUnit's file, and from the workers of pytest-xdist to the summary. `tmp_path_retention_policy` holds for the
@@ -56,20 +57,30 @@ OPTIONS = {
     "out": ("DIR", "keep run directories here, not in the test's tmp_path, with a page that links them"),
 }
 NUMBERS = {"nodes": int, "duration": float, "rate": float, "seed": int, "write_budget": float}
+SWITCHES = {
+    "disposable": "the endpoints: cluster may be changed at will, and its data destroyed",
+    "override_marks": "options on the command line take precedence over the mark gauntlet",
+}
+OF_THE_TARGET = ("disposable", "credentials")  # what a mark grants for its own target, and for no other
 COLOURS = {"valid": "green", "invalid": "red", "unknown": "yellow"}
 
 _PASSED: pytest.StashKey[bool] = pytest.StashKey()
+_IGNORED: pytest.StashKey[list[str]] = pytest.StashKey()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("gauntlet", "clusters under faults")
     for name, (metavar, text) in OPTIONS.items():
-        option = f"--gauntlet-{name.replace('_', '-')}"
+        option = option_name(name)
         group.addoption(option, metavar=metavar, help=text, type=NUMBERS.get(name, str))
         parser.addini(f"gauntlet_{name}", help=f"default of {option}")
-    text = "the endpoints: cluster may be changed at will, and its data destroyed"
-    group.addoption("--gauntlet-disposable", action="store_true", default=None, help=text)
-    parser.addini("gauntlet_disposable", type="bool", help="default of --gauntlet-disposable")
+    for name, text in SWITCHES.items():
+        group.addoption(option_name(name), action="store_true", default=None, help=text)
+        parser.addini(f"gauntlet_{name}", type="bool", help=f"default of {option_name(name)}")
+
+
+def option_name(name: str) -> str:
+    return f"--gauntlet-{name.replace('_', '-')}"
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -164,6 +175,9 @@ def gauntlet_campaign(request: pytest.FixtureRequest) -> Findings:
     mark = request.node.get_closest_marker("gauntlet_seeds")
     if mark is None:
         raise pytest.UsageError(f"{request.node.nodeid} needs the mark gauntlet_seeds(count)")
+    request.node.stash[_IGNORED] = [
+        f"{option_name(name)} does not apply to gauntlet_campaign" for name in _command_line(request.config)
+    ]
 
     def seeds(count: int = 100, first: int = 1, **changes: Any) -> Findings:
         return campaign(SIMULATED.changed(changes), range(first, first + count), say=print)
@@ -211,6 +225,8 @@ def pytest_runtest_makereport(
         call.excinfo = raised
     if call.when == "call":
         item.stash[_PASSED] = report.passed
+    if call.when == "teardown" and (ignored := item.stash.get(_IGNORED, None)):
+        vars(report)["gauntlet_ignored"] = ignored  # pytest-xdist sends a report's attributes along
     return report
 
 
@@ -218,6 +234,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: p
     """A line for every run, and the command that repeats it for those that were not valid; and a page that
     links the reports, where they are kept together."""
     reports = [report for found in terminalreporter.stats.values() for report in found]
+    _report_ignored(terminalreporter, reports)
     runs = [
         (report.nodeid, run)
         for report in reports
@@ -239,6 +256,18 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: p
         from gauntlet.harness.runs import find_runs
 
         terminalreporter.write(f"all of them: {write_index(out, find_runs(out))}\n")
+
+
+def _report_ignored(terminalreporter: pytest.TerminalReporter, reports: list[Any]) -> None:
+    tests: dict[str, list[str]] = {}
+    for report in reports:
+        for text in getattr(report, "gauntlet_ignored", ()):
+            tests.setdefault(text, []).append(report.nodeid)
+    if tests:
+        terminalreporter.section("gauntlet settings that did not apply", yellow=True)
+    for text, names in sorted(tests.items()):
+        more = f" and {len(names) - 1} more" if len(names) > 1 else ""
+        terminalreporter.line(f"{min(names)}{more}: {text}")
 
 
 def _note(item: pytest.Item, result: RunResult) -> None:
@@ -277,7 +306,7 @@ def _check(name: str, value: Any) -> None:
     """HarnessError or ValueError unless a run can have it."""
     from gauntlet.harness.plan import Plan
 
-    Plan().changed({name: value})
+    Plan.check_value(name, value)
     if name == "faults":
         from gauntlet.harness.faults import parse_faults
 
@@ -301,10 +330,40 @@ def _settings(request: pytest.FixtureRequest, keep_data: bool = True) -> Setting
     """keep_data: until we know what became of the test."""
     from gauntlet.harness.testing import Settings
 
-    given = {"keep_data": keep_data, **configured(request.config)}
+    marked: dict[str, Any] = {}
     for mark in reversed(list(request.node.iter_markers("gauntlet"))):  # the closest one comes last
-        given |= mark.kwargs
-    return Settings.of(given)
+        marked |= mark.kwargs
+    given, request.node.stash[_IGNORED] = _merged(request.config, marked)
+    return Settings.of({"keep_data": keep_data, **given})
+
+
+def _merged(config: pytest.Config, marked: dict[str, Any]) -> tuple[dict[str, Any], list[str]]:
+    """The values for a test with these marks, and a sentence for each setting that does not apply to it."""
+    typed, defaults = _command_line(config), configured(config)
+    if not _option(config, "override_marks"):
+        given = defaults | marked
+        ignored = [
+            f"a mark overrides {option_name(name)}; --gauntlet-override-marks reverses that"
+            for name, value in typed.items()
+            if given[name] != value
+        ]
+        elsewhere = "target" in defaults and given["target"] != defaults["target"]
+        if elsewhere and defaults["disposable"] and "disposable" not in marked:
+            given["disposable"] = False
+            ignored.append("--gauntlet-disposable does not carry over to the target of a mark")
+        return given, ignored
+    own_target = marked.get("target", config.getini("gauntlet_target"))
+    redirected = typed.get("target", own_target) != own_target
+    dropped = [name for name in OF_THE_TARGET if redirected and marked.get(name) and name not in typed]
+    kept = {name: value for name, value in marked.items() if name not in dropped}
+    return defaults | kept | typed, [
+        f"{name} of a mark does not carry over to --gauntlet-target {typed['target']}" for name in dropped
+    ]
+
+
+def _command_line(config: pytest.Config) -> dict[str, Any]:
+    given = configured(config)
+    return {name: value for name, value in given.items() if config.getoption(f"gauntlet_{name}") is not None}
 
 
 def configured(config: pytest.Config) -> dict[str, Any]:

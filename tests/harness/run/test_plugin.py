@@ -57,6 +57,8 @@ def test_what_is_not_valid_fails_and_says_why_first(
     command = (
         f"gauntlet run --target {target} --workload register --faults none --duration 0.5 --rate 400 --seed 8"
     )
+    if "gauntlet_cluster" in body:
+        command += " --shared"
     result.stdout.fnmatch_lines(
         [
             "*= FAILURES =*",
