@@ -74,6 +74,7 @@ nav:
       - how-to/test-a-service.md
       - how-to/test-a-cluster-in-ci.md
       - how-to/test-your-store.md
+      - how-to/validate-a-running-cluster.md
       - how-to/read-a-report.md
       - how-to/write-a-workload.md
       - how-to/write-a-fault.md
@@ -103,6 +104,7 @@ nav:
       - Conformance: conformance.md
       - Stores compared: matrix.md
       - Python API:
+          - reference/python/index.md
           - reference/python/testing.md
           - reference/python/simulation.md
           - reference/python/workloads.md
@@ -128,6 +130,7 @@ nav:
   - Findings: findings.md
 
   - Project:
+      - upgrading.md
       - CHANGELOG.md
       - CONTRIBUTING.md
       - SECURITY.md

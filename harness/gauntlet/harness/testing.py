@@ -23,7 +23,7 @@ from types import TracebackType
 from typing import Any, Self, TypeVar
 
 from gauntlet.harness.confinement.terms import new_run_prefix
-from gauntlet.harness.errors import RunFailed
+from gauntlet.harness.errors import HarnessError, RunFailed
 from gauntlet.harness.plan import NotPossible, Plan, PlanError
 from gauntlet.harness.run import (
     RunResult,
@@ -42,6 +42,19 @@ from gauntlet.harness.targets import Target, create_target
 from gauntlet.harness.targets.data import remove_data
 from gauntlet.workloads.registry import find
 from porcupine.search import Verdict
+
+__all__ = [
+    "ClusterUnderTest",
+    "HarnessError",
+    "NotPossible",
+    "Plan",
+    "PlanError",
+    "RunFailed",
+    "RunResult",
+    "Settings",
+    "SharedCluster",
+    "run_once",
+]
 
 T = TypeVar("T")
 

@@ -30,12 +30,14 @@ from gauntlet.harness.targets.base import (
     TargetSpecError,
 )
 from gauntlet.harness.targets.factory import create_target
+from gauntlet.harness.targets.links import Links
 
 __all__ = [
     "NETWORK",
     "PEER_NETWORK",
     "PROCESS",
     "PROGRAMS",
+    "Links",
     "Member",
     "MemberDied",
     "Target",
