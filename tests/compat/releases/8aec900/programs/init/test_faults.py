@@ -1,0 +1,11 @@
+"""Run with `pytest chaos`. The target is in chaos/pytest.ini; reports go to chaos/runs.
+
+`gauntlet workloads` and `gauntlet faults` list what the mark can name.
+"""
+
+import pytest
+
+
+@pytest.mark.gauntlet(workload="register", faults="isolate,client-latency", duration=10, clients=6, rate=100)
+def test_registers_stay_linearizable(gauntlet_run):
+    gauntlet_run.check()
