@@ -13,7 +13,6 @@ from gauntlet.checkers.check import Check, judged
 from gauntlet.checkers.cluster import check_cluster
 from gauntlet.checkers.counter import check_counters
 from gauntlet.checkers.election.check import check_elections
-from gauntlet.checkers.etcd.check import check_etcd
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.lease.check import check_leases
 from gauntlet.checkers.lock.check import check_locks
@@ -22,7 +21,7 @@ from gauntlet.checkers.sets import check_sets
 from gauntlet.checkers.stats import check_stats
 from gauntlet.checkers.story import tell
 from gauntlet.checkers.txn import check_transactions
-from gauntlet.checkers.v1.names import REGISTER_CHECKS, check_registers
+from gauntlet.checkers.v1.names import REGISTER_CHECKS, check_registers, check_store
 from gauntlet.checkers.verdict import CheckResult, overall
 from gauntlet.checkers.watch.check import check_watch
 from porcupine.names import imported, unknown
@@ -62,7 +61,7 @@ CHECKERS: dict[str, Checker] = {
         check_elections, "There is one leader at a time, and observers never see an older one."
     ),
     "etcd": Checker(
-        check_etcd,
+        check_store,
         "Every answer is what the store held at its revision, none is stale, and each write happened once.",
     ),
     "cluster": Checker(

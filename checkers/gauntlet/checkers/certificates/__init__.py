@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from gauntlet.checkers.certificates import etcd, txn
+from gauntlet.checkers.certificates import txn
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.registry import by_name
 from gauntlet.checkers.v1 import linearizable
@@ -121,8 +121,12 @@ def _judge(name: str, verdict: Verdict, section: Sequence[Line], run: Run) -> st
         return "nothing is proven"
     if kind == RULES:
         return _again(name, verdict, head, run)
-    if name in ("etcd", "txn"):
-        return (etcd.recheck if name == "etcd" else txn.recheck)(head, section[1:], run)
+    if name == "txn":
+        return txn.recheck(head, section[1:], run)
+    if name == "etcd":
+        from gauntlet.checkers.certificates import etcd  # it loads a model that no run needs
+
+        return etcd.recheck(head, section[1:], run)
     if name == linearizable.NAME and (registers := as_registers(run)):
         return linearizable.recheck(section, verdict, registers)
     raise CertificateError(f"this check has no certificate {kind!r} for this history")

@@ -1,1 +1,1 @@
-"""Histories of format 1: their reader, and the two checks that know only their register operations."""
+"""Histories of format 1: their reader, and the checks that judge only them."""

@@ -1,4 +1,4 @@
-"""Names of checks that are accepted and not listed."""
+"""Which check a name stands for where format 1 makes a difference. Only `etcd` is listed in the help."""
 
 from __future__ import annotations
 
@@ -16,6 +16,15 @@ ALIASES: Final = {"sets": "set", "counters": "counter", "queues": "queue"}
 REGISTER_CHECKS: Final = {"linearizable": check_linearizable, "revisions": check_revisions}
 
 
+def check_store(run: Run) -> CheckResult:
+    """The check `etcd`."""
+    if not (run.history and "op" in run.history[0].tags):
+        return check_etcd(run)
+    from gauntlet.checkers.v1.store import search_store  # large, and of no use to other histories
+
+    return search_store(run)
+
+
 def as_registers(run: Run) -> Run | None:
     """The run with its register operations as they were recorded; None if it has other calls."""
     if not all(TAG in each.tags for each in run.history):
@@ -30,4 +39,4 @@ def as_registers(run: Run) -> Run | None:
 def check_registers(name: str, run: Run) -> CheckResult:
     """One of `REGISTER_CHECKS`. A history with other calls gets the check `etcd`, which implies both."""
     registers = as_registers(run)
-    return replace(check_etcd(run), name=name) if registers is None else REGISTER_CHECKS[name](registers)
+    return replace(check_store(run), name=name) if registers is None else REGISTER_CHECKS[name](registers)
