@@ -51,6 +51,12 @@ def read_asked(path: Path) -> dict[str, Any]:
     raise HarnessError(f"{path} holds no hunt that can go on: {HUNT} does not say what was asked")
 
 
+def _stored(name: str, outcome: Outcome) -> dict[str, Any]:
+    """Readers of format 1 refuse further fields inside an outcome, so those stand beside it."""
+    value = outcome.to_json()
+    return {"written": value.pop("written"), name: value}
+
+
 def _write(path: Path, value: Mapping[str, Any]) -> None:
     write_lines(path, (json.dumps(HUNT_FORMAT.stamped(value), indent=2), "\n"))
 
@@ -103,7 +109,7 @@ class HuntDirectory:
 
     def note(self, outcome: Outcome) -> None:
         self.outcomes.append(outcome)
-        self._log.write(HUNT_FORMAT.stamped({"at": round(self.seconds, 3), "outcome": outcome.to_json()}))
+        self._log.write(HUNT_FORMAT.stamped({"at": round(self.seconds, 3), **_stored("outcome", outcome)}))
         self._log.flush()
 
     def folder(self, finding: Finding) -> Path:
@@ -111,8 +117,8 @@ class HuntDirectory:
 
     def write(self, finding: Finding) -> None:
         """What was learned of it since its first run."""
-        small = None if finding.small is None else finding.small.to_json()
-        value = {"symptom": asdict(finding.symptom), "small": small, "showed": finding.showed}
+        small = {"small": None} if finding.small is None else _stored("small", finding.small)
+        value = {"symptom": asdict(finding.symptom), **small, "showed": finding.showed}
         value["tries"] = finding.tries
         folder = self.folder(finding)
         folder.mkdir(parents=True, exist_ok=True)
@@ -129,7 +135,7 @@ class HuntDirectory:
             finding = findings.found.get(Symptom(**value["symptom"]))
             if finding is not None:
                 finding.showed, finding.tries = value["showed"], value["tries"]
-                finding.small = None if value["small"] is None else self._placed(value["small"])
+                finding.small = None if value["small"] is None else self._placed("small", value)
         return findings
 
     def write_index(self, findings: Findings) -> Path:
@@ -162,7 +168,7 @@ class HuntDirectory:
         for line in map(json.loads, whole.splitlines()):
             HUNT_FORMAT.check(line, self._runs_file)
             self.spent = line["at"]
-            self.outcomes.append(self._placed(line["outcome"]))
+            self.outcomes.append(self._placed("outcome", line))
         shown = {each.directory for each in self.outcomes}
         shown |= {finding.example.directory for finding in self.findings()}
         if whole != told:
@@ -171,9 +177,9 @@ class HuntDirectory:
         for folder in (*left, *self.path.glob(f"findings/*/{MEMBERS}")):
             shutil.rmtree(folder, ignore_errors=True)
 
-    def _placed(self, value: Mapping[str, Any]) -> Outcome:
+    def _placed(self, name: str, record: Mapping[str, Any]) -> Outcome:
         """With its directory below this one, wherever that has moved."""
-        outcome = Outcome.from_json(value)
+        outcome = Outcome.from_json({"written": record.get("written"), **record[name]})
         if outcome.directory is None:
             return outcome
         return replace(outcome, directory=self._runs / outcome.directory.name)
