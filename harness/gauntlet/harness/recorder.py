@@ -11,7 +11,6 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from gauntlet.harness.rundir import LineWriter
-from porcupine.jsonl import HISTORY_FORMAT, VERSION_FIELD
 
 
 class RunClock:
@@ -74,6 +73,8 @@ class Recorder:
 
     def write(self, line: Mapping[str, Any]) -> None:
         if self._empty:
+            from porcupine.jsonl import HISTORY_FORMAT, VERSION_FIELD  # after the run has shown itself
+
             line, self._empty = {**line, VERSION_FIELD: HISTORY_FORMAT}, False
         self._writer.write(line)
         if "outcome" in line and "rpc" in line:
