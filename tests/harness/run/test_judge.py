@@ -153,6 +153,8 @@ def test_failures_during_faults_are_forgiven(write_run: WriteRun, operation: Ope
         "refused": [],
         "without_effect": [],
         "left_out": {},
+        "bit": 1,
+        "not_seen_to_bite": [],
     }
 
 

@@ -84,7 +84,7 @@ def test_open_refuses_what_is_no_directory(tmp_path: Path) -> None:
         RunDirectory.open(tmp_path / "nothing")
 
 
-@pytest.mark.parametrize("text", ["{", "[]", "\ufeff{}"])
+@pytest.mark.parametrize("text", ["{", "[]", '{"format_version": "2"}'])
 def test_a_broken_plan(tmp_path: Path, text: str) -> None:
     whole(tmp_path / "run").plan_file.write_text(text, encoding="utf-8")
     with pytest.raises(RunDirectoryError, match=r"plan\.json"):
@@ -98,7 +98,7 @@ def test_plans_are_replaced_whole(tmp_path: Path) -> None:
         run.write_plan({"state": {1, 2}})
     assert run.plan_file.read_text() == before
     run.update_plan(state=INTERRUPTED)
-    assert run.read_plan() == {"state": INTERRUPTED, "error": "the disk is full"}
+    assert run.read_plan() == {"state": INTERRUPTED, "error": "the disk is full", "format_version": 2}
 
 
 @pytest.mark.parametrize(
