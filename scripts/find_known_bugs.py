@@ -1,4 +1,4 @@
-"""Prints the table of docs/findings.md: which known bugs a workload finds in a release, without faults.
+"""Prints which known bugs a workload finds in a release, without faults.
 
     python scripts/find_known_bugs.py                       all rows
     python scripts/find_known_bugs.py 3.5.0:lease 3.7.4:api

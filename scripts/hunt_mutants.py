@@ -1,4 +1,4 @@
-"""Prints the table of docs/hunt.md: how soon a hunt that is told nothing finds each mutant of the node.
+"""Prints how soon a hunt that is told nothing finds each mutant of the node.
 
     python scripts/hunt_mutants.py                          all of them, and the node as it is
     python scripts/hunt_mutants.py stale-reads control

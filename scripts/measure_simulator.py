@@ -1,4 +1,4 @@
-"""Prints the tables of docs/simulation.md, measured in CPU time.
+"""Prints the figures for docs/simulation.md, measured in CPU time.
 
 python scripts/measure_simulator.py minute [WORKLOAD...]    a virtual minute under all faults
 python scripts/measure_simulator.py mutants [MUTANT...]     default seeds from 1 on, up to the first finding

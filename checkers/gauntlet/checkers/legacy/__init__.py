@@ -1,6 +1,6 @@
 """The names that packages of `gauntlet.checkers` exported in release 00ec67c, loaded on first use.
 
-No command runs this code. New programs use the names in `gauntlet.checkers.__all__`.
+`store_model` also checks histories of format 1. New programs use `gauntlet.checkers.__all__`.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ _EXPORTS: Final = {
         ".watch.event_log": "Compaction Effect Effects",
         ".watch.records": "Delivery Event KeyValue Request Watcher",
     },
+    ".watch.records": {".legacy.watches": "read_watches write_watches"},
     ".lease": {
         ".legacy.checks": "Bounds check_leases",
         ".lease.check": "GUARANTEES Timeline judge_leases timelines",
@@ -41,7 +42,7 @@ def exports(package: str) -> Callable[[str], Any]:
     modules = {name: module for module, names in table.items() for name in names.split()}
 
     def find(name: str) -> Any:
-        if name == "__all__":  # for `import *`
+        if name == "__all__" and "__path__" in vars(import_module(package)):  # for `import *` of a package
             return list(modules)
         if name not in modules:
             raise AttributeError(f"module {package!r} has no attribute {name!r}")

@@ -11,6 +11,8 @@ from collections.abc import Hashable
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+from gauntlet.checkers import legacy
+
 ALL_FROM = "\0"  # as a range's end
 
 
@@ -150,3 +152,6 @@ def event_json(event: Event) -> dict[str, Any]:
     if event.value is None:
         return {"type": "delete", "key": _plain(event.key), "mod_revision": event.mod_revision}
     return {"type": "put", **{name: _plain(field) for name, field in event._asdict().items()}}
+
+
+__getattr__ = legacy.exports(__name__)
