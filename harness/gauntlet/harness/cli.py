@@ -98,7 +98,7 @@ by_hand = faulty(
     "phases",
     metavar="FILE",
     default=_DEFAULT.phases,
-    help="Faults written by hand, in TOML, instead of --faults; see docs/faults.md.",
+    help="A TOML file with the faults, instead of --faults; see docs/faults.md.",
 )
 external = partial(option, group="External cluster (endpoints:)")
 prefixed = external(
@@ -160,7 +160,7 @@ def _defaults_of_the_project(context: click.Context, _param: click.Parameter, ig
     """[tool.gauntlet] gives the defaults of the options, unless --no-config is there."""
     if ignored or context.resilient_parsing:
         return
-    options: dict[str, Any] = {param.opts[-1].removeprefix("--"): param for param in context.command.params}
+    options: dict[str, Any] = {param.opts[-1].removeprefix("--"): param for param in run.params}
     config = read_config()
     config.check([name for name in options if name != "no-config"])
     context.default_map = {}
@@ -170,6 +170,23 @@ def _defaults_of_the_project(context: click.Context, _param: click.Parameter, ig
         elif options[name].multiple and not isinstance(value, list):
             value = [value]
         context.default_map[options[name].name] = value
+
+
+no_config = option(
+    "--no-config",
+    is_flag=True,
+    callback=_defaults_of_the_project,
+    is_eager=True,
+    expose_value=False,
+    help="Ignore the defaults that [tool.gauntlet] in pyproject.toml gives for these options.",
+)
+
+
+def _disposable_is_of_another_target(target: str) -> bool:
+    """Does it come from the project's file, which names a different target?"""
+    context = click.get_current_context()
+    from_file = context.get_parameter_source("disposable") is ParameterSource.DEFAULT_MAP
+    return from_file and (context.default_map or {}).get("target", target) != target
 
 
 @main.command()
@@ -274,14 +291,7 @@ def _defaults_of_the_project(context: click.Context, _param: click.Parameter, ig
 )
 @output("--ui", is_flag=True, help="Follow the run on a read-only web page, which stays until Ctrl-C.")
 @output("--ui-listen", metavar="[HOST:]PORT", help="Where that page is served. Else on a free loopback port.")
-@option(
-    "--no-config",
-    is_flag=True,
-    callback=_defaults_of_the_project,
-    is_eager=True,
-    expose_value=False,
-    help="Ignore the defaults that [tool.gauntlet] in pyproject.toml gives for these options.",
-)
+@no_config
 def run(out: Path | None, seed: int | None, ui: bool, ui_listen: str | None, **values: Any) -> int:
     """Run a workload on a cluster under faults, judge every answer, and write a report.
 
@@ -289,6 +299,9 @@ def run(out: Path | None, seed: int | None, ui: bool, ui_listen: str | None, **v
     or was called wrongly.
     """
     _plan_or_faults()
+    if values["disposable"] and _disposable_is_of_another_target(values["target"]):
+        click.echo(f"disposable in {read_config().path} does not carry over to another --target", err=True)
+        values["disposable"] = False
     plan = Plan(seed=secrets.randbelow(2**31) if seed is None else seed, **values)
     from gauntlet.harness import cli_run
 
@@ -301,11 +314,11 @@ def run(out: Path | None, seed: int | None, ui: bool, ui_listen: str | None, **v
 @cluster("--target", metavar="TARGET", required=True, help="The cluster, as endpoints:HOST:PORT,...")
 @with_credentials
 @prefixed
+@no_config
 def cleanup(**values: Any) -> int:
     """Remove the keys and leases that killed runs have left in an external cluster.
 
-    It removes every run below the prefix, also one that is still going on. To remove one run, give the prefix
-    that it printed. Other keys and leases are never removed.
+    Runs that are still going on, and other clients' keys and leases, are left alone.
     """
     from gauntlet.harness import cli_cleanup
 

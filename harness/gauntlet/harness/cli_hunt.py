@@ -15,6 +15,7 @@ from typing import Any
 
 from gauntlet.harness.confinement import cleanup
 from gauntlet.harness.confinement.claim import announcement
+from gauntlet.harness.confinement.room import affordable
 from gauntlet.harness.confinement.terms import MIB
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.hunt.budget import Budget
@@ -52,8 +53,9 @@ def hunt(
     else:
         directory = _begin(out or _new(), seconds or SECONDS, given, jobs, dask)
     try:
+        budget = _write_budget(next(_plans(directory.asked)))
         workers = _workers(directory.asked["given"], jobs or directory.asked.get("jobs"), dask)
-        search, interrupted = asyncio.run(_go(directory, fail_fast, workers))
+        search, interrupted = asyncio.run(_go(directory, fail_fast, workers, budget))
     finally:
         directory.close()
     findings = search.findings
@@ -130,7 +132,9 @@ def _plans(asked: Mapping[str, Any], done: Collection[int] = ()) -> Iterator[Pla
             yield drawn(seed, target, given, asked["settings"])
 
 
-async def _go(directory: HuntDirectory, fail_fast: bool, workers: Workers) -> tuple[Search, bool]:
+async def _go(
+    directory: HuntDirectory, fail_fast: bool, workers: Workers, budget: float
+) -> tuple[Search, bool]:
     """Until the time is up, or somebody asks to stop: then the second is true."""
     loop, stop = asyncio.get_running_loop(), Stop()
     search = Search(workers, _say, directory, bool(directory.asked["given"].get("strict")))
@@ -148,7 +152,7 @@ async def _go(directory: HuntDirectory, fail_fast: bool, workers: Workers) -> tu
 
     async def work() -> None:
         async with workers:
-            _set_terms(search, directory.asked)
+            _set_terms(search, directory.asked, budget)
             await search.seek(_plans(directory.asked, {each.plan.seed for each in directory.outcomes}), more)
             if more() and not search.within_budget:
                 _say("the search ends early, because its --write-budget is used up")
@@ -175,14 +179,21 @@ async def _go(directory: HuntDirectory, fail_fast: bool, workers: Workers) -> tu
     return search, False
 
 
-def _set_terms(search: Search, asked: Mapping[str, Any]) -> None:
+def _write_budget(plan: Plan) -> float:
+    """MiB for all runs. In a loop of its own, whose threads have ended before the workers are forked."""
+    if not plan.confined:
+        return plan.write_budget
+    return asyncio.run(affordable(plan.target, plan.write_budget, plan.credentials))
+
+
+def _set_terms(search: Search, asked: Mapping[str, Any], budget: float) -> None:
     """Gives the search its write budget on an external cluster, and says what will be done there."""
     plan, jobs = next(_plans(asked)), search.workers.size
     load = f"{jobs} at a time, runs of up to {asked['given'].get('rate', max(RATES)):g} steps a second each"
     if plan.confined:
-        search.budget = Budget(plan.write_budget, jobs)
+        search.budget = Budget(budget, jobs)
         command = cleanup.command(plan.target, plan.prefix, plan.credentials)
-        _say(announcement(load, plan.prefix, plan.write_budget * MIB, command))
+        _say(announcement(load, plan.prefix, budget * MIB, command))
     elif plan.foreign:
         _say(f"disposable cluster: {load}; any of its data may be destroyed")
 

@@ -334,6 +334,8 @@ def _settings(request: pytest.FixtureRequest, keep_data: bool = True) -> Setting
     for mark in reversed(list(request.node.iter_markers("gauntlet"))):  # the closest one comes last
         marked |= mark.kwargs
     given, request.node.stash[_IGNORED] = _merged(request.config, marked)
+    if _redirected(request.config):
+        request.node.stash[_IGNORED].append("gauntlet_disposable does not carry over to --gauntlet-target")
     return Settings.of({"keep_data": keep_data, **given})
 
 
@@ -366,9 +368,16 @@ def _command_line(config: pytest.Config) -> dict[str, Any]:
     return {name: value for name, value in given.items() if config.getoption(f"gauntlet_{name}") is not None}
 
 
+def _redirected(config: pytest.Config) -> bool:
+    """Does only the ini file say disposable, and of another target than that of the command line?"""
+    own = config.getini("gauntlet_target")
+    inherited = config.getini("gauntlet_disposable") and not config.getoption("gauntlet_disposable")
+    return bool(inherited and own and own != _option(config, "target"))
+
+
 def configured(config: pytest.Config) -> dict[str, Any]:
     """What the command line and the ini options say, by the names of a plan's values."""
-    given: dict[str, Any] = {"disposable": bool(_option(config, "disposable"))}
+    given: dict[str, Any] = {"disposable": bool(_option(config, "disposable")) and not _redirected(config)}
     for name in OPTIONS.keys() - {"suite", "out"}:
         if (value := _option(config, name)) is not None:
             given[name] = value

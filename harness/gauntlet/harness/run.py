@@ -304,7 +304,7 @@ async def _attempt(
         await play(plan, target, directory, view, observer, stop)
     finally:
         view.endpoints = ()
-        view.phase = "stopping the cluster"
+        view.phase = "disconnecting" if plan.foreign else "stopping the cluster"
         observer.phase(view)
         await target.stop()
 

@@ -7,7 +7,8 @@ be under way when the loop closes. Work given to these two has ended when they r
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine
+import threading
+from collections.abc import Callable, Coroutine
 from functools import cache
 from multiprocessing.connection import Connection
 from typing import Any, TypeVar
@@ -40,9 +41,13 @@ async def ended(*tasks: asyncio.Future[Any]) -> None:
         await dropped
 
 
-def run_until_interrupted(work: Coroutine[Any, Any, T]) -> T:
-    """`asyncio.run`, where the first signal cancels the work and later ones do not disturb its cleanup. Then
+def run_until_interrupted(
+    work: Coroutine[Any, Any, T], run: Callable[[Coroutine[Any, Any, T]], T] = asyncio.run
+) -> T:
+    """`run`, where the first signal cancels the work and later ones do not disturb its cleanup. Then
     KeyboardInterrupt is raised."""
+    if threading.current_thread() is not threading.main_thread():  # which alone gets signals
+        return run(work)
 
     async def main() -> T:
         loop, task = asyncio.get_running_loop(), asyncio.ensure_future(work)
@@ -51,7 +56,7 @@ def run_until_interrupted(work: Coroutine[Any, Any, T]) -> T:
             return await task
 
     try:
-        return asyncio.run(main())
+        return run(main())
     except asyncio.CancelledError:
         raise KeyboardInterrupt from None
 

@@ -40,6 +40,7 @@ from gauntlet.harness.run import (
 )
 from gauntlet.harness.targets import Target, create_target
 from gauntlet.harness.targets.data import remove_data
+from gauntlet.harness.tasks import run_until_interrupted
 from gauntlet.workloads.registry import find
 from porcupine.search import Verdict
 
@@ -85,7 +86,8 @@ class Settings:
 def run_once(settings: Settings, parent: Path) -> RunResult:
     """A whole run on a cluster of its own, in a new directory below `parent`, judged."""
     plan = settings.changed({})
-    result = conclude(asyncio.run(record(plan, default_directory(plan, parent))))
+    work = record(plan, default_directory(plan, parent))
+    result = conclude(run_until_interrupted(work) if plan.confined else asyncio.run(work))
     tidy(result)
     return result
 
@@ -142,7 +144,11 @@ class ClusterUnderTest:
         path = default_directory(plan, self.runs)
         prepare(plan, path)
         directory = begin(plan, path)
-        self.call(finish(play(plan, self.target, directory), directory))
+        work = finish(play(plan, self.target, directory), directory)
+        if plan.confined:  # the SIGTERM of a cancelled CI job must not leave keys behind
+            run_until_interrupted(work, self.call)
+        else:
+            self.call(work)
         self._copy_logs(directory.members)
         result = conclude(directory)
         self.results.append(result)

@@ -1,6 +1,7 @@
 """What is decided without a cluster."""
 
 import asyncio
+from unittest.mock import Mock
 from urllib.parse import urlsplit
 
 import pytest
@@ -35,6 +36,19 @@ def test_refusals(words, said, capsys, tmp_path, monkeypatch):
     assert call([*words.split(), "--target", f"endpoints:127.0.0.1:{free_port()}"]) == 3
     assert said in capsys.readouterr().err
     assert list(tmp_path.iterdir()) == []
+
+
+def test_the_projects_file_makes_only_its_own_target_disposable(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "pyproject.toml").write_text(
+        '[tool.gauntlet]\ntarget = "endpoints:a:1"\ndisposable = true\nprefix = "/team/"'
+    )
+    monkeypatch.setattr("gauntlet.harness.cli_run.run", run := Mock())
+    monkeypatch.setattr("gauntlet.harness.cli_cleanup.cleanup", cleanup := Mock())
+    for words in ("run", "run --target endpoints:b:1", "run --target endpoints:b:1 --disposable", "cleanup"):
+        assert call(words.split()) == 0
+    assert [each.args[0].disposable for each in run.call_args_list] == [True, False, True]
+    cleanup.assert_called_once_with(target="endpoints:a:1", prefix="/team", credentials="")
 
 
 def test_a_hunt_chooses_what_can_be_confined():

@@ -143,7 +143,7 @@ def test_raw_http():
 
 
 def test_the_budget_counts_nested_puts_and_values_that_are_kept():
-    guard = Guard("/p", 25_000)
+    guard = Guard("/p", 30_000)
     nested = pb.TxnRequest(failure=[txn(success=[put("/p/a", bytes(10_000))])])
     guard.admit(PATHS["KV/Txn"], nested.SerializeToString())
     touch = pb.PutRequest(key=b"/p/a", ignore_value=True).SerializeToString()

@@ -144,7 +144,8 @@ def test_a_hunt(used):
 
 @short
 def test_a_benchmark_ends_with_its_budget(used):
-    sizes = "--rounds 1 --in-flight 4 --keys 10 --leases 10 --rates none --write-budget 0.1 --value-size 4000"
+    sizes = "--rounds 1 --in-flight 4 --keys 10 --leases 10 --rates none --write-budget 0.2 --value-size 4000"
+    assert "fewer --keys" in gauntlet(used, "bench --write-budget 1", code=3)
     text = gauntlet(used, f"bench --load put,lease,lock,watch {sizes} --seconds 0.5 --save bench.json")
     assert "The write budget cut put" in text
     assert used.call("Maintenance/Status").dbSize < 500_000
@@ -189,6 +190,9 @@ def test_ctrl_c_and_kill(tmp_path, out, words, monkeypatch):
                 *GAUNTLET, *words.split(), "--target", used.target, "--write-budget", "4"
             ) as process:
                 support.wait_until(lambda: used.leases() > set(LEASES), "a lease of the run")
+                if how is signal.SIGINT and words.startswith("hunt"):
+                    assert "still running" in gauntlet(used, "cleanup")
+                    assert used.leases() > set(LEASES)
                 process.send_signal(how)
                 text, _ = process.communicate(timeout=support.DEADLINE)
             assert process.returncode == code, text
@@ -213,6 +217,26 @@ def test_a_small_quota_slows_the_load_and_a_full_one_stops_it(tmp_path, out):
         support.wait_until(lambda: used.call("Maintenance/Status").dbSize > 700_000)
         with pytest.raises(TargetError, match="80% of its quota"):
             run_once(settings, out)
+
+
+@long
+def test_a_cancelled_pytest_job_leaves_nothing(used, out):
+    (out / "test_it.py").write_text(
+        "def test_it(gauntlet_cluster): gauntlet_cluster.run(duration=600, rate=100)"
+    )
+    with started(sys.executable, "-m", "pytest", "--gauntlet-target", used.target) as process:
+        support.wait_until(lambda: used.leases() > set(LEASES), "a lease of the run")
+        process.terminate()
+        text, _ = process.communicate(timeout=support.DEADLINE)
+    assert process.returncode == pytest.ExitCode.INTERRUPTED, text
+
+
+@long
+@pytest.mark.parametrize("size", [10, 700, 1400, 2100, 4200, 50_000])
+def test_the_database_grows_by_less_than_the_budget(used, size):
+    load = f"--load put --keys 10 --value-size {size} --in-flight 50,51,52,53,54 --rates none --rounds 1"
+    assert "The write budget cut put" in gauntlet(used, f"bench {load} --seconds 60 --write-budget 4")
+    assert 1 << 20 < used.call("Maintenance/Status").dbSize < 4 << 20
 
 
 @long

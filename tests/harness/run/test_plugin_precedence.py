@@ -56,6 +56,7 @@ def test_a_mark_grants_rights_on_its_target(pytester: pytest.Pytester, options: 
         (GRANTS, f"{OVERRIDE} --gauntlet-target {THEIRS}"),
         ("disposable=True", f"{OVERRIDE} --gauntlet-target {THEIRS} -o gauntlet_target={OURS}"),
         (f"target='{THEIRS}'", f"--gauntlet-target {OURS} --gauntlet-disposable"),
+        ("", f"--gauntlet-target {THEIRS} -o gauntlet_target={OURS} -o gauntlet_disposable=true"),
     ],
 )
 def test_rights_do_not_reach_another_target(pytester: pytest.Pytester, mark: str, options: str) -> None:

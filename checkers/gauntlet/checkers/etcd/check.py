@@ -9,7 +9,7 @@ from __future__ import annotations
 from gauntlet.checkers.etcd.answers import GUARANTEES, Answers
 from gauntlet.checkers.etcd.calls import Other
 from gauntlet.checkers.etcd.inferred import Inference
-from gauntlet.checkers.etcd.known import Known
+from gauntlet.checkers.etcd.known import EVERYTHING, Known
 from gauntlet.checkers.etcd.words import operation_words
 from gauntlet.checkers.guarantees import Finding, Tally
 from gauntlet.checkers.history import Run
@@ -90,4 +90,5 @@ def check_etcd(run: Run) -> CheckResult:
             "text": "each answer alone, held against what every revision did",
         },
     }
-    return tally.result(NAME, f"{len(operations)} operations on the whole store", details, run.faults)
+    scope = "the whole store" if known.store.scope == EVERYTHING else "the run's keys"
+    return tally.result(NAME, f"{len(operations)} operations on {scope}", details, run.faults)

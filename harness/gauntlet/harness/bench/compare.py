@@ -39,8 +39,9 @@ from gauntlet.harness.bench.plan import AUTO, LEADER, BenchPlan, split_target
 from gauntlet.harness.bench.results import PERCENTILES, Results, Sample
 from gauntlet.harness.bench.timed import TIMED
 from gauntlet.harness.confinement.claim import Claim
-from gauntlet.harness.confinement.guard import Guard
-from gauntlet.harness.confinement.terms import new_run_prefix
+from gauntlet.harness.confinement.guard import Guard, put_cost
+from gauntlet.harness.confinement.room import affordable
+from gauntlet.harness.confinement.terms import MIB, in_mib, new_run_prefix
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.machine import machine
 from gauntlet.harness.target_spec import is_external
@@ -78,6 +79,7 @@ class Comparison:
     async def run(self) -> Results:
         plan, begin = self._plan, machine()
         self._say(f"about {minutes(plan):.1f} minutes")
+        plans = {target: await _within_room(plan, target) for target in plan.targets}
         busy = await asyncio.to_thread(busy_share)
         disk = await asyncio.to_thread(fdatasync_ms, self._directory)
         async with Generators(plan.processes, self._directory) as generators:
@@ -85,7 +87,7 @@ class Comparison:
                 for number in range(plan.rounds):
                     for target in plan.targets[:: -1 if number % 2 else 1]:
                         self._say(f"round {number + 1} of {plan.rounds}: {target}, {members(nodes)}")
-                        visit = _Visit(plan, nodes, target, number + 1, generators, self._say)
+                        visit = _Visit(plans[target], nodes, target, number + 1, generators, self._say)
                         try:
                             await visit.run(self._directory / "members")
                         except TargetSpecError:
@@ -139,8 +141,6 @@ class _Visit:
         """`samples` has what was measured, also when it fails."""
         plan = self._plan
         spec, flags = split_target(self._name)
-        if plan.terms.confine(spec) and any(flag.startswith(LEASING) for flag in flags):
-            raise TargetSpecError(f"{LEASING} cannot be confined to a key prefix: it needs --disposable")
         once = [TIMED[load] for load in plan.loads if load in TIMED]
         options = TargetOptions(
             directory=directory,
@@ -170,7 +170,7 @@ class _Visit:
     async def _confined(self, target: Target) -> None:
         plan = self._plan
         budget = plan.write_budget / (plan.rounds * len(plan.nodes))
-        load = f"{', '.join(plan.loads)} as fast as it responds, with up to {max(plan.in_flight):,} callers"
+        load = f"{', '.join(plan.loads)} as fast as it responds, up to {max(plan.in_flight):,} in flight"
         async with Claim(target, new_run_prefix(plan.prefix), budget, load, self._say) as claim:
             self._guard = claim.guard
             await self._all_loads(target)
@@ -180,7 +180,7 @@ class _Visit:
     async def _all_loads(self, target: Target) -> None:
         for load, sizes in in_order(self._plan):
             if self._guard is not None:
-                sizes = replace(sizes, prefix=self._guard.begin + b"bench/")
+                sizes = replace(sizes, prefix=_keys_of(self._guard.prefix))
             await (self._once if load in TIMED else self._load)(target, load, sizes)
 
     async def _load(self, target: Target, load: str, sizes: Sizes) -> None:
@@ -299,6 +299,35 @@ class _Visit:
         finally:
             await to.close()
         self._filled = wanted
+
+
+async def _within_room(plan: BenchPlan, target: str) -> BenchPlan:
+    """The plan with the write budget that an external cluster has room for. BenchError if the keys that are
+    written before each round would use that up."""
+    spec, flags = split_target(target)
+    if not plan.terms.confine(spec):
+        return plan
+    if any(flag.startswith(LEASING) for flag in flags):
+        raise BenchError(f"{LEASING} cannot be confined to a key prefix: it needs --disposable")
+    budget = await affordable(spec, plan.write_budget)
+    key = Sizes(prefix=_keys_of(new_run_prefix(plan.prefix))).key(0)
+    fills = {
+        (sizes.keys, sizes.value_size)
+        for load, sizes in in_order(plan)
+        if load in TIMED or (load in LOADS and "keys" in size_names(load))
+    }
+    needed = plan.rounds * len(plan.nodes) * sum(keys * put_cost(len(key), size) for keys, size in fills)
+    if needed >= budget * MIB:
+        limit = "--write-budget" if budget == plan.write_budget else "its quota"
+        raise BenchError(
+            f"{spec}: the keys of all rounds take {in_mib(needed)}, and {limit} allows"
+            f" {in_mib(budget * MIB)}; use fewer --keys or --rounds, or --disposable"
+        )
+    return replace(plan, write_budget=budget)
+
+
+def _keys_of(run_prefix: str) -> bytes:
+    return f"{run_prefix}/bench/".encode()
 
 
 def _processes(target: Target) -> dict[int | None, tuple[float, int]]:

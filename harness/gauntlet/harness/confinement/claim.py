@@ -3,16 +3,13 @@
     async with Claim(target, prefix, budget, "30 clients for 20 s", print) as claim:
         client = claim.connect(endpoint, 5.0)
 
-Nothing compacts a run's revisions for it, so they count against the cluster's quota. A run may use SHARE of
-the space that is left below CEILING of the quota. That is measured again while it runs, because other clients
-and other runs use the same space.
+The room in the cluster is measured again while the run goes on, because other clients and runs use it too.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-import sys
 from collections.abc import Callable
 from contextlib import AsyncExitStack, aclosing, suppress
 from typing import Final, Self
@@ -23,17 +20,16 @@ from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement import cleanup
 from gauntlet.harness.confinement.channel import guarded
 from gauntlet.harness.confinement.guard import Guard
+from gauntlet.harness.confinement.marker import LOOK_SECONDS, Marker
+from gauntlet.harness.confinement.room import Room
 from gauntlet.harness.confinement.session import Session
 from gauntlet.harness.confinement.terms import MIB, chosen_prefix, in_mib, probe_key
 from gauntlet.harness.confinement.verdict import Account
-from gauntlet.harness.targets.base import Member, Target, TargetError
+from gauntlet.harness.targets.base import Target, TargetError
 from gauntlet.harness.tasks import ended, shielded
 
-CEILING: Final = 0.8
-SHARE: Final = 0.25
-DEFAULT_QUOTA: Final = 2 << 30  # bytes; etcd's, for a member that reports none
-LEAST_ROOM: Final = 32 << 10  # bytes; with less, a run does not begin
 MEASURED_EVERY: Final = 1.0  # seconds
+_LOST: Final = "the run's marker vanished: the store lost it, or another client deleted keys of the run"
 
 
 def announcement(load: str, prefix: str, budget: float, cleanup_command: str) -> str:
@@ -59,7 +55,6 @@ class Claim:
         self._target = target
         self._load = load
         self._say = say
-        self._quotas: dict[str, int] = {}
 
     def connect(self, endpoint: str, timeout: float) -> EtcdClient:
         """Like the target's, behind the guard."""
@@ -88,15 +83,20 @@ class Claim:
         guard = self.guard
         async with AsyncExitStack() as stack:
             self._session = await stack.enter_async_context(aclosing(Session(self._target)))
+            self._marker = Marker(self._session, guard.prefix, guard.leases)
+            room = Room(self._target, self._session)
             try:
                 await self._check_cluster()
+                guard.budget = min(guard.budget, await room.require())
                 self._say(announcement(self._load, guard.prefix, guard.budget, self._command))
                 stack.push_async_callback(lambda: shielded(self._give_back()))
-                await shielded(cleanup.write_marker(self._session, guard.prefix, guard.leases))
+                await shielded(self._marker.restore())
             except RpcError as error:
                 raise TargetError(self._why_not(error)) from error
             self._marked = True
-            stack.push_async_callback(ended, asyncio.create_task(self._keep_measuring(), name="room"))
+            stack.push_async_callback(
+                ended, *map(asyncio.create_task, (self._keep_measuring(room), self._keep_marker()))
+            )
             self._held = stack.pop_all()
         return self
 
@@ -121,38 +121,24 @@ class Claim:
         responses = [await session.call_at(each, "KV/Range", read) for each in session.clients]
         if len(clusters := {each.header.cluster_id for each in responses}) > 1:
             raise TargetError(f"{self._target.name}: the endpoints belong to {len(clusters)} clusters")
-        if await self._limit_to_room() < LEAST_ROOM:
-            raise TargetError(
-                f"{self._target.name}: a member's database is near or above {CEILING:.0%} of its quota, so"
-                " nothing is written; compact and defragment it first"
-            )
 
-    async def _keep_measuring(self) -> None:
+    async def _keep_measuring(self, room: Room) -> None:
         while True:
             await asyncio.sleep(MEASURED_EVERY)
-            await self._limit_to_room()
+            left = await room.measure()
+            self.guard.budget = min(self.guard.budget, self.guard.spent + left)
 
-    async def _limit_to_room(self) -> int:
-        """Lowers the budget to what the fullest member has room for, and returns that in bytes."""
-        rooms = await asyncio.gather(*map(self._room, self._target.members.values(), self._session.clients))
-        self.guard.budget = min(self.guard.budget, self.guard.spent + min(rooms))
-        return min(rooms)
-
-    async def _room(self, member: Member, client: EtcdClient) -> int:
-        """Status has the quota only since 3.6, and some releases refuse it to all but root."""
-        status = pb.StatusResponse()
-        with suppress(RpcError):
-            status = await self._session.call_at(client, "Maintenance/Status", pb.StatusRequest())
-        if member.name not in self._quotas:
-            quota = status.dbSizeQuota or await member.metric(b"etcd_server_quota_backend_bytes")
-            self._quotas[member.name] = sys.maxsize if quota < 0 else quota or DEFAULT_QUOTA
-        size = status.dbSize or await member.metric(b"etcd_mvcc_db_total_size_in_bytes")
-        return max(0, int(SHARE * (CEILING * self._quotas[member.name] - size)))
+    async def _keep_marker(self) -> None:
+        while True:
+            await asyncio.sleep(LOOK_SECONDS)
+            with suppress(RpcError):
+                if not await self._marker.restore():
+                    self.trouble = _LOST
 
     async def _give_back(self) -> None:
         guard, session = self.guard, self._session
         try:
-            marked = await cleanup.has_marker(session, guard.prefix)
+            marked = await self._marker.exists()
             if marked or self._marked:
                 leases = await cleanup.existing(session, guard.leases) if guard.is_split else guard.granted
                 await cleanup.remove(session, guard.prefix, tuple(leases))
@@ -160,8 +146,6 @@ class Claim:
             self.trouble = f"keys and leases may be left ({error.message}); run: {self._command}"
         else:
             if self._marked and not marked:
-                self.trouble = (
-                    f"{guard.prefix} is gone: the store lost it, or a cleanup removed this run's keys"
-                )
+                self.trouble = _LOST
         if self.trouble:
             logging.getLogger(__name__).warning(self.trouble)  # also after an interrupt, when nothing reports

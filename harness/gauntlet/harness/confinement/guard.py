@@ -6,8 +6,8 @@ Rules:
    and in the keys that locks and elections make from a name.
 3. Every lease has an ID from the run's range, which follows from the prefix. So the leases of a killed run
    can be found. A grant without an ID gets the next one of the range.
-4. A request is charged before it leaves with the most that it can add to the database. A put also pays for
-   the tombstone of its key, so deletes are free, and possible when the budget is spent.
+4. A request is charged before it leaves with an estimate of what it adds to the database. A put also pays
+   for the tombstone of its key, so deletes are free, and possible when the budget is spent.
 5. No transaction passes that is known to make members of any etcd release diverge.
 6. A refusal names no key and no lease: either may be another client's.
 """
@@ -31,6 +31,7 @@ from google.protobuf.message import DecodeError
 
 PUT_BYTES: Final = 128  # that the database needs for a revision and a tombstone, beside key and value
 LEASE_BYTES: Final = 1024  # more than a lease takes; it bounds the IDs that a cleanup may have to try
+PAGE_BYTES: Final = 4096
 LEAST_LEASES: Final = 4096
 
 GRANT: Final = PATHS["Lease/LeaseGrant"]
@@ -71,6 +72,13 @@ def lease_ids(prefix: str, count: int) -> range:
     """The lease IDs of the run with this prefix."""
     first = 1 << 62 | int.from_bytes(sha256(prefix.encode()).digest()[:8]) >> 3
     return range(first, first + count)
+
+
+def put_cost(key_bytes: int, value_bytes: int) -> int:
+    """Bytes of the database for a revision and a tombstone. The larger a record, the more of its page may
+    stay unused: one of half a page takes a whole one."""
+    records = (key_bytes + value_bytes, key_bytes)
+    return PUT_BYTES + sum(size + min(2 * size * size // PAGE_BYTES, PAGE_BYTES) for size in records)
 
 
 class Guard:
@@ -177,7 +185,7 @@ class Guard:
     def _written(self, key: bytes, value_bytes: int) -> int:
         self._own_keys(key)
         self._largest_value = max(self._largest_value, value_bytes)
-        return 2 * len(key) + value_bytes + PUT_BYTES
+        return put_cost(len(key), value_bytes)
 
     # ---- one rule for each kind of request: its cost in bytes, or Refused ----
 

@@ -39,7 +39,7 @@ class Terms:
     def mistake(self) -> str | None:
         """What is wrong with the values, in a line."""
         if not self.prefix or self.prefix.endswith("/") or not self.prefix.isprintable():
-            return f"the key prefix must be a word that does not end in a slash, not {self.prefix!r}"
+            return f"the key prefix must be printable text like {PREFIX}, not {self.prefix!r}"
         if not 0 < self.write_budget <= _MOST:
             return f"--write-budget takes MiB, above 0 and up to {_MOST}, not {self.write_budget:g}"
         return None

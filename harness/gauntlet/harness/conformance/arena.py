@@ -24,7 +24,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from gauntlet.api.errors import LEASE_NOT_FOUND, RpcError
+from gauntlet.api.errors import AUTH_NOT_ENABLED, LEASE_NOT_FOUND, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness import http1
 from gauntlet.harness.client import EtcdClient
@@ -40,6 +40,7 @@ from gauntlet.harness.targets.programs import REFERENCE
 
 NEWEST: Version = (99, 0, 0)  # of a target that tells no version: it is held to every promise
 _THERE = 10.0  # seconds that somebody's cluster is given to answer: it runs already or it does not
+_TOKEN_SECONDS = 0.5  # for which cases begin with the same token
 _PATIENT = ("--election-timeout=3000",)  # no case expects an election, and a busy machine would bring one
 ROOT, PASSWORD = "root", "root-password"
 
@@ -72,6 +73,7 @@ class Arena:
         self.whole = True  # of all of etcd's API
         self._takes_flags = takes_flags(spec)
         self._token: str | None = None
+        self._next_login = 0.0
         self._pages: bool | None = None
         self._clusters: dict[Needs, Target] = {}
         self._count = 0
@@ -94,10 +96,24 @@ class Arena:
         if len(target.members) < needs.nodes:
             raise NotPossible(f"needs {needs.nodes} members")
         assert self.version is not None
+        await self._log_in(target)
         if self.confined:
             claim = self._claim = self._claim or await self._claimed(target)
             return Place(target.tested_endpoints, self.version, claim.connect, self._token, guard=claim.guard)
         return Place(target.tested_endpoints, self.version, target.connect, self._token)
+
+    async def _log_in(self, target: Target) -> None:
+        """Again and again, because tokens expire; but not for every case, which would keep a member busy."""
+        now = asyncio.get_running_loop().time
+        if not target.user or now() < self._next_login:
+            return
+        try:
+            async with target.connect(next(iter(target.direct_endpoints.values())), 5.0) as client:
+                self._token = (await client.authenticate(target.user, "")).token
+        except RpcError as error:
+            if error != AUTH_NOT_ENABLED:
+                raise TargetError(f"cannot log in as {target.user}: {error.message}") from error
+        self._next_login = now() + _TOKEN_SECONDS
 
     async def _claimed(self, target: Target) -> Claim:
         load = "conformance cases, one at a time and without a pause"
@@ -192,13 +208,6 @@ class Arena:
                 await target.stop()
                 raise TargetError(f"{self.spec} says that its version is {version!r}") from error
             self.version, self.version_text = NEWEST, version or "no version"
-        if target.user:
-            try:
-                async with target.connect(next(iter(target.direct_endpoints.values())), 5.0) as client:
-                    self._token = (await client.authenticate(target.user, "")).token
-            except RpcError as error:
-                await target.stop()
-                raise TargetError(f"cannot log in as {target.user}: {error.message}") from error
         return target
 
     async def _serves(self, place: Place, needs: Needs) -> bool:

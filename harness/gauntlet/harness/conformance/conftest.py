@@ -18,6 +18,7 @@ from gauntlet.harness.conformance.case import Case
 from gauntlet.harness.conformance.runner import Result, run_case
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.pytest_plugin import configured
+from gauntlet.harness.tasks import run_until_interrupted
 
 
 class Bench:
@@ -31,7 +32,10 @@ class Bench:
         self._nonce = f"{seed:x}"
 
     def run(self, case: Case) -> Result:
-        return self._runner.run(run_case(case, self._arena, self._nonce))
+        work = run_case(case, self._arena, self._nonce)
+        return (
+            run_until_interrupted(work, self._runner.run) if self._arena.confined else self._runner.run(work)
+        )
 
     def close(self) -> None:
         try:

@@ -49,6 +49,7 @@ _QUIET: Final = (
 _ONE_MEMBER: Final = (
     *("cluster.member_list_of_one", "cluster.the_header_names_the_member_that_answered"),
     *("maintenance.status_of_a_single_member", "gateway.maintenance_status", "http.metrics_know_the_leader"),
+    "http.metrics_count_*",  # a load balancer may take the call and the page to different members
 )
 _NO_AUTH: Final = (
     "errors.a_token_without_authentication_is_ignored",

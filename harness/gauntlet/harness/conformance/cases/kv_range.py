@@ -391,7 +391,7 @@ stream_refusal(
 stream_refusal(
     "range_stream_filtered_is_not_implemented",
     RpcError(Code.UNIMPLEMENTED, "RangeStream does not support revision filters"),
-    min_mod_revision=1,
+    min_mod_revision=2**62,
 )
 stream_refusal("range_stream_of_the_future_is_refused", errors.FUTURE_REV, revision=2**62)
 

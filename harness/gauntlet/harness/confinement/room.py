@@ -1,0 +1,67 @@
+"""How much may be written to an external cluster.
+
+Nothing compacts our revisions for us, so they count against the quota. One command may use SHARE of the space
+that the fullest member has left below CEILING of its quota.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from contextlib import aclosing, suppress
+from pathlib import Path
+from typing import Final
+
+from gauntlet.api.errors import RpcError
+from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.harness.client import EtcdClient
+from gauntlet.harness.confinement.session import Session
+from gauntlet.harness.confinement.terms import MIB
+from gauntlet.harness.target_spec import without_proxy
+from gauntlet.harness.targets.base import Member, Target, TargetError, TargetOptions
+from gauntlet.harness.targets.endpoints import EndpointsTarget
+
+CEILING: Final = 0.8
+SHARE: Final = 0.25
+DEFAULT_QUOTA: Final = 2 << 30  # bytes; etcd's, for a member that reports none
+LEAST: Final = 32 << 10  # bytes; with less room, nothing begins
+
+
+class Room:
+    def __init__(self, target: Target, session: Session) -> None:
+        self._target = target
+        self._session = session
+        self._quotas: dict[str, int] = {}
+
+    async def measure(self) -> int:
+        """Bytes."""
+        return min(await asyncio.gather(*map(self._of, self._target.members.values(), self._session.clients)))
+
+    async def require(self) -> int:
+        """The same; TargetError if that is too little."""
+        if (room := await self.measure()) < LEAST:
+            raise TargetError(
+                f"{self._target.name}: a member's database is near or above {CEILING:.0%} of its quota, so"
+                " nothing is written; compact and defragment it first"
+            )
+        return room
+
+    async def _of(self, member: Member, client: EtcdClient) -> int:
+        """Status has the quota only since 3.6, and some releases refuse it to all but root."""
+        status = pb.StatusResponse()
+        with suppress(RpcError):
+            status = await self._session.call_at(client, "Maintenance/Status", pb.StatusRequest())
+        if member.name not in self._quotas:
+            quota = status.dbSizeQuota or await member.metric(b"etcd_server_quota_backend_bytes")
+            self._quotas[member.name] = sys.maxsize if quota < 0 else quota or DEFAULT_QUOTA
+        size = status.dbSize or await member.metric(b"etcd_mvcc_db_total_size_in_bytes")
+        return max(0, int(SHARE * (CEILING * self._quotas[member.name] - size)))
+
+
+async def affordable(spec: str, budget: float, credentials: str = "") -> float:
+    """The part of a budget, in MiB, that the cluster has room for: for commands that divide it among several
+    runs. TargetError if it has none."""
+    target = EndpointsTarget(without_proxy(spec), TargetOptions(Path(), credentials=credentials))
+    target.attach()
+    async with aclosing(Session(target)) as session:
+        return min(budget, await Room(target, session).require() / MIB)
