@@ -17,11 +17,12 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner
-from gauntlet.harness.cli_utl import utl
+from gauntlet.harness.cli import main
 from gauntlet.reference.backend import BUCKETS, KEY, META, STORAGE_VERSION
 from gauntlet.reference.formats import store_dump
 from gauntlet.reference.formats.bolt.pages import PAGE_BYTES
 from gauntlet.reference.formats.snapshot import decode_snapshot_file, encode_snapshot_file
+from gauntlet.reference.formats.wal import SegmentReader
 from gauntlet.reference.ports import DiskFailedError
 from gauntlet.reference.server.announce import prepare
 from gauntlet.reference.server.bootstrap import reopen
@@ -73,7 +74,7 @@ def tree() -> dict[Path, bytes | None]:
 
 
 def run_utl(line: str, code: int = 0) -> str:
-    result = CliRunner().invoke(utl, line.split(), standalone_mode=False, catch_exceptions=False)
+    result = CliRunner().invoke(main, ["utl", *line.split()], standalone_mode=False, catch_exceptions=False)
     assert result.return_value == code, result.output
     return result.output
 
@@ -159,6 +160,24 @@ def test_the_empty_database_alone_is_not_restored() -> None:
     assert "newest .snap file" in run_utl(f"{RESTORE} {SNAP}/db --skip-hash-check", 1)
     assert not Path("restored").exists()
     assert "has no keys" not in run_utl(f"{RESTORE} {max(SNAP.glob('*.snap'))} --skip-hash-check")
+
+
+@pytest.mark.parametrize("end", ["trimmed", "cut", "zeroed"])
+def test_an_unusual_end_of_the_log_is_never_passed_over_silently(end: str) -> None:
+    expected = samples(FORMAT_1, SEGMENT)["log"]["content"]
+    (path,) = Path("log").glob("m1/member/wal/*.wal")
+    log = path.read_bytes()
+    list(reader := SegmentReader(log, 0, last=True))
+    whole = log[: reader.offset]
+    ends = {"trimmed": whole, "cut": whole[:-3], "zeroed": whole + bytes(1024) + whole[512:] + bytes(512)}
+    path.write_bytes(ends[end])
+    assert path.name in run_utl(f"{RESTORE} log/m1/member/snap/db --skip-hash-check", 1)
+    if end == "cut":
+        refused_start(Path("log/m1"), "corrupt log")
+        return
+    with running(TOP, Path("log"), ("m1",)) as (member,):
+        assert member.content() == expected
+    assert path.with_suffix(".wal.broken").read_bytes() == ends[end]
 
 
 def test_a_restore_without_keys_says_so() -> None:

@@ -224,6 +224,11 @@ def next_segment(encoder: Encoder, metadata: Metadata, state: HardState) -> None
 # ---- reading
 
 
+class TrimmedWalError(CorruptWalError):
+    """The last segment ends right after a record. A member of format 1 trimmed it so at each start, for a
+    moment."""
+
+
 class SegmentReader:
     """Iterates over the records of one segment.
 
@@ -272,7 +277,7 @@ class SegmentReader:
             self.offset = end
             yield record
         if self._last and total < self._full:
-            raise CorruptWalError(f"the file is cut off at offset {total}")
+            raise TrimmedWalError(f"the file is cut off at offset {total}")
 
     @property
     def leftovers(self) -> bool:

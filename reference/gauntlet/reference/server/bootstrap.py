@@ -108,7 +108,7 @@ def bootstrap(config: Config, host: Host, existing: ExistingCluster | None = Non
 def reopen(disk: FileDisk, database: MemberDatabase) -> tuple[Recovered, MemoryBackend]:
     """Opens the files of a member that has run before, and migrates them if they are of format 1."""
     try:
-        recovered = disk.read()
+        recovered = disk.read(format_1=not database.exists())
         backend = database.read(_first(recovered))
     except CorruptDataError:
         database.check_format()  # a later format may look like damage

@@ -123,6 +123,10 @@ class MemberDatabase:
             self._measure()
             return backend
 
+    def exists(self) -> bool:
+        with self._fatal("open"):
+            return self._path.name in self._files.listdir(self._directory)
+
     def check_format(self) -> None:
         """NewerFormatError if a later release wrote it."""
         self.close()

@@ -209,11 +209,14 @@ class FileDisk:
         self.resume()
         return recovered
 
-    def read(self, *, node_id: int | None = None, cluster_id: int | None = None) -> Recovered:
+    def read(
+        self, *, node_id: int | None = None, cluster_id: int | None = None, format_1: bool = False
+    ) -> Recovered:
         """Reads the newest usable snapshot and the log after it.
 
         Given ids must be those of the directory, else WrongOwnerError. CorruptDataError for any damage that
-        is not a torn tail. NewerFormatError.
+        is not a torn tail. NewerFormatError. A log of `format_1` does not show whether records after its end
+        were lost, so any end but the usual one counts as torn: it gets a warning, and a copy is kept.
         """
         with self._fatal("read the log"):
             self._close_log()
@@ -224,11 +227,13 @@ class FileDisk:
             self._segments = _after_last_gap(present)
             self._fd = self._files.open(self.wal_dir / wal.segment_name(*self._segments[-1]))
             self._lock_against_etcd()
-            snapshot, replay, reader = self._newest()
+            snapshot, replay, reader = self._newest(format_1)
             if replay.metadata is None:
                 raise CorruptDataError(f"{self.wal_dir}: the log does not say whose it is")
             self._check_owner(replay.metadata, node_id, cluster_id)
             self._stand_at_end(replay, reader)
+            if format_1 and self._leftovers and self._torn is None:
+                self._torn = wal.TornWalError(f"data follows the end at offset {self._offset}", self._offset)
         owner = replay.metadata
         return Recovered(owner.node_id, owner.cluster_id, replay.hard_state, snapshot, replay.entries)
 
@@ -250,14 +255,14 @@ class FileDisk:
                 if name.endswith(".tmp"):
                     self._files.unlink(directory / name)
 
-    def _newest(self) -> tuple[Snapshot | None, wal.Replay, wal.SegmentReader]:
+    def _newest(self, format_1: bool) -> tuple[Snapshot | None, wal.Replay, wal.SegmentReader]:
         # None is the empty state that the log itself begins from.
         for snapshot in itertools.chain(self.snapshots(), [None]):
             replay = wal.starting_point(snapshot)
             position = wal.first_needed(self._segments, replay.index)
             if position is None:
                 continue
-            reader = self._replay(replay, position)
+            reader = self._replay(replay, position, format_1)
             if replay.valid:
                 try:
                     replay.check()
@@ -287,7 +292,7 @@ class FileDisk:
         names = self._files.listdir(self.snap_dir)
         return sorted(filter(snapfile.parse_snapshot_name, names), reverse=True)
 
-    def _replay(self, replay: wal.Replay, position: int) -> wal.SegmentReader:
+    def _replay(self, replay: wal.Replay, position: int, format_1: bool) -> wal.SegmentReader:
         """Feeds `replay` from the segment at `position` on. The reader returned stands at the log's end."""
         crc = 0
         segments = self._segments[position:]
@@ -302,7 +307,9 @@ class FileDisk:
             except wal.TornWalError as torn:
                 self._torn = wal.TornWalError(str(torn), torn.offset)  # its traceback holds the segment
             except (wal.CorruptWalError, DecodeError) as error:
-                raise CorruptDataError(f"corrupt log: {path}: {error} {WAY_OUT}") from error
+                if not (format_1 and isinstance(error, wal.TrimmedWalError)):
+                    raise CorruptDataError(f"corrupt log: {path}: {error} {WAY_OUT}") from error
+                self._torn = wal.TornWalError(str(error), reader.offset)
             crc = reader.crc
         return reader
 

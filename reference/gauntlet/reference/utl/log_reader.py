@@ -10,6 +10,7 @@ from gauntlet.reference.formats import raftpb, wal
 from gauntlet.reference.formats.snapshot import BrokenSnapshotError, decode_snapshot_file, snapshot_name
 from gauntlet.reference.formats.varint import DecodeError
 from gauntlet.reference.raft.types import Entry, HardState, Snapshot
+from gauntlet.reference.server.config import SEGMENT_BYTES
 from gauntlet.reference.server.disk import wal_directory
 from gauntlet.reference.utl.file import UtlError
 
@@ -34,29 +35,33 @@ class Log:
         return [entry for entry in self.entries if entry.index > index]
 
 
-def records(directory: Path) -> Iterator[wal.Record]:
+def records(directory: Path, strict: bool = False) -> Iterator[wal.Record]:
     """Every record of every file; a last write that was torn is none. UtlError where nothing can be read
-    behind a damaged place."""
+    behind a damaged place. strict: also for a torn or cut-off end, which may hide lost records."""
     names = sorted(path.name for path in directory.iterdir() if wal.parse_segment_name(path.name))
     if not names:
         raise UtlError(f"{directory}: no log")
     crc = 0
     for name in names:
-        reader = wal.SegmentReader((directory / name).read_bytes(), crc, last=name == names[-1])
+        reader = wal.SegmentReader(
+            (directory / name).read_bytes(), crc, last=name == names[-1], full=SEGMENT_BYTES if strict else 0
+        )
         try:
             yield from reader
         except wal.TornWalError:
-            return
+            pass
         except (wal.WalError, DecodeError) as error:
             raise UtlError(f"the log cannot be read any further: {name}: {error}") from None
+        if strict and reader.leftovers:
+            raise UtlError(f"{name} has data after its last readable record, at offset {reader.offset}")
         crc = reader.crc
 
 
-def read_log(directory: Path) -> Log:
+def read_log(directory: Path, strict: bool = False) -> Log:
     log = Log()
     entries = log.entries
     try:
-        for record in records(directory):
+        for record in records(directory, strict):
             if record.type == wal.RecordType.ENTRY:
                 entry = raftpb.decode_entry(record.data)
                 while entries and entries[-1].index >= entry.index:
@@ -73,12 +78,12 @@ def read_log(directory: Path) -> Log:
     return log
 
 
-def read_member(data_dir: str, wal_dir: str) -> tuple[Snapshot | None, Log]:
+def read_member(data_dir: str, wal_dir: str, strict: bool = False) -> tuple[Snapshot | None, Log]:
     """The newest snapshot of a data directory, and its log with only the entries after that. UtlError.
 
     The last entries may have been acknowledged although the log does not call them committed yet.
     """
-    log = read_log(Path(wal_directory(data_dir, wal_dir)))
+    log = read_log(Path(wal_directory(data_dir, wal_dir)), strict)
     if log.problem:
         raise UtlError(log.problem)
     index, snapshot = log.newest_mark, None

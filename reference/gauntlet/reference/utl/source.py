@@ -87,12 +87,12 @@ def store_at(snapshot: Snapshot | None) -> MemoryBackend:
 
 def _read_directory(data_dir: Path) -> tuple[Snapshot | None, Log]:
     try:
-        return read_member(str(data_dir), "")
+        return read_member(str(data_dir), "", strict=True)
     except (UtlError, FileNotFoundError) as error:
         raise UtlError(
             f"{data_dir} keeps its state in the log and in .snap files (format 1): {error}\n"
-            "If the log is elsewhere, start the member once with its --wal-dir. If it is lost, name the "
-            "newest .snap file instead, which lacks the writes after it."
+            "Start the member once, with its --wal-dir if it has one: it repairs what can be repaired. If it "
+            "refuses, name the newest .snap file that is intact instead, which lacks the writes after it."
         ) from None
 
 
