@@ -104,6 +104,7 @@ def test_a_hunt_and_a_baseline_open_whole(files: Path) -> None:
     [
         *(("runs/valid/plan.json", "run", f"{each} runs/valid") for each in ("recheck", "check", "runs")),
         ("runs/valid/results.json", "run", "recheck runs/valid"),
+        ("runs/valid/certificate.jsonl", "certificate", "recheck runs/valid"),
         ("runs/valid/history.jsonl", "history", "report runs/valid"),
         ("runs/valid/history.jsonl", "history", "check runs/valid/history.jsonl --model etcd"),
         ("hunt/hunt.json", "hunt", "runs hunt"),
@@ -116,6 +117,26 @@ def test_a_newer_format_is_refused(files: Path, name: str, kind: str, command: s
     before = contents(files)
     assert call(command.split()) == 3
     assert f"{name}: {kind} format 9 is newer" in capsys.readouterr().err.replace("line 1: ", "")
+    assert contents(files) == before
+
+
+@pytest.mark.parametrize("files", ["8aec900"], indirect=True)
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("runs.jsonl", ""),
+        ("runs.jsonl", "{}\n"),
+        ("finding.json", "{"),
+        ("hunt.json", '{"given": {"target": "simulated", "first": "1"}, "seconds": 1, "settings": []}'),
+    ],
+)
+def test_a_damaged_hunt_is_named_and_loses_nothing(
+    files: Path, name: str, text: str, capsys: Capture
+) -> None:
+    next((files / "hunt").rglob(name)).write_text(text)
+    before = contents(files)
+    assert call(["hunt", "--out", "hunt"]) == 3
+    assert name in capsys.readouterr().err
     assert contents(files) == before
 
 

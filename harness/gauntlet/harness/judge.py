@@ -26,7 +26,7 @@ from gauntlet.checkers.stats import LOAD, Load
 from gauntlet.checkers.verdict import EXIT_CODES, CheckResult, first_explanation, overall
 from gauntlet.harness import rundir_v1
 from gauntlet.harness.confinement import verdict as guard_verdict
-from gauntlet.harness.formats import RUN_FORMAT
+from gauntlet.harness.formats import RUN_FORMAT, Format
 from gauntlet.harness.known import avoided, known_to, recogniser
 from gauntlet.harness.member_logs import check_logs
 from gauntlet.harness.plan import Plan
@@ -36,6 +36,7 @@ from gauntlet.harness.versions import gauntlet_version
 from gauntlet.workloads.maintenance import Maintenance
 from gauntlet.workloads.registry import checks, subjects, taken
 from gauntlet.workloads.workload import Workload
+from porcupine.certificate import FORMAT as CERTIFICATE_FORMAT
 from porcupine.formats.detect import decoded
 from porcupine.gc_paused import gc_paused
 from porcupine.history import HistoryError
@@ -99,6 +100,7 @@ def judge(directory: RunDirectory, tell: Tell = quietly, strict: bool | None = N
     tell("reading the history")
     stored = directory.read_plan()
     plan, kinds = planned(directory, stored)
+    directory.check_certificate(Format("certificate", CERTIFICATE_FORMAT))
     kernel = choose().name
     begin = time.monotonic()
     asked = planned_checks(directory)

@@ -31,7 +31,7 @@ from typing import Any, TextIO
 
 from gauntlet.harness import rundir_v1
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.formats import FIELD, RUN_FORMAT, FormatError
+from gauntlet.harness.formats import FIELD, RUN_FORMAT, Format, FormatError
 
 RUNS = Path("gauntlet-runs")  # where runs go that are not told where
 SIMULATION = "simulation.json"
@@ -78,6 +78,10 @@ class RunDirectory:
     @property
     def certificate_file(self) -> Path:
         return self.path / "certificate.jsonl"
+
+    @property
+    def crash_file(self) -> Path:
+        return self.path / "traceback.txt"
 
     @property
     def results_file(self) -> Path:
@@ -168,6 +172,14 @@ class RunDirectory:
         if before and FIELD not in before and self.is_format_1():
             write_lines(self.path / rundir_v1.KEPT_RESULTS, [self.results_file.read_text(encoding="utf-8")])
         _replace(self.results_file, results)
+
+    def check_certificate(self, known: Format) -> None:
+        """RunFormatError for one of a later release. One that is missing or broken may be replaced."""
+        try:
+            first = next(read_lines(self.certificate_file), {})
+        except RunDirectoryError:
+            return
+        known.check(first, self.certificate_file, RunFormatError)
 
     def write_certificate(self, lines: Iterable[Mapping[str, Any]]) -> None:
         write_lines(self.certificate_file, (_encode(line) + "\n" for line in lines))

@@ -275,6 +275,8 @@ def test_a_store_may_say_at_any_step_that_it_has_no_such_call(
     """kine ends a stream so, and sometimes before the first request is sent."""
     monkeypatch.setattr(Talk, "revision", AsyncMock(return_value=1))
     place = AsyncMock(return_value=Place({"m1": "127.0.0.1:1"}, (3, 7, 4)))
-    arena = Mock(version=(3, 7, 4), whole=False, place=place, after=AsyncMock(), crash=lambda _needs: "")
+    arena = Mock(
+        version=(3, 7, 4), whole=False, root="", place=place, after=AsyncMock(), crash=lambda _needs: ""
+    )
     ends = replace(made(), body=AsyncMock(side_effect=RpcError(Code.UNKNOWN, said)))
     assert asyncio.run(run_case(ends, arena, "1")).status is status

@@ -155,6 +155,8 @@ class Results:
             )
         except OSError as error:
             raise HarnessError(f"{path} cannot be read: {error.strerror}") from error
+        except json.JSONDecodeError as error:
+            raise HarnessError(f"{path} holds no benchmark: it is not JSON ({error})") from error
         except (ValueError, KeyError, TypeError, AttributeError) as error:
             raise HarnessError(f"{path} holds no benchmark: gauntlet bench --save writes one") from error
 

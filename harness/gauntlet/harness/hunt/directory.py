@@ -15,11 +15,13 @@ import json
 import os
 import shutil
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any, Final
 
+import msgspec
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.formats import HUNT_FORMAT
 from gauntlet.harness.hunt.attempt import Outcome
@@ -38,6 +40,24 @@ HUNT: Final = "hunt.json"
 FINDING: Final = "finding.json"
 
 
+class _Asked(msgspec.Struct):
+    given: dict[str, Any]
+    seconds: float
+    settings: list[list[str]]
+    jobs: int | None = None
+
+
+@contextmanager
+def _reading(place: object) -> Iterator[None]:
+    """Names the place in a HarnessError when its content is not what a hunt writes."""
+    try:
+        yield
+    except KeyError as error:
+        raise HarnessError(f"{place} is damaged: {error} is missing") from error
+    except (ValueError, TypeError, AttributeError, msgspec.ValidationError) as error:
+        raise HarnessError(f"{place} is damaged: {error}") from error
+
+
 def read_asked(path: Path) -> dict[str, Any]:
     """hunt.json of a directory. HarnessError where it holds no hunt, or one of a later release."""
     try:
@@ -46,8 +66,12 @@ def read_asked(path: Path) -> dict[str, Any]:
         raise HarnessError(f"{path} holds no hunt that can go on: {error}") from error
     if isinstance(asked, dict):
         HUNT_FORMAT.check(asked, path / HUNT)
-        if asked.keys() >= {"given", "seconds", "settings"}:
-            return asked
+        with _reading(path / HUNT):
+            given = msgspec.convert(asked, _Asked).given
+            msgspec.convert(given["first"], int)
+            for name in given.keys() - {"first"} | {"target"}:
+                Plan.check_value(name, given[name])
+        return asked
     raise HarnessError(f"{path} holds no hunt that can go on: {HUNT} does not say what was asked")
 
 
@@ -130,10 +154,12 @@ class HuntDirectory:
         for outcome in self.outcomes:
             findings.add(outcome)
         for file in self.path.glob(f"findings/*/{FINDING}"):
-            value = json.loads(file.read_text(encoding="utf-8"))
-            HUNT_FORMAT.check(value, file)
-            finding = findings.found.get(Symptom(**value["symptom"]))
-            if finding is not None:
+            with _reading(file):
+                value = json.loads(file.read_bytes())
+                HUNT_FORMAT.check(value, file)
+                finding = findings.found.get(Symptom(**value["symptom"]))
+                if finding is None:
+                    raise HarnessError(f"{self._runs_file} lacks the run that found {file.parent}")
                 finding.showed, finding.tries = value["showed"], value["tries"]
                 finding.small = None if value["small"] is None else self._placed("small", value)
         return findings
@@ -165,10 +191,13 @@ class HuntDirectory:
         """Takes in what is there, and removes what an interruption left half done."""
         told = self._runs_file.read_bytes() if self._runs_file.exists() else b""
         whole = told[: told.rfind(b"\n") + 1]
-        for line in map(json.loads, whole.splitlines()):
-            HUNT_FORMAT.check(line, self._runs_file)
-            self.spent = line["at"]
-            self.outcomes.append(self._placed("outcome", line))
+        for number, raw in enumerate(whole.splitlines(), 1):
+            if not raw.strip():
+                continue
+            with _reading(f"{self._runs_file}: line {number}"):
+                HUNT_FORMAT.check(line := json.loads(raw), self._runs_file)
+                self.spent = float(line["at"])
+                self.outcomes.append(self._placed("outcome", line))
         shown = {each.directory for each in self.outcomes}
         shown |= {finding.example.directory for finding in self.findings()}
         if whole != told:
