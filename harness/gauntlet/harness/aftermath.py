@@ -47,6 +47,7 @@ class Hashes:
     revision: int = 0
     members: dict[str, dict[str, Any]] = field(default_factory=dict)
     equal: bool | None = None
+    differed: bool = field(default=False, compare=False)  # in this round of questions or an earlier one
 
     @property
     def denied(self) -> bool:
@@ -95,6 +96,7 @@ async def compare_hashes(
     while True:
         reached = await asyncio.gather(*(_revision(client, keys) for client in clients.values()))
         before, found = found, await at(newest := max(newest, *reached))
+        found.differed = before.differed or found.equal is False
         if found.revision == before.revision and found != before:
             deadline = min(loop.time() + seconds, latest)
         if found.equal or found.denied or loop.time() >= deadline:

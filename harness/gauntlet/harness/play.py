@@ -25,35 +25,30 @@ from typing import Any
 from gauntlet.api.errors import PERMISSION_DENIED, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.aftermath import HASH_SECONDS, READ_ATTEMPTS, compare_hashes, count_members, final_reads
-from gauntlet.harness.channel import Dial
 from gauntlet.harness.client import EtcdClient
+from gauntlet.harness.client_pool import CONNECT_SECONDS, ClientPool
 from gauntlet.harness.compaction_probe import CompactionProbe
 from gauntlet.harness.confinement import verdict as guard_verdict
-from gauntlet.harness.confinement.channel import guarded
 from gauntlet.harness.confinement.claim import Claim
 from gauntlet.harness.confinement.guard import Guard
 from gauntlet.harness.confinement.terms import probe_key
 from gauntlet.harness.faults import FaultContext, FaultPlan, LeaderObserver, Schedule
-from gauntlet.harness.faults.fault import MEMBERS, ROOT, USERS
-from gauntlet.harness.known import avoided
+from gauntlet.harness.faults.fault import MEMBERS, USERS
 from gauntlet.harness.machine import machine
 from gauntlet.harness.observer import LOAD, Observer, Stop, Stopped, View
-from gauntlet.harness.plan import SIMULATED, NotPossible, Plan
+from gauntlet.harness.plan import SIMULATED, Plan
 from gauntlet.harness.recorder import Pace, Recorder, RunClock
 from gauntlet.harness.rundir import LineWriter, RunDirectory
 from gauntlet.harness.store_watch import StoreWatch
 from gauntlet.harness.targets import PROCESS, MemberDied, Target, TargetError
 from gauntlet.harness.targets.base import NotServing
-from gauntlet.harness.targets.foreign import not_offered
 from gauntlet.harness.tasks import ended
 from gauntlet.workloads.client import ALL, OLD_TOKEN, Client
-from gauntlet.workloads.known_bugs import meets
 from gauntlet.workloads.maintenance import Maintenance
 from gauntlet.workloads.probe import Probe
 from gauntlet.workloads.registry import checks, find, taken
 from gauntlet.workloads.workload import Place, Settings, Workload
 
-CONNECT_SECONDS = 20.0
 HEALTHY_SECONDS = 30.0  # until every member serves after faults
 FOR_EACH_MEMBER = 10.0  # the same in a larger cluster: one that starts may wait for each other in turn
 SECOND_CHANCE = 5.0  # the same where the schedule has waited in vain
@@ -128,7 +123,7 @@ class Play:
             # At second 0 of every file of the run.
             self.members["machine"] = {"begin": machine(self.target.now())}
             recorder = Recorder(history, self.clock)
-            clients = _Clients(self.plan, self.target, recorder, guard)
+            clients = ClientPool(self.plan, self.target, recorder, guard)
             stack.push_async_callback(clients.close)
             workloads = self._workloads(clients)
             await self.stop.unless(clients.ready(CONNECT_SECONDS))
@@ -190,7 +185,7 @@ class Play:
                 self.directory.write_members(self.members)
 
     async def _probe_compactions(
-        self, stack: AsyncExitStack, clients: _Clients
+        self, stack: AsyncExitStack, clients: ClientPool
     ) -> Callable[[], Coroutine[Any, Any, None]]:
         """Where others may compact. Returns what ends that with a last look."""
         if not self.plan.others_compact:
@@ -214,7 +209,11 @@ class Play:
     async def _compare(self, direct: Mapping[str, EtcdClient], seconds: float) -> None:
         """By their keys where members have no hashes, deny them, or are compacted faster than they agree."""
         hashes = await compare_hashes(direct, seconds) if self.target.whole else None
-        if hashes is None or hashes.denied or (hashes.equal is None and self.plan.others_compact):
+        if (
+            hashes is None
+            or hashes.denied
+            or (hashes.equal is None and not hashes.differed and self.plan.others_compact)
+        ):
             hashes = await compare_hashes(direct, seconds, self._scope())
         self.members["hashes"] = hashes.to_json()
         if self.plan.foreign:
@@ -228,7 +227,7 @@ class Play:
             return b"\0", ALL
         return f"{self.plan.prefix}/".encode(), f"{self.plan.prefix}0".encode()
 
-    def _workloads(self, clients: _Clients) -> list[Workload]:
+    def _workloads(self, clients: ClientPool) -> list[Workload]:
         """One for each client. A mixed run gives them different kinds in turn."""
         kinds = taken(self.plan.workload, self.plan.clients, self.plan.seed)
         kinds += self._beside(kinds)
@@ -418,103 +417,6 @@ class _Witness:
                 raise
         await self.client.log_in_again()
         return await self.connection.status(timeout=timeout)
-
-
-class _Clients:
-    """Hands out clients, each with a connection and a number of its own, through the links that faults
-    break. `store` tells what revisions did; compactions wait for it."""
-
-    store: StoreWatch | None = None
-
-    def __init__(self, plan: Plan, target: Target, recorder: Recorder, guard: Guard | None) -> None:
-        self._guard = guard
-        self._plan = plan
-        self._target = target
-        self._recorder = recorder
-        self._avoid = meets(avoided(plan, target.versions))
-        self._user = (target.user, "") if target.user else None  # whom every client begins as
-        self._open: list[tuple[Client, EtcdClient | None]] = []
-
-    def connect(self, member: str) -> Client:
-        there = self._target.spares.get(member) or self._target.members[member]
-        return self._on(there.endpoint, self._target.dial, member)
-
-    def by_gateway(self, member: str) -> Client:
-        assert self._target.gateway is not None
-        endpoint = self._target.members[member].endpoint
-        client = self._on(endpoint, self._target.gateway, member)
-        client.by_gateway = True
-        return client
-
-    def _on(self, endpoint: str, dial: Dial, member: str) -> Client:
-        connection = EtcdClient(endpoint, timeout=self._plan.timeout, dial=guarded(dial, self._guard))
-        client = self.of(connection, member)
-        self._open[-1] = client, connection
-        return client
-
-    def of(self, connection: EtcdClient, member: str, timeout: float | None = None) -> Client:
-        """On a connection that somebody else closes. timeout: seconds; None: that of the plan."""
-        client = Client(
-            len(self._open),
-            member,
-            connection,
-            self._recorder,
-            self._plan.timeout if timeout is None else timeout,
-            self._avoid,
-            self._witnessed,
-            None if self._guard is None else self._guard.check,
-        )
-        if self._user is not None:
-            client.be(*self._user)
-        self._open.append((client, None))
-        return client
-
-    async def _witnessed(self, revision: int) -> None:
-        if self.store is not None:
-            await self.store.told(revision)
-
-    async def ready(self, seconds: float) -> None:
-        """TargetError when a member cannot be reached."""
-
-        async def one(client: Client, connection: EtcdClient) -> None:
-            try:
-                await connection.ready(seconds)
-            except TimeoutError as error:
-                where = f"{client.member} ({connection.endpoint})"
-                raise TargetError(f"no connection to {where} within {seconds:.0f} s") from error
-
-        await asyncio.gather(*(one(client, link) for client, link in self._open if link is not None))
-
-    async def turn_auth_on(self) -> None:
-        """From now on every client is root until it logs in as somebody else."""
-        if self._user is not None:  # it is on, and who we are is somebody else's business
-            return
-        call = partial(self._open[0][0].call, timeout=CONNECT_SECONDS)  # a password can take seconds
-        try:
-            await call("Auth/UserAdd", pb.AuthUserAddRequest(name=ROOT, password=ROOT))
-            await call("Auth/RoleAdd", pb.AuthRoleAddRequest(name=ROOT))
-            await call("Auth/UserGrantRole", pb.AuthUserGrantRoleRequest(user=ROOT, role=ROOT))
-            await call("Auth/AuthEnable", pb.AuthEnableRequest())
-        except RpcError as error:
-            if not_offered(error):
-                raise NotPossible(f"this store does not offer authentication: {error.message}") from error
-            raise TargetError(f"authentication could not be turned on: {error}") from error
-        self.as_root(True)
-
-    def as_root(self, root: bool) -> None:
-        """Who all clients are from their next call on, those to come too: root, or nobody."""
-        self._user = (ROOT, ROOT) if root else None
-        for client, _ in self._open:
-            if root:
-                client.be(ROOT, ROOT)
-            else:
-                client.logout()
-
-    async def close(self) -> None:
-        for client, connection in self._open:
-            await client.close()
-            if connection is not None:
-                await connection.close()
 
 
 def _changed_by(workloads: Sequence[Workload]) -> dict[str, str]:

@@ -5,6 +5,7 @@ import signal
 import subprocess
 import sys
 from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
 import support
@@ -140,6 +141,17 @@ def test_a_hunt(used):
     )
     assert "up to 100 steps a second" in text
     assert "0 new findings" in text
+
+
+@long
+def test_shrinking_is_confined_too(tmp_path, out):
+    mutant = Path(support.__file__).with_name("mutants") / "one_rule.py"
+    with Bystander(
+        f"command:{sys.executable} {mutant} compares_ignored {{flags}}", tmp_path / "etcd"
+    ) as used:
+        options = "--first 1 --fail-fast --jobs 2 -w kubernetes --duration 2 --rate 300 --faults none"
+        assert "made small: " in gauntlet(used, f"hunt --for 2m {options}", code=1)
+        used.assert_unharmed()
 
 
 @short

@@ -265,7 +265,7 @@ def test_a_hash_that_still_changes_is_waited_for(changes: int, equal: bool) -> N
     async def main() -> None:
         async with simulated_cluster(members=1):  # for its time
             found = await compare_hashes({"m1": member(), "m2": member(*range(1, changes))}, 10.0)
-        assert found.equal is equal
+        assert (found.equal, found.differed) == (equal, True)
 
     asyncio.run(main())
 

@@ -157,11 +157,12 @@ class HuntDirectory:
             with _reading(file):
                 value = json.loads(file.read_bytes())
                 HUNT_FORMAT.check(value, file)
-                finding = findings.found.get(Symptom(**value["symptom"]))
-                if finding is None:
+                symptom = Symptom(**value["symptom"])
+                if not any(each.shows(symptom) for each in self.outcomes):
                     raise HarnessError(f"{self._runs_file} lacks the run that found {file.parent}")
-                finding.showed, finding.tries = value["showed"], value["tries"]
-                finding.small = None if value["small"] is None else self._placed("small", value)
+                if (finding := findings.found.get(symptom)) is not None:
+                    finding.showed, finding.tries = value["showed"], value["tries"]
+                    finding.small = None if value["small"] is None else self._placed("small", value)
         return findings
 
     def write_index(self, findings: Findings) -> Path:
