@@ -73,7 +73,8 @@ def test_container(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
                 import_image(any_etcd(), "etcd", image)
                 toxiproxy, _etcd, _image, tests = commands.splitlines()
                 commands = f"{toxiproxy}\n{tests}"
-            assert " 2 passed in " in shell(commands, tmp_path)
+            seed = "--gauntlet-seed 1"  # draws a flag that has another name before 3.6
+            assert " 2 passed in " in shell(commands, tmp_path, PYTEST_ADDOPTS=seed)
         finally:
             shell(f"docker image rm --force {image}", tmp_path)
 

@@ -22,6 +22,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -126,7 +127,16 @@ class ContainerMember(Member):
     async def end(self) -> None:
         """At the end of the run: whatever state it is in."""
         if self._state is not None:
-            await self._end(self._container.kill)
+            await self._end(self._kill_unless_ended)
+
+    def _kill_unless_ended(self) -> None:
+        from docker.errors import APIError
+
+        try:
+            self._container.kill()
+        except APIError as error:
+            if error.status_code != HTTPStatus.CONFLICT:  # it has exited just now
+                raise
 
     def keep_log(self) -> None:
         """Of all its lives."""
@@ -192,7 +202,9 @@ class ContainerCluster(Target):
         proxy_image = await self._in_thread(
             _image_of, self._proxy_image, "toxiproxy-server", self.options.say
         )
-        version = await self._in_thread(_version_of, image) if self.options.short_log else ""
+        asked = [flag for name in names for flag in self.options.flags_of(name)]
+        by_release = self.options.short_log or as_spelled(asked, (3, 4)) != asked
+        version = await self._in_thread(_version_of, image) if by_release else ""
         networks = dict(zip(names, await self._in_thread(self._make_networks, len(names)), strict=True))
 
         # Of every member: where clients come, past the link too, and where the others come, inside.
