@@ -13,7 +13,9 @@ from gauntlet.api.keys import prefix_end
 from gauntlet.api.messages import authpb, services
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.targets import TargetOptions, create_target
+from gauntlet.harness.targets.links import PEER, Toxic
 from gauntlet.harness.tasks import ended
+from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
 from gauntlet.workloads.client import PATHS
 
 SECRET = b"the-applications-secret"
@@ -50,10 +52,9 @@ class Bystander:
     only the keys below /gauntlet/."""
 
     def __init__(self, spec, folder, *, nodes=1, flags=(), auth=False, compacts=False, **options):
+        options.setdefault("proxied", False)
         flags = ("--bcrypt-cost=4", *flags)
-        self.cluster = create_target(
-            spec, TargetOptions(folder, nodes, proxied=False, flags=flags, **options)
-        )
+        self.cluster = create_target(spec, TargetOptions(folder, nodes, flags=flags, **options))
         self.written, self.watched = [], []
         self._auth, self._compacts = auth, compacts
         self._stack = AsyncExitStack()
@@ -105,22 +106,10 @@ class Bystander:
         )
         assert self.watched[:count] == self.written[:count]
 
-    def keep_pausing(self, name):
-        """From now on the member is paused for half of the time, so that it lags."""
-
-        async def stutter(member):
-            while True:
-                await member.pause()
-                try:
-                    await asyncio.sleep(0.1)
-                finally:
-                    await member.resume()
-                await asyncio.sleep(0.1)
-
-        async def start():
-            self._stack.push_async_callback(ended, asyncio.create_task(stutter(self.cluster.members[name])))
-
-        self.do(start())
+    def delay_peers(self):
+        """From now on followers learn of a commit 50 ms after the leader. Needs `proxied`."""
+        slow = [Toxic("latency", way, {"latency": 50}) for way in (UPSTREAM, DOWNSTREAM)]
+        self.do(self.cluster.links.poison("lag", self.cluster.links.all(PEER), slow))
 
     def __enter__(self):
         self._thread.start()

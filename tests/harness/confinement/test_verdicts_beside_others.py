@@ -59,9 +59,11 @@ def test_our_own_etcd_may_compact_itself(seed, tmp_path):
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_broken_store_is_invalid(name, setting, tmp_path, monkeypatch):
     spec, mutant, workload, check = MUTANTS[name]
-    with in_setting(setting, spec, tmp_path, monkeypatch, mutant=mutant) as used:
+    with in_setting(
+        setting, spec, tmp_path, monkeypatch, mutant=mutant, proxied=name == "stale-reads"
+    ) as used:
         if name == "stale-reads":  # they show when a member lags, and a run cannot make an external one lag
-            used.keep_pausing("m3")
+            used.delay_peers()
         plan = Plan(target=used.target, workload=workload, faults="none", duration=6.0, seed=1)
         result = run_once(Settings(plan), tmp_path / "runs")
     assert checks(result)[check]["verdict"] == "invalid", result.describe()
