@@ -11,9 +11,9 @@ from pathlib import Path
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.interrupt import EXIT_CODE
 from gauntlet.harness.layout import folded, width_of
+from gauntlet.harness.rundir import RunDirectory
 
 LOGS = "members"  # of a run directory
-CRASH = "traceback.txt"
 
 
 def fail(message: str) -> int:
@@ -63,7 +63,7 @@ def _in_an_extension(error: Exception) -> str | None:
 def _keep(error: Exception, directory: Path | None) -> Path:
     text = "".join(traceback.format_exception(error))
     if directory is not None and directory.is_dir():
-        path = directory / CRASH
+        path = RunDirectory(directory).crash_file
         path.write_text(text, encoding="utf-8")
         return path
     handle, name = tempfile.mkstemp(prefix="gauntlet-traceback-", suffix=".txt")

@@ -61,6 +61,7 @@ from gauntlet.checkers.etcd.calls import (
     Txn,
     TxnAnswer,
 )
+from gauntlet.checkers.etcd.expected import element, related
 from gauntlet.checkers.legacy.store_model.requests import refusal
 from gauntlet.checkers.txn.tree import Tree
 
@@ -410,9 +411,9 @@ class _Change:
 def select(request: Range, found: Sequence[KV], revision: int) -> Expected:
     """What a range answers of the pairs that it found, which are in key order."""
     count, limit, target = len(found), request.limit, request.sort_target
-    pool = [kv for kv in found if _passes(request, kv)] if _filtered(request) else list(found)
+    pool = [kv for kv in found if _passes(request, kv)] if request.filters else list(found)
     more = 0 < limit < len(pool)
-    if more and request.sort_order == "none" and not _filtered(request):
+    if more and request.sort_order == "none" and not request.filters:
         pool = pool[: limit + 1]  # etcd reads no more than these, and then sorts them
     pool = _ordered(request, pool)
     elements = () if target == "key" else tuple(element(kv, target) for kv in pool)
@@ -431,29 +432,6 @@ def _ordered(request: Range, pool: list[KV]) -> list[KV]:
     return sorted(pool, key=lambda kv: element(kv, target), reverse=request.sort_order == "descend")
 
 
-def element(kv: KV, target: str) -> bytes | int:
-    """What a range is sorted by."""
-    match target:
-        case "key":
-            return kv.key
-        case "value":
-            return kv.value or b""
-        case "version":
-            return kv.version or 0
-        case "create":
-            return kv.create_revision or 0
-    return kv.mod_revision or 0
-
-
-def _filtered(request: Range) -> bool:
-    return bool(
-        request.min_mod_revision
-        or request.max_mod_revision
-        or request.min_create_revision
-        or request.max_create_revision
-    )
-
-
 def _passes(request: Range, kv: KV) -> bool:
     mod, create = kv.mod_revision or 0, kv.create_revision or 0
     return (
@@ -462,22 +440,3 @@ def _passes(request: Range, kv: KV) -> bool:
         and (not request.max_create_revision or create <= request.max_create_revision)
         and (not request.min_create_revision or create >= request.min_create_revision)
     )
-
-
-def related(compare: Compare, kv: KV) -> bool:
-    """Does the compare hold for this pair?"""
-    wanted = compare.value
-    if compare.target == "value":
-        held: bytes | int = kv.value or b""
-    elif compare.target == "lease":
-        held = kv.lease or 0
-    else:
-        held = element(kv, compare.target)
-    match compare.result:
-        case "=":
-            return held == wanted
-        case "!=":
-            return held != wanted
-        case ">":
-            return held > wanted  # type: ignore[operator]  # both are numbers, or both are bytes
-    return held < wanted  # type: ignore[operator]  # likewise
