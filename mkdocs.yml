@@ -74,6 +74,7 @@ nav:
       - how-to/test-a-service.md
       - how-to/test-a-cluster-in-ci.md
       - how-to/test-your-store.md
+      - how-to/test-an-etcd-patch.md
       - how-to/validate-a-running-cluster.md
       - how-to/read-a-report.md
       - how-to/write-a-workload.md
@@ -85,18 +86,22 @@ nav:
       - Suites and CI jobs: ci.md
       - Hunt for bugs: hunt.md
       - Use the simulated cluster: simulation.md
+      - Simulate real etcd: simulated-etcd.md
       - Check a saved history: histories.md
       - Browse a cluster: ui.md
       - Recover a member: recovery.md
 
   - Reference:
+      - reference/installation.md
       - Command line: reference/cli.md
       - Client commands: reference/ctl.md
       - Runs and settings: reference/runs.md
+      - Applications: reference/applications.md
       - pytest plugin: reference/pytest.md
       - Targets: targets.md
       - Workloads: reference/workloads.md
       - Faults: faults.md
+      - Recording an application: reference/recording.md
       - Checks: reference/checks.md
       - Guarantees: guarantees.md
       - Transaction checks: transactions.md

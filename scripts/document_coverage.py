@@ -20,7 +20,7 @@ from itertools import count, groupby
 from pathlib import Path
 from typing import Any, Final
 
-from gauntlet.api.messages import MethodInfo, services
+from gauntlet.api.messages import services
 from gauntlet.workloads.api import RPCS, Api
 from gauntlet.workloads.client import Client
 from gauntlet.workloads.maintenance import Maintenance
@@ -42,47 +42,61 @@ EXCUSED: Final = {
 }
 """RPCs that no workload calls, and fields that none sets, as `Message.field`: why."""
 
-JUDGED: Final = {
-    "KV/Range": ("etcd", "kv", "kvs.value"),
-    "KV/RangeStream": ("etcd", "kv", "range_response.kvs.value"),
-    "KV/Put": ("etcd", "kv", "header.revision"),
-    "KV/DeleteRange": ("etcd", "kv", "deleted"),
-    "KV/Txn": ("etcd", "txn", "responses.response_range.kvs.value"),
-    "KV/Compact": ("etcd", "kv", "header.revision"),
-    "Watch/Watch": ("watch", "watch", "events.kv.value"),
-    "Lease/LeaseGrant": ("lease", "lease", "TTL"),
-    "Lease/LeaseRevoke": ("etcd", "lease", "header.revision"),
-    "Lease/LeaseKeepAlive": ("lease", "lease", "TTL"),
-    "Lease/LeaseTimeToLive": ("lease", "lease", "grantedTTL"),
-    "Cluster/MemberAdd": ("cluster", "membership", "member.ID"),
-    "Cluster/MemberUpdate": ("cluster", "membership", "members.peerURLs"),
-    "Cluster/MemberRemove": ("cluster", "membership", "members.ID"),
-    "Cluster/MemberPromote": ("cluster", "membership", "members.ID"),
-    "Cluster/MemberList": ("cluster", "membership", "members.ID"),
-    "Maintenance/Status": ("cluster", "kv", "raftTerm"),
-    "Maintenance/Alarm": ("cluster", "api", "alarms.memberID"),
-    "Maintenance/Snapshot": ("cluster", "kv", "remaining_bytes"),
-    "Maintenance/HashKV": ("cluster", "kv", "hash"),
-    "Auth/UserGet": ("auth", "auth", "roles"),
-    "Auth/UserList": ("auth", "auth", "users"),
-    "Auth/RoleGet": ("auth", "auth", "perm"),
-    "Auth/RoleList": ("auth", "auth", "roles"),
-    "Lock/Lock": ("lock", "lock", "key"),
-    "Election/Campaign": ("election", "election", "leader.rev"),
-    "Election/Leader": ("election", "election", "kv.value"),
-    "Election/Observe": ("election", "election", "kv.value"),
+CHECKED: Final = {
+    "ResponseHeader": ("cluster responses etcd", "cluster_id member_id revision raft_term"),
+    "KeyValue": ("etcd watch election responses", "key create_revision mod_revision version value lease"),
+    "RangeResponse": ("etcd", "kvs more count"),
+    "DeleteRangeResponse": ("etcd", "deleted prev_kvs"),
+    "TxnResponse": ("etcd", "succeeded responses"),
+    "WatchResponse": ("watch responses", "watch_id created canceled compact_revision cancel_reason events"),
+    "Event": ("watch", "type"),
+    "LeaseGrantResponse": ("responses lease", "ID TTL"),
+    "LeaseKeepAliveResponse": ("responses lease", "ID TTL"),
+    "LeaseTimeToLiveResponse": ("responses lease", "ID TTL grantedTTL keys"),
+    "LeaseLeasesResponse": ("lease", "leases"),
+    "LeaseStatus": ("lease", "ID"),
+    "Member": ("cluster responses", "ID name peerURLs clientURLs isLearner"),
+    **{
+        f"Member{each}Response": ("cluster", "members")
+        for each in ("Add", "Remove", "Update", "List", "Promote")
+    },
+    "AlarmResponse": ("cluster", "alarms"),
+    "AlarmMember": ("cluster", "memberID alarm"),
+    "StatusResponse": ("cluster responses", "leader raftIndex raftTerm raftAppliedIndex isLearner"),
+    "HashKVResponse": ("cluster responses", "hash compact_revision hash_revision"),
+    "SnapshotResponse": ("cluster", "remaining_bytes blob"),
+    "AuthStatusResponse": ("auth", "enabled"),
+    "AuthUserGetResponse": ("auth", "roles"),
+    "AuthUserListResponse": ("auth", "users"),
+    "AuthRoleGetResponse": ("auth", "perm"),
+    "AuthRoleListResponse": ("auth", "roles"),
+    "Permission": ("auth", "permType key range_end"),
+    "LeaderKey": ("responses election", "name key rev lease"),
+    "LockResponse": ("responses lock", "key"),
 }
-"""RPC -> the check that its answers are for, a workload, and a field. When an answer has another one, the
-check has to notice (tests/mutants/test_altered_answers.py)."""
+"""Message of a response -> checks, and the fields that they check. tests/mutants/test_altered_answers.py
+alters each field and expects one of these checks to notice."""
 
-NOT_JUDGED: Final = {
-    "Lease/LeaseLeases": "a member's own view, which may be of the past",
-    "Maintenance/Hash": "of the whole file, which may differ between members",
-    "Maintenance/Downgrade": "`gauntlet conformance` asks",
-    "Auth/AuthStatus": "`auth` compares it with who turned it on or off, which `api` seldom may",
-    "Auth/Authenticate": "`auth` looks whether the password was the right one, and what the token opens",
+_VERSION, _FILE = "a store may report any version", "depends on the member's storage engine"
+UNCHECKED: Final = {
+    "WatchResponse.fragment": "a server may split a response anywhere; `watch` checks the joined fragments",
+    "LeaseGrantResponse.error": "etcd never sets it, and the API does not say what it means",
+    "StatusResponse.errors": "free text; `cluster` checks alarms through `Alarm`",
+    "StatusResponse.dbSizeQuota": "a setting of the member",
+    "AuthStatusResponse.authRevision": "the API does not say which requests raise it",
+    "AuthenticateResponse.token": "opaque; `auth` checks what it gives access to",
+    "DowngradeInfo.enabled": "members end a downgrade by themselves",
+    **dict.fromkeys(("StatusResponse.dbSize", "StatusResponse.dbSizeInUse", "HashResponse.hash"), _FILE),
+    **dict.fromkeys(
+        ("StatusResponse.version", "StatusResponse.storageVersion", "SnapshotResponse.version"), _VERSION
+    ),
+    **dict.fromkeys(("DowngradeResponse.version", "DowngradeInfo.targetVersion"), _VERSION),
+    **dict.fromkeys(
+        ("HealthCheckResponse.status", "HealthListResponse.statuses", "StatusesEntry.key"),
+        "no workload calls it",
+    ),
 }
-"""Answers that no check compares with anything: why."""
+"""The other fields: why."""
 
 
 class AnyAnswer:
@@ -90,6 +104,7 @@ class AnyAnswer:
 
     def __init__(self, source: random.Random, seen: dict[str, set[str]]) -> None:
         self.token: str | None = None
+        self.requires_leader = False
         self.random = source
         self.seen = seen
         self.revisions = count(2)
@@ -240,7 +255,7 @@ def asked(kind: type[Workload]) -> dict[str, set[str]]:
         _draw(seen)
     else:
         with asyncio.Runner(loop_factory=_Loop) as runner:
-            for seed in range(SEEDS):
+            for seed in range(1 if kind.stress else SEEDS):
                 runner.run(_live(kind, seed, seen))
     return seen
 
@@ -293,20 +308,20 @@ def _values(each: FieldDescriptor) -> str:
     return ", ".join(kind.name for kind in KINDS[kind_of(each)])
 
 
-def _judge(rpc: str, info: MethodInfo, callers: list[str], gaps: list[str]) -> str:
-    if rpc in JUDGED:
-        check = JUDGED[rpc][0]
-        without = [
-            kind.name()
-            for kind in BUILT_IN
-            if kind.name() in callers and check not in (*kind.checks, *Maintenance.checks)
-        ]
-        return f"judged by `{check}`" + (f", but not in runs of {', '.join(without)}" if without else "")
-    if [each.name for each in info.response.DESCRIPTOR.fields] == ["header"]:
-        return "only the header; the checks look for the effect"
-    if rpc not in NOT_JUDGED:
-        gaps.append(f"the answer of {rpc}")
-    return f"not compared: {NOT_JUDGED.get(rpc)}"
+def _responses(gaps: list[str]) -> Iterator[str]:
+    """A field that holds one message stands for the fields of that message."""
+    yield from ("## Fields of responses", "", "| field | checked by |", "|---|---|")
+    fields = (each for info in services.values() for each in _fields(info.response.DESCRIPTOR, set()))
+    for name in dict.fromkeys(_field(each) for each in fields if each.is_repeated or not each.message_type):
+        message, _, field = name.partition(".")
+        checks, checked = CHECKED.get(message, ("", ""))
+        if field in checked.split():
+            yield f"| `{name}` | {', '.join(f'`{each}`' for each in checks.split())} |"
+        elif name in UNCHECKED:
+            yield f"| `{name}` | not checked: {UNCHECKED[name]} |"
+        else:
+            gaps.append(name)
+    yield ""
 
 
 def tables() -> tuple[str, list[str]]:
@@ -324,7 +339,7 @@ def tables() -> tuple[str, list[str]]:
                     gaps.append(rpc)
                 lines += [f"Nobody: {EXCUSED.get(rpc)}.", ""]
                 continue
-            lines += [f"Called by {', '.join(callers)}. Answers: {_judge(rpc, info, callers, gaps)}.", ""]
+            lines += [f"Called by {', '.join(callers)}.", ""]
             rows = []
             for each in _fields(info.request.DESCRIPTOR, set()):
                 name = _field(each)
@@ -335,6 +350,7 @@ def tables() -> tuple[str, list[str]]:
                 rows.append(f"| `{name}` | {_values(each) if 'api' in by else ''} | {who} |")
             if rows:
                 lines += ["| field | values that `api` draws | set by |", "|---|---|---|", *rows, ""]
+    lines += _responses(gaps)
     return "\n".join(lines) + "\n", gaps
 
 

@@ -14,8 +14,9 @@ from pathlib import Path
 from typing import Any
 
 from gauntlet.harness.faults import Fault, known_faults
-from gauntlet.harness.faults.fault import LEADER
+from gauntlet.harness.faults.fault import APPLICATION, LEADER
 from gauntlet.harness.faults.plan_file import FEW, usual_values
+from gauntlet.harness.faults.registry import group_of
 from gauntlet.harness.targets import TargetOptions, cluster, create_target, endpoints
 
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "faults.md"
@@ -29,14 +30,17 @@ TARGETS = {
     "command:... {flags}": "command:program {flags}",
     "endpoints:...": "endpoints:a:1,b:1,c:1,d:1,e:1",
     "simulated": "simulated",
+    "simulated:etcd:OLD,...,NEW": "simulated:etcd:" + "3.6.17," * len(MEMBERS) + "3.7.4",
 }
 KINDS = {
-    "recovery": "Recovery: in every group but `client`",
+    "recovery": "Recovery: in every group but `client` and `disaster`",
     "network": "Between members: `--faults peer`",
     "client": "Between clients and members: `--faults client`",
     "process": "To the members' processes: `--faults process`",
     "machine": "To the machines under them: `--faults machine`",
     "admin": "By administrators: `--faults admin`",
+    "disaster": "Of the whole cluster: `--faults disaster`, not in `all`",
+    APPLICATION: "To a [wrapped command](reference/applications.md): `--faults app`, not in `all`",
 }
 
 
@@ -66,8 +70,8 @@ def _values(values: Sequence[Any]) -> str:
 
 def tables() -> str:
     lines = []
-    faults = sorted(known_faults().values(), key=lambda fault: [*KINDS].index(fault.kind))
-    for kind, members in groupby(faults, lambda fault: fault.kind):
+    faults = sorted(known_faults().values(), key=lambda fault: [*KINDS].index(group_of(fault)))
+    for kind, members in groupby(faults, group_of):
         lines += [f"### {KINDS[kind]}", "", "| fault | what it does | seconds | drawn |", "|---|---|---|---|"]
         for fault in members:
             few = f" At least {fault.least_members} members." if fault.least_members > 2 else ""
@@ -86,6 +90,8 @@ def _targets() -> list[str]:
         capabilities[name] = create_target(spec, options).capabilities
     rows: dict[tuple[str, ...], list[str]] = defaultdict(list)
     for fault in known_faults().values():
+        if fault.needs == APPLICATION:
+            continue
         refusals = (fault.refusal(capabilities[name], MEMBERS) for name in TARGETS)
         row = tuple(
             "yes" if refusal is None else f"no: {refusal.removeprefix(fault.name()).strip()}"

@@ -22,8 +22,8 @@ def tables() -> str:
         lines += [f"### {group}", "", "| flag | default | what it does |", "|---|---|---|"]
         for flag in flags:
             default = f"`{flag.default}`" if flag.default else ""
-            refused = f" Only the default: {flag.refused}." if flag.refused else ""
-            lines.append(f"| `--{flag.name}` | {default} | {flag.words}{refused} |")
+            note = f" Ignored with a warning: {flag.unsupported}." if flag.unsupported else ""
+            lines.append(f"| `--{flag.name}` | {default} | {flag.words}{note} |")
         lines.append("")
     return "\n".join(lines) + "\n"
 

@@ -21,14 +21,14 @@ from itertools import count, islice
 from pathlib import Path
 from zlib import crc32
 
-from gauntlet.harness.cli_hunt import PER_CORE, SECONDS
 from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.hunt.draw import drawn, settable
 from gauntlet.harness.hunt.search import Search
+from gauntlet.harness.hunt.sitting import PER_CORE, SECONDS
 from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.hunt.workers import Workers
 from gauntlet.harness.plan import MUTANTS, Plan
-from gauntlet.harness.rundir import RUNS
+from gauntlet.harness.records.rundir import RUNS
 from gauntlet.harness.tasks import ended
 
 OF_TESTS = Path(__file__).resolve().parent.parent / "tests" / "mutants" / "one_member.py"

@@ -16,11 +16,11 @@ from typing import Any
 
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb
-from gauntlet.harness.judge import judge, read_run
+from gauntlet.harness.analysis.pipeline import judge, read_run
+from gauntlet.harness.engine.recorder import Recorder, RunClock
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.recorder import Recorder, RunClock
+from gauntlet.harness.records.rundir import LineWriter, RunDirectory, read_lines, write_lines
 from gauntlet.harness.run import record
-from gauntlet.harness.rundir import LineWriter, RunDirectory, read_lines, write_lines
 from gauntlet.workloads.client import Client, compare, get, put
 
 CALLS = 60_000

@@ -1,6 +1,7 @@
 """Prints the figures for docs/simulation.md, measured in CPU time.
 
 python scripts/measure_simulator.py minute [WORKLOAD...]    a virtual minute under all faults
+python scripts/measure_simulator.py etcd [WORKLOAD...]      the same for real etcd, at 100 steps a second
 python scripts/measure_simulator.py mutants [MUTANT...]     default seeds from 1 on, up to the first finding
 
 What each mutant's finding says goes to stderr.
@@ -11,6 +12,7 @@ from __future__ import annotations
 import argparse
 import gc
 import multiprocessing
+import os
 import sys
 import time
 from dataclasses import replace
@@ -19,10 +21,10 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from gauntlet.harness.hunt.attempt import Outcome, attempt
-from gauntlet.harness.hunt.draw import with_seed
+from gauntlet.harness.hunt.draw import found_programs, with_seed
 from gauntlet.harness.hunt.workers import YOUNG_OBJECTS
 from gauntlet.harness.plan import MUTANTS, SIMULATED, Plan
-from gauntlet.harness.rundir import read_lines
+from gauntlet.harness.records.rundir import read_lines
 from gauntlet.workloads.registry import BUILT_IN
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "tests" / "mutants"))
@@ -52,6 +54,15 @@ def minute(workload: str) -> str:
     return f"| `{workload}` | {len(outcome.faults)} | {rate:.0f} | {cost:.1f} s |"
 
 
+def etcd(workload: str) -> str:
+    plan = replace(SIMULATED, target="simulated:etcd:3.7.4", workload=workload, faults="all")
+    found_programs(plan.target, print)
+    before = os.times()
+    outcome, cpu, _ = measured(replace(plan, duration=60.0, rate=100.0), WORKLOADS.index(workload) + 1)
+    members = sum(os.times()[2:4]) - sum(before[2:4])
+    return f"| `{workload}` | {members * 60 / outcome.seconds:.1f} s | {cpu * 60 / outcome.seconds:.1f} s |"
+
+
 def mutant(name: str) -> str:
     """Patches this process for good."""
     if name in RULES:
@@ -77,6 +88,7 @@ def real_load(name: str) -> str:
 
 
 TABLES = {
+    "etcd": (etcd, WORKLOADS, "| workload | etcd | simulator, clients and checks |"),
     "minute": (minute, WORKLOADS, "| workload | faults | calls a second | CPU a minute |"),
     "mutants": (
         mutant,

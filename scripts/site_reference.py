@@ -22,7 +22,7 @@ from gauntlet.ctl.usage import described
 from gauntlet.harness import cli, pytest_plugin
 from gauntlet.harness.testing import Settings
 from gauntlet.simulation.testing import simulated_cluster
-from gauntlet.workloads.registry import BUILT_IN
+from gauntlet.workloads.registry import BUILT_IN, MIXED, find
 
 MARK = re.compile(r"^<!-- generated: (.+) -->$", re.MULTILINE)
 TYPED = re.compile(r"(`[^`]+`|(?<![\w-])--[a-z][\w=-]*)")  # code, and the names of options
@@ -51,7 +51,7 @@ def names(words: Iterable[str]) -> str:
 
 def commands(parent: click.Context | None = None) -> Iterator[str]:
     """A table of a group's commands, then each of them; by default those of `gauntlet`."""
-    parent = parent or click.Context(cli.main, info_name=cli.PROGRAM)
+    parent = parent or click.Context(cli.main, info_name=cli.main.name)
     group = parent.command
     if not isinstance(group, click.Group):
         return
@@ -139,7 +139,12 @@ def workloads() -> Iterator[str]:
     yield table(
         ("workload", "what its clients do", "judged by", "in `mixed`"),
         (
-            (f"`{kind.name()}`", prose(kind.about()), names(kind.checks), "yes" if kind.mixes else "no")
+            (
+                f"`{kind.name()}`",
+                prose(kind.about()),
+                names(kind.checks),
+                "yes" if kind in find(MIXED) else "no",
+            )
             for kind in BUILT_IN
         ),
     )

@@ -2,16 +2,24 @@
 
 from __future__ import annotations
 
+import os
 import signal
 from importlib.util import find_spec
+from pathlib import Path
 
 import pytest
+import support
 from hypothesis import HealthCheck, settings
 from porcupine.kernel import MODULE, VARIABLE
 
 # How long one example takes says more about the machine than about the code.
-settings.register_profile("any machine", deadline=None, suppress_health_check=[HealthCheck.too_slow])
+settings.register_profile(
+    "any machine", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow]
+)
 settings.load_profile("any machine")
+
+# Tests build with Go. Those of downloads name a server of their own.
+os.environ["GAUNTLET_MIRROR"] = "off"
 
 # A shell starts what runs in its background with SIGINT ignored, and so would be every process of a test.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
@@ -24,3 +32,9 @@ def kernel(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> s
     name: str = request.param
     monkeypatch.setenv(VARIABLE, name)
     return name
+
+
+@pytest.fixture(scope="session")
+def public() -> Path:
+    """The folder of test files that other projects publish."""
+    return support.public("")

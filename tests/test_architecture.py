@@ -6,6 +6,7 @@ import ast
 import re
 from collections.abc import Iterator
 from functools import cache
+from graphlib import TopologicalSorter
 from pathlib import Path
 
 TOP = Path(__file__).resolve().parent.parent
@@ -67,6 +68,7 @@ PURE = [
 # The one door of a PURE package: which module may import what of the world, and why.
 DOORS = {
     "porcupine.kernel": {"os"},  # PORCUPINE_KERNEL chooses the search kernel
+    "porcupine.progress": {"threading", "time"},  # only command lines use it
     "porcupine.__main__": {"time"},  # a command line, which lends the checker its clock
 }
 
@@ -90,7 +92,8 @@ BESIDE_THE_HOST: dict[str, set[str]] = {
     f"{SERVER}.main": {"os", "signal"},
     f"{SERVER}.life": {"signal"},
     f"{SERVER}.announce": {"os"},
-    f"{SERVER}.config_file": {"pathlib.Path"},
+    f"{SERVER}.config_yaml": {"pathlib.Path"},
+    f"{SERVER}.default_host": {"fcntl", "pathlib.Path", "socket"},
     f"{SERVER}.upkeep": {"os"},
     f"{SERVER}.metrics.process": {"os"},
     # What people read. A simulated member is given a stream to log to, and meets no file or pipe.
@@ -242,6 +245,47 @@ def test_import_arrows() -> None:
             ):
                 wrong.append(f"{name} must not import {found}")
     assert not wrong
+
+
+def harness_imports():
+    """Deferred and typing imports count. Names are relative to the harness."""
+    ours = {name: path for name, path in MODULES if name.startswith("gauntlet.harness.")}
+    found = {}
+    for name, path in ours.items():
+        every = imports(name, path)
+        # `from package import module` imports the module, and takes nothing from the package.
+        leaves = every - {each.rpartition(".")[0] for each in every}
+        used = {each if each in ours else each.rpartition(".")[0] for each in leaves}
+        found[name.split(".", 2)[2]] = {each.split(".", 2)[2] for each in used & ours.keys() - {name}}
+    return found
+
+
+def test_the_harness_has_the_layers_of_the_manual():
+    text = (TOP / "docs" / "architecture.md").read_text(encoding="utf-8")
+    rows = re.findall(r"(?m)^\| (`.*?) \|", text.partition("## The harness")[2].partition("\n## ")[0])
+    depth = {name: number for number, row in enumerate(rows) for name in re.findall(r"`(.+?)`", row)}
+    wrong = []
+    for name, used in harness_imports().items():
+        own = longest(name, depth)
+        assert own in depth, f"{name} is in no layer"
+        others = {longest(each, depth) for each in used} - {own}
+        wrong += [f"{name} must not import {each}" for each in others if depth[each] <= depth[own]]
+    assert not wrong
+
+
+def test_the_harness_has_no_import_cycle():
+    order = list(TopologicalSorter(harness_imports()).static_order())
+    assert order.index("spec") < order.index("plan") < order.index("run")
+
+
+def test_only_one_module_takes_a_target_apart():
+    parses = re.compile(
+        r"""(startswith|removeprefix|partition|split)\(\(?"(etcd|docker|command|endpoints|proxy):"""
+        r"""|\btarget\.(startswith|r?partition|split)\("""
+        r"""|\b(target|spec) (==|!=|in|not in) \(?("sim|"ref|SIM)"""
+    )
+    ours = [(name, path) for name, path in MODULES if within(name, "gauntlet.harness")]
+    assert not [name for name, path in ours if parses.search(path.read_text()) and path.stem != "spec"]
 
 
 def test_pure_code_touches_nothing_of_the_world() -> None:

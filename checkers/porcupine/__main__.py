@@ -1,4 +1,4 @@
-"""``python -m porcupine FILE --model NAME``: the verdict on a file of operations.
+"""``python -m porcupine FILE [--model NAME]``: the verdict on a file of operations.
 
 Exit: 0 valid, 1 invalid, 2 unknown, 3 the file could not be judged (one line on stderr says why).
 """
@@ -12,20 +12,24 @@ import time
 import traceback
 from collections.abc import Sequence
 from concurrent.futures import ProcessPoolExecutor
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any, NoReturn
 
-from porcupine import certificate
-from porcupine.checking import Result, check
+from porcupine import certificate, loading
+from porcupine.checking import Result
+from porcupine.escape import printable
 from porcupine.evidence import summary
-from porcupine.formats.detect import FORMATS, decoded, detect, read
+from porcupine.files import read_lines, refuse_overwrite
+from porcupine.formats.detect import FORMATS
 from porcupine.history import History, HistoryError
-from porcupine.jsonl import VERSION_FIELD
+from porcupine.jsonl import VERSION_FIELD, read_records
 from porcupine.kernel import KernelError
 from porcupine.model import Model
 from porcupine.models import MODELS, by_name
 from porcupine.models.keyed import Keyed, On
-from porcupine.names import unknown, where
+from porcupine.names import where
+from porcupine.progress import OUT_OF_MEMORY, progress
 from porcupine.search import Budget, Verdict
 from porcupine.verify import CertificateError
 from porcupine.words import table
@@ -47,11 +51,14 @@ class _Parser(argparse.ArgumentParser):
 
 def parser() -> argparse.ArgumentParser:
     made = _Parser(prog="python -m porcupine", description=__doc__)
-    made.add_argument("file", help="the history")
+    made.add_argument("file", help="the history, a directory of Jepsen, or - for standard input")
     made.add_argument(
-        "--model", required=True, help=f"{', '.join(sorted(MODELS))}, or one of yours: my.module:Bank"
+        "--model", help=f"{', '.join(sorted(MODELS))}, or one of yours: my.module:Bank; inferred if not given"
     )
     made.add_argument("--format", default="auto", help=f"auto, {', '.join(FORMATS)}")
+    made.add_argument("--initial", metavar="VALUE", help="what registers hold at the start, in EDN")
+    made.add_argument("--total-amount", metavar="N", type=int, help="the sum of a bank's balances")
+    made.add_argument("--allow-negative-balances", action="store_true", help="a bank allows overdrafts")
     made.add_argument("--budget", type=float, help="seconds, then the verdict is unknown")
     made.add_argument("--jobs", type=int, default=1, help="processes, one for a partition at a time")
     made.add_argument("--kernel", help="python or native; the best one when not given")
@@ -67,6 +74,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     asked = parser().parse_args(arguments)
     try:
         return _run(asked)
+    except MemoryError:
+        pass  # reported below, once the traceback no longer holds the memory
     except HistoryError as error:
         return _fail(f"{asked.file}: {error}")
     except CertificateError as error:
@@ -74,34 +83,28 @@ def main(arguments: Sequence[str] | None = None) -> int:
     except OSError as error:
         return _fail(f"cannot open {error.filename}: {error.strerror}")
     except Exception as error:  # a model may raise anything, and Python's exit code 1 would say "invalid"
-        place = where(error, asked.model.partition(":")[0])
+        place = where(error, (asked.model or "").partition(":")[0])
         if not place and not isinstance(error, (TypeError, ValueError, KernelError)):
             place = f" ({traceback.format_exc()})"
         return _fail(f"{type(error).__name__}: {error}{place}" if place else str(error))
+    result = Result(Verdict.UNKNOWN, [], reason=OUT_OF_MEMORY)
+    print(json.dumps(as_json(result) | {"file": asked.file}, indent=2) if asked.json else result)
+    return EXIT_CODES[result.verdict]
 
 
 def load(path: str, format: str, model: str) -> tuple[str, History]:
     """(format, history). HistoryError or ValueError says in one line why not."""
-    if format == "auto":
-        with open(path, "rb") as file:
-            found = detect(decoded(file))
-        if found is None:
-            _refuse_empty(path)
-            raise HistoryError(f"this is none of the known formats: {', '.join(FORMATS)}")
-        format = found
-    elif format not in FORMATS:
-        raise ValueError(unknown("format", format, ["auto", *FORMATS]))
-    with open(path, "rb") as file:
-        history = read(decoded(file), format, model)
-    if not history:
-        raise HistoryError("there is no operation in it")
-    return format, history
+    loaded = loading.load(loading.Source(_file(Path(path))), format, model, loading.Options())
+    if loaded.name != model:
+        raise HistoryError(f"this history needs the model {loaded.name}")
+    return loaded.format, loaded.history
 
 
-def _refuse_empty(path: str) -> None:
-    with open(path, "rb") as file:
-        if not any(line.strip() for line in file):
-            raise HistoryError("the file is empty")
+def _file(path: Path) -> Path:
+    file = loading.history_in(path) if path.is_dir() else path
+    if file is None:
+        raise HistoryError(f"the directory has none of {', '.join(loading.STORE_FILES)}")
+    return file
 
 
 def model_for(name: str, history: Sequence[Any]) -> Model[Any]:
@@ -111,19 +114,24 @@ def model_for(name: str, history: Sequence[Any]) -> Model[Any]:
 
 
 def _run(asked: argparse.Namespace) -> int:
-    by_name(asked.model)
+    if asked.model not in (None, loading.TXN, *loading.ALIASES):
+        by_name(asked.model)
     begun = time.monotonic()
-    format, history = load(asked.file, asked.format, asked.model)
-    model = model_for(asked.model, history)
+    options = loading.Options(None, asked.initial, asked.total_amount, asked.allow_negative_balances)
+    file = _file(Path(asked.file))
+    refuse_overwrite(file, asked.html, asked.certificate)
+    loaded = loading.load(loading.Source(file), asked.format, asked.model, options)
+    model = loaded.searched()
     read_in = time.monotonic() - begun
     if asked.verify_certificate:
-        return _verify(asked.verify_certificate, history, model)
+        return _verify(asked.verify_certificate, loaded)
     begun = time.monotonic()
-    if asked.jobs > 1:
-        with ProcessPoolExecutor(asked.jobs) as pool:
-            result = _check(asked, history, model, pool)
-    else:
-        result = _check(asked, history, model, None)
+    with ProcessPoolExecutor(asked.jobs) if asked.jobs > 1 else nullcontext() as pool:
+        if pool is not None:
+            pool.submit(int).result()  # forks the workers before there is a second thread
+        with progress(len(loaded.history), asked.budget):
+            budget = Budget(seconds=asked.budget)
+            result = loaded.check(budget=budget, clock=time.monotonic, kernel=asked.kernel, executor=pool)
     seconds = time.monotonic() - begun
     if asked.certificate and result.verdict is Verdict.UNKNOWN:
         print("no certificate: nothing is proven", file=sys.stderr)
@@ -132,13 +140,14 @@ def _run(asked: argparse.Namespace) -> int:
         Path(asked.certificate).write_text("".join(lines), encoding="utf-8")
     about = {
         "file": asked.file,
-        "format": format,
+        "format": loaded.format,
         "model": model.name or asked.model,
-        "operations": len(history),
+        "operations": len(loaded.history),
+        "assumptions": loaded.assumptions,
     }
     about |= {"read_seconds": round(read_in, 3), "seconds": round(seconds, 3)}
     if asked.html:
-        Path(asked.html).write_text(result.to_html(asked.file), encoding="utf-8")
+        Path(asked.html).write_text(result.to_html(asked.file), "utf-8", "backslashreplace")
     if asked.json:
         print(json.dumps(as_json(result) | about, indent=2, default=repr))
     else:
@@ -146,19 +155,13 @@ def _run(asked: argparse.Namespace) -> int:
     return EXIT_CODES[result.verdict]
 
 
-def _verify(path: str, history: History, model: Model[Any]) -> int:
-    with open(path, "rb") as file:
-        try:
-            verdict, how = certificate.recheck(decoded(file), history, model)
-        except HistoryError as error:
-            raise CertificateError(str(error)) from error
+def _verify(path: str, loaded: loading.Loaded) -> int:
+    try:
+        verdict, how = loaded.recheck(record for _, record in read_records(read_lines(path)))
+    except HistoryError as error:
+        raise CertificateError(str(error)) from error
     print(f"{verdict.value.upper()}: {how}")
     return EXIT_CODES[verdict]
-
-
-def _check(asked: argparse.Namespace, history: History, model: Model[Any], pool: Any) -> Result:
-    budget = Budget(seconds=asked.budget)
-    return check(history, model, budget=budget, clock=time.monotonic, kernel=asked.kernel, executor=pool)
 
 
 def as_json(result: Result) -> dict[str, Any]:
@@ -188,10 +191,10 @@ def in_words(result: Result, about: dict[str, Any]) -> list[str]:
     """The verdict and why, what proves it, and what it cost."""
     proof = summary(result)
     said = [
-        str(result),
         "",
         f"history    {about['operations']} operations from {about['file']}, {FORMATS[about['format']]}",
         f"model      {about['model']}; {len(result.parts)} partitions",
+        *(f"assumed    {each}" for each in about.get("assumptions", ())),
         f"evidence   {proof['text']}",
         f"kernel     {proof['kernel']}; {proof['steps']} steps, {proof['peak_bytes'] / 1e6:.1f} MB of search,"
         f" {about['seconds']} s (reading: {about['read_seconds']} s)",
@@ -203,17 +206,17 @@ def in_words(result: Result, about: dict[str, Any]) -> list[str]:
             said += table(explanation.shrunk, result.failed[0], result.parts)
         for each in explanation.expectations[:5]:
             said.append(f"  {each.description}: {each.reason}; expected {each.expected}, got {each.got}")
-    if result.verdict is Verdict.UNKNOWN:
-        part = next(part for part in result.parts if part.verdict is Verdict.UNKNOWN)
+    part = next((part for part in result.parts if part.verdict is Verdict.UNKNOWN), None)
+    if result.verdict is Verdict.UNKNOWN and part is not None:
         crowd = part.found.crowded[:10]
         if crowd:
             said += ["", "most alternatives lay among these concurrent operations:"]
             said += table(crowd, part, result.parts)
-    return said
+    return [str(result), *map(printable, said)]
 
 
 def _fail(message: str) -> int:
-    print(f"porcupine: {' '.join(message.split())}", file=sys.stderr)
+    print(f"porcupine: {printable(' '.join(message.split()))}", file=sys.stderr)
     return FAILED
 
 

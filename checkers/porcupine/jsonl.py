@@ -13,11 +13,15 @@ calls and responses must be hashable.
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
+from itertools import chain, repeat
 from sys import intern
 from typing import Any
 
+from porcupine.files import MAX_DEPTH, TOO_DEEP, TOO_MANY_DIGITS
 from porcupine.history import HistoryError, Operation, Outcome
+from porcupine.json_stream import JsonStream
 
 Record = Mapping[str, Any]
 Decode = Callable[[Record], tuple[Hashable, Hashable]]
@@ -30,16 +34,20 @@ _OUTCOMES = {outcome.value: outcome for outcome in Outcome}
 
 
 _FROZEN = frozenset({str, int, bool, float})
+_REFORMATTED = re.compile(r"\s*(?:[\[{]\s*$|\[\s*\{)")
 
 
-def frozen(value: object) -> Hashable:
-    """The hashable twin of a JSON value."""
+def frozen(value: object, depth: int = 0) -> Hashable:
+    """The hashable twin of a JSON value that lies `depth` levels deep. ValueError beyond `MAX_DEPTH`."""
     if value is None or type(value) in _FROZEN:
         return value
+    if depth == MAX_DEPTH:
+        raise ValueError(TOO_DEEP)
     if isinstance(value, list):
-        return tuple(value) if _FROZEN.issuperset(map(type, value)) else tuple(map(frozen, value))
+        flat = _FROZEN.issuperset(map(type, value))
+        return tuple(value) if flat else tuple(frozen(item, depth + 1) for item in value)
     if isinstance(value, dict):
-        return tuple(sorted((str(key), frozen(item)) for key, item in value.items()))
+        return tuple(sorted((str(key), frozen(item, depth + 1)) for key, item in value.items()))
     return value if isinstance(value, Hashable) else repr(value)
 
 
@@ -51,17 +59,33 @@ def plain_call(record: Record) -> tuple[Hashable, Hashable]:
 def read_records(
     lines: Iterable[str], loads: Callable[[str], object] = json.loads
 ) -> Iterator[tuple[int, Record]]:
-    """(line number, object) for every line that is not empty. Raises HistoryError with the line's number."""
-    for number, line in enumerate(lines, start=1):
-        if not line or line.isspace():
-            continue
-        try:
-            record = loads(line)
-        except json.JSONDecodeError as error:
-            raise HistoryError(f"not JSON: {error.msg} at column {error.colno}", number) from error
+    """(line number, object) for every line that is not empty. The objects may also be indented, or in an
+    array. Raises HistoryError with the line's number."""
+    for number, record in _values(iter(lines), loads):
         if not isinstance(record, dict):
             raise HistoryError(f"not an object but {type(record).__name__}", number)
         yield number, record
+
+
+def _values(lines: Iterator[str], loads: Callable[[str], object]) -> Iterator[tuple[int, object]]:
+    first = True
+    for number, line in enumerate(lines, start=1):
+        if not line or line.isspace():
+            continue
+        if first and _REFORMATTED.match(line):
+            stream = JsonStream(chain(repeat("\n", number - 1), [line], lines))
+            yield from ((begun, stream.value()) for begun in stream.objects())
+            return
+        first = False
+        try:
+            value = loads(line)
+        except json.JSONDecodeError as error:
+            raise HistoryError(f"not JSON: {error.msg} at column {error.colno}", number) from error
+        except RecursionError:
+            raise HistoryError(TOO_DEEP, number) from None
+        except ValueError:
+            raise HistoryError(TOO_MANY_DIGITS, number) from None
+        yield number, value
 
 
 def check_version(record: Record, what: str, newest: int, line: int | None = None) -> None:
@@ -96,7 +120,9 @@ def operation_of(record: Record, decode: Decode = plain_call) -> Operation:
         raise ValueError(f"call_ns is {called!r}, not an integer")
     if returned is not None and type(returned) is not int:
         raise ValueError(f"return_ns is {returned!r}, not an integer or null")
-    if outcome not in _OUTCOMES:
+    if max(abs(called), abs(returned or 0)) >= 1 << 63:
+        raise ValueError("a time does not fit in 64 bits")
+    if not isinstance(outcome, str) or outcome not in _OUTCOMES:
         raise ValueError(f"outcome is {outcome!r}, not one of {', '.join(_OUTCOMES)}")
     if returned is None and outcome == "ok":
         raise ValueError("the outcome is ok, but there is no return_ns")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
+from porcupine.escape import printable
 from porcupine.explain import explain
 from porcupine.history import Operation
 from porcupine.labels import describe_briefly, moment
@@ -28,7 +29,7 @@ def in_words(result: Result) -> str:
     told = explain(part.operations, part.model, part.found, part.shrunk, part.key, describe_briefly)
     where = f" in {part.key!r}" if part.key is not None else ""
     return "\n".join(
-        (f"INVALID: {told.label}{where}", told.text, *table(told.operations, part, result.parts))
+        (f"INVALID: {told.label}{where}", printable(told.text), *table(told.operations, part, result.parts))
     )
 
 
@@ -36,7 +37,10 @@ def table(named: Sequence[Operation], part: Part, parts: Sequence[Part]) -> list
     """A line for each of these operations of the part."""
     begin = min(operation.call_time_ns for part in parts for operation in part.operations)
     when = clock(named, begin)
-    rows = [(when(each), f"client {each.client}", part.model.describe(each)) for each in named]
+    rows = [
+        (when(each), printable(f"client {each.client}"), printable(part.model.describe(each)))
+        for each in named
+    ]
     wide = [max(len(row[column]) for row in rows) for column in (0, 1)]
     return [f"  {time:<{wide[0]}}  {client:<{wide[1]}}  {call}" for time, client, call in rows]
 

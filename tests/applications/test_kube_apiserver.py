@@ -9,8 +9,8 @@ from contextlib import contextmanager, suppress
 import pytest
 import requests
 import support
-from bystander import SECRET, Bystander, leaks, real_etcd
 from gauntlet.api.errors import RpcError
+from support.bystander import SECRET, Bystander, leaks, real_etcd
 
 pytestmark = [
     pytest.mark.campaign,

@@ -20,8 +20,8 @@ from pathlib import Path
 import pytest
 import support
 from gauntlet.api.errors import RpcError
-from gauntlet.harness.channel import wire_channel
 from gauntlet.harness.client import EtcdClient
+from gauntlet.harness.transport.channel import wire_channel
 from gauntlet.reference.server.main import main
 
 KILLS = int(os.environ.get("GAUNTLET_KILLS", "1000"))

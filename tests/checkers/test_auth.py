@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 from gauntlet.checkers.auth import check_auth
-from history_lines import Line, answer, call, kv, message, run_of, watcher
 from porcupine.search import Verdict
+from support.history_lines import Line, answer, call, kv, message, run_of, watcher
 
 
 def auth(rpc: str, at: float, response: Line | None = None, **request: Any) -> Line:

@@ -7,10 +7,10 @@ from hashlib import sha256
 from typing import Any
 
 import pytest
-from gauntlet.checkers.cluster import AFTER_A_REFUSAL, NOT_READY, URLS_TAKEN, check_cluster
+from gauntlet.checkers.cluster import NOT_READY, URLS_TAKEN, check_cluster
 from gauntlet.checkers.history import Run
-from history_lines import SECOND, Line, answer, call, kv, message, run_of, stream, watcher
 from porcupine.search import Verdict
+from support.history_lines import SECOND, Line, answer, call, kv, message, run_of, stream, watcher
 
 ONE, LEARNER = {"ID": 1, "clientURLs": ["http://1"]}, {"ID": 2, "isLearner": True}
 VOTER = {"ID": 2}
@@ -218,8 +218,8 @@ RIGHT = {
     ],
     "a member that was added without an answer": [
         members("MemberList", 0, ONE, linearizable=True),
-        call("Cluster/MemberAdd", 1, {}),
-        members("MemberList", 2, ONE, VOTER, linearizable=True),
+        call("Cluster/MemberAdd", 1, {"peerURLs": ["http://new:1"]}),
+        members("MemberList", 2, ONE, VOTER | {"peerURLs": ["http://new:1"]}, linearizable=True),
         members("MemberRemove", 3, ONE, ID=2),
     ],
     "a removal of nobody without an answer": [
@@ -262,14 +262,16 @@ def test_who_starts_anew_may_have_forgotten_the_last_revisions() -> None:
     assert check_cluster(run).verdict is Verdict.INVALID
 
 
-@pytest.mark.parametrize(("restart", "after"), [(0.5, ""), (2, AFTER_A_REFUSAL), (4, "")])
+@pytest.mark.parametrize(("restart", "after"), [(0.5, ""), (2, " after a refusal and a restart"), (4, "")])
 def test_a_wrong_list_says_whether_a_refused_update_was_read_again(restart: float, after: str) -> None:
     run = of([ADDED, NOT_MOVED, BEFORE | {"call_ns": 3 * SECOND, "return_ns": 3 * SECOND}])
     run.faults = [{"restarts": True, "start_ns": int(restart * SECOND), "end_ns": int(restart * SECOND)}]
     assert check_cluster(run).details["labels"] == {f"not told of a member{after}": 1}
 
 
-@pytest.mark.parametrize(("why", "after"), [(URLS_TAKEN, AFTER_A_REFUSAL), ("permission denied", "")])
+@pytest.mark.parametrize(
+    ("why", "after"), [(URLS_TAKEN, " after a refusal and a restart"), ("permission denied", "")]
+)
 def test_a_restart_explains_only_an_update_that_came_into_the_log(why: str, after: str) -> None:
     """Also one that came after the restart, where another had come before."""
     earlier = NOT_MOVED | {"request": {"ID": 2, "peerURLs": ["http://here"]}}

@@ -8,7 +8,7 @@ import pytest
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.registry import judge_one
 from gauntlet.checkers.story import in_words
-from history_lines import answer, call, kv, run_of, watcher
+from support.history_lines import answer, call, kv, run_of, watcher
 
 Line = dict[str, Any]
 SECOND = 1_000_000_000

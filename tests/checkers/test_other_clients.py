@@ -4,7 +4,7 @@ import pytest
 from gauntlet.checkers.etcd.calls import COMPACTED
 from gauntlet.checkers.etcd.check import check_etcd
 from gauntlet.checkers.watch.check import check_watch
-from history_lines import answer, call, kv, run_of, watcher
+from support.history_lines import answer, call, kv, run_of, watcher
 
 OWN = {"key": "/p/", "range_end": "/p0"}
 FIRST, SECOND = kv("/p/a", "1", 12, 12, 1), kv("/p/a", "2", 20, 12, 2)

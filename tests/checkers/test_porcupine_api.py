@@ -300,7 +300,7 @@ def test_lines_of_json_are_read_and_a_broken_one_is_named() -> None:
 
 def test_models_by_name() -> None:
     assert isinstance(by_name("cas-register"), CasRegister)
-    with pytest.raises(ValueError, match="there are: cas-register, counter"):
+    with pytest.raises(ValueError, match="there are: bank, cas-register, counter"):
         by_name("nonsense")
 
 

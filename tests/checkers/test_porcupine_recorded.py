@@ -1,11 +1,8 @@
-"""Histories that others recorded: the files of the Go checker porcupine, read from its module."""
+"""Histories that others recorded: the files of the Go checker porcupine."""
 
 from __future__ import annotations
 
-import json
 import re
-import shutil
-import subprocess
 import time
 from pathlib import Path
 
@@ -16,47 +13,26 @@ from porcupine.models import CasRegister, Kv, KvWhole
 
 pytestmark = pytest.mark.usefixtures("kernel")
 
-MODULE = "github.com/anishathalye/porcupine@v1.3.1"
 KV_VERDICTS = {
     name: name.endswith("ok") for name in ("c01-ok", "c01-bad", "c10-ok", "c10-bad", "c50-ok", "c50-bad")
 }
 
 
-@pytest.fixture(scope="module")
-def module() -> Path:
-    go = shutil.which("go")
-    if go is None:
-        pytest.skip("Go is not installed: the recorded histories come with a Go module")
-    found = subprocess.run(
-        [go, "mod", "download", "-json", MODULE], capture_output=True, text=True, check=False
-    )
-    if found.returncode != 0:
-        pytest.skip(f"the Go module {MODULE} cannot be had: {found.stdout.strip()[-200:]}")
-    return Path(json.loads(found.stdout)["Dir"])
-
-
-@pytest.mark.upstream
-def test_the_jepsen_histories_have_the_known_verdicts(module: Path) -> None:
-    source = (module / "porcupine_test.go").read_text(encoding="utf-8")
-    known = re.findall(r"checkJepsen\(t, (\d+), (true|false)\)", source)
+def test_the_jepsen_histories_have_the_known_verdicts(public: Path) -> None:
+    known = re.findall(r"(porcupine/jepsen/\S+)\t\S+\t(\w*valid)", (public / "expected.tsv").read_text())
     assert len(known) == 102
-    wrong = []
-    for number, linearizable in known:
-        path = module / "test_data" / "jepsen" / f"etcd_{int(number):03d}.log"
-        with path.open(encoding="utf-8") as lines:
+    for name, verdict in known:
+        with (public / name).open(encoding="utf-8") as lines:
             result = check(jepsen_log.read(lines), CasRegister())
-        if (result.verdict == "valid") != (linearizable == "true"):
-            wrong.append((number, result.verdict))
+        assert result.verdict == verdict, name
         if result.verdict == "invalid":
             assert result.explanation is not None
             assert result.explanation.text
-    assert not wrong
 
 
-@pytest.mark.upstream
 @pytest.mark.parametrize("name", KV_VERDICTS)
-def test_the_kv_histories_have_the_known_verdicts(module: Path, name: str) -> None:
-    with (module / "test_data" / "kv" / f"{name}.txt").open(encoding="utf-8") as lines:
+def test_the_kv_histories_have_the_known_verdicts(public: Path, name: str) -> None:
+    with (public / "porcupine" / "kv" / f"{name}.txt").open(encoding="utf-8") as lines:
         history = kv_log.read(lines)
     budget = Budget(seconds=60)
     assert check(history, Kv(), budget=budget, clock=time.monotonic).verdict == (
@@ -84,7 +60,7 @@ def test_a_jepsen_log_is_read_with_its_outcomes() -> None:
     history = jepsen_log.read(lines)
     assert [(each.call, each.outcome, each.response) for each in history] == [
         (("write", 3), Outcome.OK, None),
-        (("cas", 3, 4), Outcome.OK, False),
+        (("cas", 3, 4), Outcome.FAILED, None),
         (("read",), Outcome.FAILED, None),
         (("write", 5), Outcome.UNKNOWN, None),
         (("read",), Outcome.UNKNOWN, None),

@@ -7,8 +7,8 @@ from gauntlet.checkers.history import Run
 from gauntlet.checkers.registry import by_name, judge
 from gauntlet.checkers.stats import LOAD, Load, Windows, quantiles
 from gauntlet.checkers.verdict import CheckResult, first_explanation, overall
-from history_lines import answer, call, kv, run_of, watcher
 from porcupine import Verdict
+from support.history_lines import answer, call, kv, run_of, watcher
 
 
 def test_half_of_the_operations_outside_faults_must_succeed() -> None:

@@ -18,6 +18,8 @@ def python(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The programs of an environment that begins without Gauntlet."""
     folder = tmp_path_factory.mktemp("python")
     shell(f"{sys.executable} -m venv --upgrade-deps .", folder)
+    for program in ("sudo", "apt-get"):  # the jobs must install nothing on this machine
+        (folder / "bin" / program).symlink_to("/bin/true")
     return folder / "bin"
 
 

@@ -38,7 +38,8 @@ AFTER_README = [
     "docs/reference/runs.md",
     "docs/histories.md",
 ]  # in its shell: they need its clone and its run
-WITH_EXCEPTIONS = ["README.md", "CONTRIBUTING.md", *AFTER_README]  # where INSTEAD applies
+# where INSTEAD applies
+WITH_EXCEPTIONS = ["README.md", "CONTRIBUTING.md", "docs/how-to/test-an-etcd-patch.md", *AFTER_README]
 PROGRAMS = ("etcdctl", "gauntlet", "gauntlet-etcd", "git", "pip", "pre-commit", "pytest", "python", "tox")
 SECONDS = 900.0  # for one command; nothing takes so long
 PIECE = re.compile(
@@ -54,6 +55,7 @@ DEFAULT_PORTS = (
     " --listen-peer-urls http://127.0.0.1:2380"
 )
 
+VENV = "python3 -m venv .venv && . .venv/bin/activate"
 SAMPLE = "test_sample.py"
 NEEDS_GO = "builds with Go, for minutes"
 NEEDS_ETCD = "needs a real etcd; tox -e upstream"
@@ -61,13 +63,23 @@ NEWEST = "$(ls -d gauntlet-runs/*/ | tail -n 1)"  # a run that was tried again h
 
 # What is run in place of a command (nothing, if empty), and why.
 INSTEAD: dict[str, tuple[str, str]] = {
-    "pip install tox && tox": ("pip install --quiet tox && tox list", "CI runs it before this test"),
+    f"{VENV} && pip install tox && tox": (
+        "pip install --quiet tox && tox list",
+        "CI runs it before this test",
+    ),
     "tox": ("", "CI runs it before this test"),
     "tox -e newcomer": ("", "it is this test"),
     "tox -e simulator": ("", "CI runs it"),
     "tox -e docs": ("", "tox runs it"),
     "pip install /path/to/gauntlet pytest": ("pip install --quiet $PWD pytest", "the path is any clone"),
     "tox -e upstream": ("", NEEDS_ETCD),
+    **{
+        command: (f"{command} --help", "needs a checkout of etcd; tox -e simulated-etcd")
+        for command in (
+            "gauntlet hunt --target simulated:etcd:./etcd --since main --for 10m --out hunt",
+            "gauntlet replay hunt/runs/NAME --dump-at 3.25s",
+        )
+    },
     "tox -e mutants": ("", "many minutes"),
     "tox -e traces": ("", "needs TLC"),
     "tox -e kills": ("", "many minutes"),
@@ -79,9 +91,9 @@ INSTEAD: dict[str, tuple[str, str]] = {
         f"{NEEDS_GO}; tox -e upstream runs the README's benchmark as it is",
     ),
     "gauntlet recheck DIR": (f"gauntlet recheck {NEWEST}", "DIR is any run"),
-    "gauntlet check FILE --model NAME": (
+    "gauntlet check FILE...": (
         f"gauntlet check {NEWEST}/history.jsonl --model etcd",
-        "FILE and NAME are any",
+        "FILE is any",
     ),
     "pip install ./checkers/native": ("", "needs cargo; tox -e native"),
 }
@@ -202,7 +214,7 @@ class Newcomer:
                 if command in INSTEAD and document in WITH_EXCEPTIONS:
                     command, why = INSTEAD[command]
                     print(f"# {piece.text}: {why}")
-                if command:
+                if command := command.replace("/path/to/gauntlet", shlex.quote(str(TOP))):
                     printed += self.run(command, piece.exit_code)
 
     def close(self) -> None:

@@ -1,4 +1,7 @@
-"""Each folder of examples/, copied out of the repository and run as its README says; ci/ by test_ci.py."""
+"""Each folder of examples/, copied out of the repository and run as its README says.
+
+ci/ and go-service/ have test files of their own.
+"""
 
 from __future__ import annotations
 
@@ -9,8 +12,8 @@ from pathlib import Path
 
 import pytest
 import support
-from docker_daemon import docker_daemon, import_image
 from gauntlet.harness.tools import cache
+from support.docker_daemon import docker_daemon, import_image
 from user_shell import shell
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
@@ -27,7 +30,7 @@ def copy(name: str, folder: Path) -> str:
 def test_every_example_is_listed_and_tested() -> None:
     folders = {path.parent.name for path in EXAMPLES.glob("[!.]*/README.md")}
     assert folders == set(re.findall(r"\]\((.+?)\)", (EXAMPLES / "README.md").read_text(encoding="utf-8")))
-    assert folders == {"ci", "container", "local-etcd", "simulated", "sqlite-bank"}
+    assert folders == {"ci", "container", "go-service", "local-etcd", "simulated", "sqlite-bank"}
 
 
 def test_sqlite_bank(tmp_path: Path) -> None:

@@ -25,6 +25,7 @@ from gauntlet.reference.server.main import main
 from gauntlet.reference.services.auth import AuthService
 from gauntlet.reference.services.cluster import ClusterService
 from gauntlet.reference.services.election import Campaign, ElectionService
+from gauntlet.reference.services.kv import KvService
 from gauntlet.reference.services.lease import LeaseService
 from gauntlet.reference.services.lock import Locking
 from gauntlet.reference.services.maintenance import MaintenanceService
@@ -488,6 +489,38 @@ def hash_of_something_else() -> None:
         digest(self, context, request, change)
 
     MaintenanceService.hash_kv = hash_kv
+
+
+# ---- errors ----
+
+
+@mutant
+def writes_denied() -> None:
+    """Although authentication is off."""
+    KvService.put = lambda _self, _context, _request, reply: reply(errors.PERMISSION_DENIED)
+
+
+@mutant
+def watch_dropped() -> None:
+    """At every 20th revision a watch is cancelled in place of its events."""
+    deliver = WatchStream._deliver
+
+    def or_cancel(self: WatchStream, watch_id: int, watcher: Any, at: int, events: Any) -> bool:
+        if at % 20 or watcher.key == b"\0":
+            return deliver(self, watch_id, watcher, at, events)
+        self._cancel(watch_id)
+        return True
+
+    WatchStream._deliver = or_cancel
+
+
+@mutant
+def watch_turned_down() -> None:
+    """Only the whole store can be watched."""
+    start = WatchStream._start
+    WatchStream._start = lambda self, request: (
+        start(self, request) if request.key == b"\0" else self._refuse("no")
+    )
 
 
 if __name__ == "__main__":

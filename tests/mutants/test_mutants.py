@@ -26,7 +26,7 @@ from typing import Any
 import pytest
 from gauntlet.checkers.registry import CHECKERS
 from gauntlet.harness import plan
-from gauntlet.harness.judge import MEMBER_CHECKS
+from gauntlet.harness.analysis.pipeline import MEMBER_CHECKS
 from gauntlet.harness.testing import Settings, run_once
 from gauntlet.reference import mutants
 
@@ -66,6 +66,7 @@ RULES = {
         "newcomers_left_out": "membership",
         "term_goes_back": "api",
     },
+    "responses": {"writes_denied": "kv", "watch_dropped": "watch", "watch_turned_down": "watch"},
     "txn": {"write_lost": "append", "compares_ignored": "append", "values_mixed_up": "append"},
     "set": {"write_lost": "set", "last_key_missing": "set", "reads_of_the_past": "set"},
     "counter": {"write_lost": "counter", "compares_ignored": "counter", "reads_of_the_past": "counter"},
@@ -262,7 +263,8 @@ def test_a_check_finds_a_broken_rule(check: str, tmp_path: Path) -> None:
 
 def test_every_check_of_a_run_has_three_mutants() -> None:
     mutants_of = RULES | {check: names for check, (_, names) in OF_MEMBERS.items()}
-    assert {check for check, names in mutants_of.items() if len(names) >= 3} == {*CHECKERS, *MEMBER_CHECKS}
+    of_the_store = {*CHECKERS, *MEMBER_CHECKS} - {"application", "guard", "liveness"}  # see test_liveness.py
+    assert {check for check, names in mutants_of.items() if len(names) >= 3} == of_the_store
 
 
 @pytest.mark.campaign

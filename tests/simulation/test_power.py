@@ -111,3 +111,18 @@ def test_a_process_dies_between_two_changes() -> None:
     files.close(fd)  # by a `finally`
     system.effects_left = None
     assert ProcessFiles(system, lambda: None).read(TOP / "a") == b"1"
+
+
+def test_a_journal_keeps_names_in_order() -> None:
+    seen = set()
+    for seed in SEEDS:
+        system = FileSystem(Random(seed), lambda _what: None)
+        system.journaled, files = True, ProcessFiles(system, lambda: None)
+        files.mkdir(TOP / "d")
+        files.open(TOP / "d/a", create=True)
+        system.sync_names()
+        files.open(TOP / "d/b", create=True)
+        files.open(TOP / "e", create=True)
+        system.lose_power()
+        seen.add(" ".join(path for path, _ in system.files()))
+    assert seen == {"/d/a", "/d/a /d/b", "/d/a /d/b /e"}

@@ -16,6 +16,8 @@ from gauntlet.harness.hunt.attempt import Outcome, attempt
 from gauntlet.harness.hunt.draw import with_seed
 from gauntlet.harness.hunt.findings import Findings
 from gauntlet.harness.plan import SIMULATED
+from gauntlet.harness.records.rundir import RunDirectory
+from gauntlet.harness.records.schema import members_of
 from gauntlet.harness.report.logs import read_logs
 from porcupine.search import Verdict
 
@@ -78,7 +80,7 @@ def test_a_run_leaves_the_directory_of_any_other(tmp_path: Path) -> None:
     summary = json.loads((outcome.directory / "members" / "simulation.json").read_text())
     assert summary["digest"] == outcome.digest
     assert summary["seconds"] > 6.0
-    logs = read_logs(outcome.directory, json.loads((outcome.directory / "members.json").read_text()))
+    logs = read_logs(outcome.directory, members_of(RunDirectory(outcome.directory)))
     assert logs.axis(6 * 10**9), "what members logged has its place on the time axis of the page"
 
 
@@ -146,9 +148,14 @@ def test_a_mark_tries_seeds(gauntlet_campaign: Findings) -> None:
     assert gauntlet_campaign.runs == 3
 
 
-@pytest.mark.slow
-@pytest.mark.gauntlet_seeds(100)
-def test_a_hundred_seeds_find_nothing(gauntlet_campaign: Findings) -> None:
+@pytest.mark.parametrize(
+    "seeds",
+    [
+        pytest.param(30, marks=[pytest.mark.slow, pytest.mark.gauntlet_seeds(30)]),
+        pytest.param(100, marks=[pytest.mark.campaign, pytest.mark.gauntlet_seeds(100)]),
+    ],
+)
+def test_many_seeds_find_nothing(seeds: int, gauntlet_campaign: Findings) -> None:
     gauntlet_campaign.check()
-    assert gauntlet_campaign.runs == 100
-    assert len(gauntlet_campaign.undecided) < 10
+    assert gauntlet_campaign.runs == seeds
+    assert len(gauntlet_campaign.undecided) < seeds / 10

@@ -14,7 +14,6 @@ from pathlib import Path
 from random import Random
 
 import pytest
-from bolt_files import contents
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
@@ -22,7 +21,8 @@ from gauntlet.harness.targets import unsynced
 from gauntlet.simulation.files import ProcessFiles
 from gauntlet.simulation.options import Options
 from gauntlet.simulation.testing import simulated_cluster
-from released_etcd import sound
+from support.bolt_files import contents
+from support.released_etcd import sound
 
 DATABASE = "/var/lib/etcd/member/snap/db"
 Possible = dict[bytes, set[bytes | None]]  # what each key may hold; None: it is not there

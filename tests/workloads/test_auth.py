@@ -10,7 +10,7 @@ import pytest
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.harness.hunt.attempt import attempt
 from gauntlet.harness.plan import SIMULATED
-from gauntlet.harness.rundir import read_lines
+from gauntlet.harness.records.rundir import read_lines
 from gauntlet.workloads.auth import USERS, Auth
 from porcupine.search import Verdict
 

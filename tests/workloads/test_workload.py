@@ -140,6 +140,7 @@ def test_anybody_s_workload_is_found_by_its_module() -> None:
     [
         ({"left": None, "right": None, "nowhere": None}, "no method that is marked with @step"),
         ({"left": step(1)(lambda _self: asyncio.sleep(0))}, "must be an `async def`"),
+        ({"name": "walk"}, "name must be a class method"),
         ({"__init__": lambda _self: None}, "must take (self, etcd, settings, place)"),
         ({"checks": "etcd"}, 'write ("etcd",)'),
     ],

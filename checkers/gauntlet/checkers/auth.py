@@ -30,6 +30,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Any, Final, NamedTuple, cast
 
+from gauntlet.checkers.check import checker
+from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.answers import may_delete
 from gauntlet.checkers.etcd.check import known_store
@@ -43,7 +45,6 @@ from gauntlet.checkers.watch.records import Watcher, order
 from porcupine.history import Operation
 
 NAME: Final = "auth"
-GUARANTEES: Final = ("denied", "granted", "administration", "told", "passwords", "tokens")
 ROOT: Final = "root"
 USER, ROLE = "user", "role"
 READ, WRITE = "READ", "WRITE"
@@ -202,9 +203,21 @@ class Rights:
         )
 
 
-def check_auth(run: Run) -> CheckResult:
+@checker(
+    NAME,
+    "Nobody is answered without the right to ask, and nobody refused who has it.",
+    denied="nobody is answered whose rights could not have allowed it, in no branch of a transaction "
+    "either, nor without a login; nobody watches keys, lists those of a lease or revokes it without "
+    "the right to them",
+    granted="nobody is refused whose rights certainly allowed it",
+    administration="only root changes users, roles and members; a permission is for at least one key",
+    told="who asks for users, roles and permissions, or whether authentication is on, is told what there is",
+    passwords="a user logs in with the password of that time, and with no other",
+    tokens="a token counts at every member from the moment it was given: none that a member calls invalid "
+    "is taken by it later",
+)
+def check_auth(run: Run, tally: Tally) -> CheckResult:
     """Whoever was logged in stands in the history as `user`."""
-    tally = Tally(GUARANTEES, run.known)
     rights = Rights(run.history)
     judged = [each for each in run.history if each.tags.get("user") not in (None, ROOT)]
     leases = _Leases(run)
@@ -224,6 +237,9 @@ def check_auth(run: Run) -> CheckResult:
             _login(operation, call.request, rights, tally)
         elif operation.is_ok and isinstance(call, c.Other) and call.rpc.startswith("Auth/"):
             _told(operation, call, rights, tally)
+            for what in _never_added(call, operation.response, rights) if run.alone else ():
+                text = f"{describe(operation)} lists {what!r}, which nobody had added"
+                _fail(tally, "told", Code.NEVER_ADDED_LISTED, text, operation)
     details = {
         "users": len({user for user, _ in rights.roles}),
         "roles": len({role for _, role in rights.roles}),
@@ -250,7 +266,7 @@ def _judge(operation: Operation, leases: _Leases, rights: Rights, tally: Tally) 
         tally.saw("granted")
         if all(rights.certain(user, each, begun, back) for each in required):
             text = f"{describe(operation)} of user {user} was refused, although {_words(required)} was given"
-            _fail(tally, "granted", "refused despite the right", text, operation)
+            _fail(tally, "granted", Code.FALSE_PERMISSION_DENIED, text, operation)
     elif operation.is_ok:
         tally.saw(guarantee)
         lagging = _by_one_member(call)
@@ -258,11 +274,30 @@ def _judge(operation: Operation, leases: _Leases, rights: Rights, tally: Tally) 
         if missing:
             text = f"{describe(operation)} of user {user} was answered without {_words(missing)}"
             kept = all(rights.possible(user, each, begun, back, lagging, kept=True) for each in missing)
-            label = "answered by a right that was replaced" if kept else "answered without the right"
+            label = Code.SERVED_BY_REPLACED_PERMISSION if kept else Code.SERVED_WITHOUT_PERMISSION
             if isinstance(call, c.TimeToLive) and not kept:
                 new = all(leases.is_new(each.span[0], operation) for each in missing if each is not None)
-                label = f"told {'a new key' if new else 'keys'} of a lease without the right"
-            _fail(tally, guarantee, label, text, operation)
+                label = Code.NEW_LEASE_KEY_DISCLOSED if new else Code.LEASE_KEYS_DISCLOSED
+            code = _unchecked_part(call, missing) if isinstance(call, c.Txn) and not kept else label
+            tally.fail(Finding.of(guarantee, label, f"{text}.", operation, code=code.id), operation)
+
+
+def _unchecked_part(txn: c.Txn, missing: Sequence[Needed | None]) -> Code:
+    """Names the part of a txn that alone needs the missing permissions."""
+    outer = [each for each in (*txn.success, *txn.failure) if not isinstance(each, c.Txn)]
+    if set(missing).isdisjoint(_needs(_without_prev_kv(txn))):
+        return Code.TXN_PREV_KV_WITHOUT_PERMISSION
+    if set(missing).isdisjoint(_needs(_without_prev_kv(c.Txn(txn.compare, tuple(outer))))):
+        return Code.INNER_TXN_WITHOUT_PERMISSION
+    return Code.SERVED_WITHOUT_PERMISSION
+
+
+def _without_prev_kv(call: Any) -> Any:
+    if isinstance(call, c.Txn):
+        return c.Txn(
+            call.compare, *(tuple(map(_without_prev_kv, way)) for way in (call.success, call.failure))
+        )
+    return call._replace(prev_kv=False) if isinstance(call, c.Put) else call
 
 
 def _judge_watch(watcher: Watcher, rights: Rights, tally: Tally) -> None:
@@ -274,14 +309,24 @@ def _judge_watch(watcher: Watcher, rights: Rights, tally: Tally) -> None:
     needed = Needed(READ, _plain(order(watcher.request.key), order(watcher.request.range_end)))
     if not rights.possible(str(watcher.user), needed, watcher.call_ns, told.at_ns, lagging=True):
         text = f"{watcher} of user {watcher.user} was told {told.events[0]} without {_words([needed])}."
-        label = f"watched{' to the end' * (needed.span[1] == c.FROM_KEY)} without the right"
+        first = Needed(READ, _plain(needed.span[0], b""))
+        label = (
+            Code.OPEN_WATCH_WITHOUT_PERMISSION
+            if needed.span[1] == c.FROM_KEY
+            and rights.possible(str(watcher.user), first, watcher.call_ns, told.at_ns, lagging=True)
+            else Code.WATCH_WITHOUT_PERMISSION
+        )
         tally.fail(Finding("denied", label, text, at_ns=told.at_ns))
 
 
 def _strangers(run: Run, rights: Rights, tally: Tally) -> None:
     """Rule 1 for calls without a user. In somebody else's cluster their certificate may name one."""
     for operation in run.history if run.direct else ():
-        if "user" in operation.tags or _by_one_member(operation.call) or not any(_needs(operation.call)):
+        if (
+            operation.tags.keys() & {"user", "token"}
+            or _by_one_member(operation.call)
+            or not any(_needs(operation.call))
+        ):
             continue
         arrived = operation.call_time_ns + 1  # in simulated time it is sent the moment AuthEnable returns
         if not rights.enabled.certain(arrived, operation.return_time_ns or NEVER):
@@ -290,7 +335,7 @@ def _strangers(run: Run, rights: Rights, tally: Tally) -> None:
             tally.saw("denied")
         if operation.is_ok:
             text = f"{describe(operation)} was answered without a login, although authentication was on"
-            _fail(tally, "denied", "answered without a login", text, operation)
+            _fail(tally, "denied", Code.SERVED_WITHOUT_LOGIN, text, operation)
 
 
 def _tokens(run: Run, rights: Rights, tally: Tally) -> None:
@@ -315,7 +360,7 @@ def _tokens(run: Run, rights: Rights, tally: Tally) -> None:
                     f"{shown[0]} called the token of user {operation.tags['user']} invalid for"
                     f" {describe(before)}, and took the same for {describe(operation)}."
                 )
-                tally.accuse("tokens", "token refused, and then taken", text, refused.pop(shown), operation)
+                tally.accuse("tokens", Code.TOKEN_REFUSED_THEN_ACCEPTED, text, refused.pop(shown), operation)
 
 
 def _login(operation: Operation, request: Mapping[str, Any], rights: Rights, tally: Tally) -> None:
@@ -332,16 +377,15 @@ def _login(operation: Operation, request: Mapping[str, Any], rights: Rights, tal
     if operation.is_ok:
         tally.saw("passwords")
         if not (shown.possible(begun, back) or hashed.possible(begun, back)):
-            label, why = (
-                ("an old", "no password any more") if shown.given else ("a wrong", "not the password")
-            )
+            label = Code.LOGGED_IN_WITH_OLD_PASSWORD if shown.given else Code.LOGGED_IN_WITH_WRONG_PASSWORD
+            why = "no password any more" if shown.given else "not the password"
             text = f"{describe(operation)} was accepted, although that is {why}"
-            _fail(tally, "passwords", f"logged in with {label} password", text, operation)
+            _fail(tally, "passwords", label, text, operation)
     elif _was_refused(operation, NO_LOGIN):
         tally.saw("passwords")
         if request.get("password") and shown.certain(begun, back):
             text = f"{describe(operation)} was refused, although that was the password"
-            _fail(tally, "passwords", "refused despite the password", text, operation)
+            _fail(tally, "passwords", Code.REFUSED_DESPITE_PASSWORD, text, operation)
 
 
 def _told(operation: Operation, call: c.Other, rights: Rights, tally: Tally) -> None:
@@ -356,7 +400,7 @@ def _told(operation: Operation, call: c.Other, rights: Rights, tally: Tally) -> 
             start, end = _plain(*_range(request.get("perm", {})))
             if end != c.FROM_KEY and end <= start:
                 text = f"{describe(operation)} was accepted, although there is no key in that range"
-                _fail(tally, "administration", "permission for no key", text, operation)
+                _fail(tally, "administration", Code.PERMISSION_FOR_NO_KEY, text, operation)
         case "Auth/AuthStatus":
             told = [("authentication", rights.enabled, response.get("enabled", False))]
         case "Auth/UserList" | "Auth/RoleList":
@@ -390,11 +434,25 @@ def _told(operation: Operation, call: c.Other, rights: Rights, tally: Tally) -> 
         if shown and not item.possible(begun, back):
             text = f"{describe(operation)} told of {what}, which was gone"
             kept = item.possible(begun, back, kept=True)
-            label = "told of a right that was replaced" if kept else "told of a right that was gone"
+            label = Code.REPLACED_PERMISSION_LISTED if kept else Code.REVOKED_PERMISSION_LISTED
             _fail(tally, "told", label, text, operation)
         elif not shown and item.certain(begun, back):
             text = f"{describe(operation)} did not tell of {what}"
-            _fail(tally, "told", "did not tell of a right", text, operation)
+            _fail(tally, "told", Code.PERMISSION_NOT_LISTED, text, operation)
+
+
+def _never_added(call: c.Other, response: Any, rights: Rights) -> Iterator[object]:
+    """Rule 4 for what the history does not mention."""
+    yield from (each for each in response.get("users", ()) if (USER, each) not in rights.names)
+    owner, known = (
+        (call.request.get("name", ""), rights.roles) if call.rpc == "Auth/UserGet" else (ROLE, rights.names)
+    )
+    yield from (each for each in response.get("roles", ()) if (owner, each) not in known)
+    if (role := call.request.get("role", "")) != ROOT:
+        ranges = map(_range, response.get("perm", ()))
+        yield from (each for each in ranges if (role, READ, each) not in rights.permissions)
+    if response.get("enabled") and len(rights.enabled.given) == 1:  # only "it may have been on before"
+        yield "authentication"
 
 
 def _fail(tally: Tally, guarantee: str, label: str, text: str, operation: Operation) -> None:

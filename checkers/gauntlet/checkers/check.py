@@ -1,4 +1,4 @@
-"""A check of anybody's own.
+"""How a check is declared: a built-in one by `checker`, anybody's own as a class.
 
     class Small(Check):
         "No value that is read is longer than a kilobyte."
@@ -20,16 +20,49 @@ what a check saw.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable
-from typing import ClassVar, cast
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import ClassVar, Concatenate, cast
 
-from gauntlet.checkers.guarantees import Tally
+from gauntlet.checkers.guarantees import Guarantee, Tally
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.verdict import CheckResult
-from porcupine.names import where
-from porcupine.search import Verdict
 
-FAILED = "failed"  # in the details of a check that could not go on: why
+STRICT = "etcd ensures durability and strict serializability for all KV api calls"
+
+Judge = Callable[Concatenate[Run, Tally, ...], CheckResult]
+
+
+@dataclass(frozen=True, slots=True)
+class Checker:
+    """`about`: what a valid verdict means, in a sentence; `quote`: etcd's words for that. `module`: where a
+    user's check is written."""
+
+    name: str
+    about: str
+    guarantees: Mapping[str, Guarantee]
+    body: Judge
+    quote: str = ""
+    module: str = ""
+
+    def __call__(self, run: Run, *options: object, **named: object) -> CheckResult:
+        """Every check gets a tally that knows the bugs of the run's cluster."""
+        tally = Tally(tuple(self.guarantees), run.known)
+        return tally.with_known_bugs(self.body(run, tally, *options, **named), run.faults)
+
+    judge = __call__
+
+    def guarantee(self, name: str) -> Guarantee:
+        """That of the whole check where the name has none of its own."""
+        return self.guarantees.get(name) or Guarantee(self.about, self.quote)
+
+
+def checker(
+    name: str, about: str, quote: str = "", /, **guarantees: str | Guarantee
+) -> Callable[[Judge], Checker]:
+    """Declares a check with its guarantees, in the order to show them. The manual lists them."""
+    named = {key: Guarantee(each) if isinstance(each, str) else each for key, each in guarantees.items()}
+    return lambda body: Checker(name, about, named, body, quote)
 
 
 class Check(ABC):
@@ -49,21 +82,18 @@ class Check(ABC):
         return " ".join((cls.__doc__ or cls.__name__).split("\n\n")[0].split())
 
 
-def judged(name: str, kind: type[Check], run: Run) -> CheckResult:
-    """An error in the check is its result, in a line: what other checks say is not lost by it."""
-    try:
+def of_class(name: str, kind: type[Check]) -> Checker:
+    def body(run: Run, tally: Tally) -> CheckResult:
         if isinstance(cast(object, kind.promises), str):
             raise TypeError(f'promises is a text; write ("{kind.promises}",)')
-        tally = Tally(kind.promises)
+        tally.names = kind.promises
         if cast(Callable[..., object], kind().judge)(run, tally) is not None:
             raise TypeError("judge returned something; what is wrong is told by tally.accuse")
-        strange = tally.checked.keys() - set(kind.promises)
-        if strange:
+        if strange := tally.checked.keys() - set(kind.promises):
             raise ValueError(f"{strange.pop()!r} is none of its promises")
-    except Exception as error:
-        why = f"{type(error).__name__}: {error}{where(error, kind.__module__)}"
-        return CheckResult(name, Verdict.UNKNOWN, f"the check failed: {why}", {FAILED: why})
-    result = tally.result(name, f"looked {sum(tally.checked.values())} times", {}, run.faults)
-    if result.explanation is not None:  # only its author knows what the rule is about
-        result.explanation["headline"] = result.explanation["text"].removesuffix(".")
-    return result
+        result = tally.result(name, f"looked {sum(tally.checked.values())} times", {}, run.faults)
+        if result.explanation is not None:  # only its author knows what the rule is about
+            result.explanation["headline"] = result.explanation["text"].removesuffix(".")
+        return result
+
+    return Checker(name, kind.about(), {}, body, module=kind.__module__)

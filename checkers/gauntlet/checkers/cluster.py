@@ -5,7 +5,8 @@
 2. terms, revisions: the term of a member never goes back, nor does the revision that it has reached; in the
    header of no answer. But etcd hands the events of a revision to its watchers a moment before the store
    counts it: they prove only that the member has reached the one before.
-3. identity: all answers come from one cluster, and a member keeps an id of its own.
+3. identity: all answers come from one cluster, and a member keeps an id of its own. A restore from a
+   snapshot begins another cluster.
 4. learners: a learner becomes a voter by MemberPromote alone, and only one that serves: it can vote for
    nothing before it has started. A member that starts tells its addresses a moment after it can be promoted.
 5. compaction: a hash tells up to where its member had compacted, and that is not less than what the member
@@ -13,7 +14,7 @@
    compaction found, with the compaction before it: upstream's own tests demand that.
 6. members: a list of members, linearizable or in the answer to a change, has all that had been added and none
    that had been removed, and the change itself. An id is never used again. An update that was refused
-   changes nothing.
+   changes nothing. A disaster recovery removes all members but the one that it keeps.
 7. alarms: one that was raised is told until it is lowered. While a member has NOSPACE, no key is put and no
    lease granted ("only accepts key reads and deletes", etcd's guide to maintenance).
 8. snapshots: a copy of the store is as long as it was said to be, and its digest is that of its content.
@@ -23,7 +24,7 @@
     time-outs that no majority answers it (Ongaro's thesis, 6.2); here it gets five, of time in which it runs.
 
 That a term has one leader cannot be seen here: etcd tells the leader of now, and the term of the last entry
-that it applied. Members' logs tell who became leader (`gauntlet.harness.member_logs`).
+that it applied. Members' logs tell who became leader (`gauntlet.harness.analysis.member_logs`).
 """
 
 from __future__ import annotations
@@ -36,6 +37,8 @@ from itertools import accumulate, chain, pairwise
 from operator import itemgetter
 from typing import Any, Final
 
+from gauntlet.checkers.check import checker
+from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd.calls import (
     Compact,
     Grant,
@@ -60,15 +63,11 @@ from gauntlet.checkers.verdict import CheckResult
 from porcupine.history import Operation
 
 NAME: Final = "cluster"
-GUARANTEES: Final = (
-    *("hashes", "terms", "revisions", "identity", "learners", "compaction", "members", "alarms"),
-    *("snapshots", "service", "leaders"),
-)
 PROCESS: Final = "process"  # the object of an operation that starts a member; its key is the peer URL
+REBUILD: Final = "rebuild"  # its key for a disaster recovery; the response is the ID of the member kept, or 0
 NOT_READY: Final = "can only promote a learner member which is in sync"
 UPDATE: Final = "Cluster/MemberUpdate"
 URLS_TAKEN: Final = "Peer URLs already exists"  # a refusal that comes after the change was written to the log
-AFTER_A_REFUSAL: Final = " after a refusal and a restart"
 OF_LINKS: Final = ("network", "client")  # faults that leave the members running
 WAITING: Final = frozenset({"Lock/Lock", "Election/Campaign"})  # for others, as long as it takes
 GIVEN_UP: Final = frozenset({"DEADLINE_EXCEEDED", "UNAVAILABLE", "CANCELLED"})
@@ -80,12 +79,31 @@ STEP_DOWN: Final = 5  # election time-outs
 AWAKE: Final = 500_000_000  # ns for which an answer shows that its member ran
 
 
-def check_cluster(run: Run) -> CheckResult:
+@checker(
+    NAME,
+    "What members say of themselves agrees: terms, hashes, members and alarms.",
+    hashes="members compacted alike have the same hash at the same revision, and none calls its store "
+    "corrupt",
+    terms="the term of a member never goes back",
+    revisions="nor does the revision in its headers; events may be one ahead, as in etcd",
+    identity="all answers come from one cluster, and a member keeps an id of its own",
+    learners="a learner becomes a voter only by MemberPromote, and only if it has started",
+    compaction="a hash names a compaction no older than the last that its member acknowledged",
+    members="a linearizable list of members has all that were added, and none that was removed; the answer "
+    "to a change has the change, and an update that was refused changes nothing",
+    alarms="an alarm that was raised is told until it is lowered; under NOSPACE no key is put and no lease "
+    "granted",
+    snapshots="a copy of the store has the length and the digest that it says",
+    service="a member that carries out what others ask leaves no kind of request without an answer, and "
+    "offers by JSON what it offers by gRPC",
+    leaders="a replaced leader stops claiming to lead within five election time-outs of running",
+)
+def check_cluster(run: Run, tally: Tally) -> CheckResult:
     """By the headers of all answers, and what members told of themselves."""
-    tally = Tally(GUARANTEES, run.known)
     _hashes(run, tally)
     _never_back(run, tally)
-    _identity(run.headers, run.direct, tally)
+    for headers in _by_cluster(run):
+        _identity(headers, run.direct, tally)
     _learners(run, tally)
     _compaction(run.history, range(1, NEVER) if run.others_compact else _inherited(run), tally)
     _members(run, tally)
@@ -117,7 +135,7 @@ def _hashes(run: Run, tally: Tally) -> None:
                 f"{_who(operation)} the hash {response.get('hash', 0)}"
             )
             empty = _without_keys(run, revision)
-            label = "hash of a store without keys changed" if empty else "members hold different data"
+            label = Code.EMPTY_STORE_HASH_CHANGED if empty else Code.HASH_MISMATCH
             _fail(tally, "hashes", label, text, by, operation)
 
 
@@ -126,7 +144,7 @@ def _without_keys(run: Run, revision: int) -> bool:
     return known.tells(revision) and not known.store.range(*EVERYTHING, revision)
 
 
-def _called_corrupt(run: Run, told: Operation) -> str:
+def _called_corrupt(run: Run, told: Operation) -> Code:
     """What kind of store, by the compactions that it has had. It may have been emptied during the last."""
     compacted = [
         each.call.revision
@@ -136,7 +154,7 @@ def _called_corrupt(run: Run, told: Operation) -> str:
         and not isinstance(each.response, Refused)
     ]
     if 0 in compacted:
-        return "a store that was compacted at 0"
+        return Code.CORRUPT_ALARM_AFTER_COMPACTION_AT_0
     response: Any = told.response
     meanwhile = range(max(compacted), response.get("header", {}).get("revision", 0) + 1) if compacted else ()
     deleted = (
@@ -145,7 +163,7 @@ def _called_corrupt(run: Run, told: Operation) -> str:
         if revision in meanwhile and changes and changes[-1].kv is None
     )
     empty = any(_without_keys(run, each) for each in chain(compacted, deleted))
-    return "a store without keys" if empty else "its store"
+    return Code.CORRUPT_ALARM_WITHOUT_KEYS if empty else Code.CORRUPT_ALARM
 
 
 # ---- headers ----
@@ -181,26 +199,51 @@ class _Highest:
         return told[place - 1]
 
 
+def may_restart(fault: Fields) -> bool:
+    return bool(fault.get("restarts")) or (fault.get("kind") not in OF_LINKS and not fault.get("only_holds"))
+
+
 def _never_back(run: Run, tally: Tally) -> None:
-    restarts = Windows(
-        [each for each in run.faults if each.get("kind") not in OF_LINKS and not each.get("only_holds")]
-    )
+    restarts = Windows([each for each in run.faults if may_restart(each)])
     terms, revisions = _Highest(restarts), _Highest(restarts)
     statuses = {operation.id: status for operation, _, status in run.answered("Maintenance/Status")}
     for header in run.headers:
         status = statuses.get(header.id)
         term = header.raft_term if status is None else status.get("raftTerm", 0)
-        for what, highest, value, reached in (
-            ("term", terms, term, term),
-            ("revision", revisions, header.revision, header.revision - header.of_events),
+        for what, code, highest, value, reached in (
+            ("term", Code.TERM_WENT_BACK, terms, term, term),
+            (
+                "revision",
+                Code.REVISION_WENT_BACK,
+                revisions,
+                header.revision,
+                header.revision - header.of_events,
+            ),
         ):
             before = highest.more_before(value, reached, header) if value else None
             if before is not None:
                 more, by = before
                 text = f"{_of(header)} was at {what} {value}, after {_of(by)} had been at {more}"
-                _accuse(tally, f"{what}s", f"{what} went back", text, by, header)
+                _accuse(tally, f"{what}s", code, text, by, header)
     tally.saw("terms", sum(1 for each in run.headers if each.raft_term) + len(statuses))
     tally.saw("revisions", sum(1 for each in run.headers if each.revision))
+
+
+def _rebuilds(run: Run) -> list[Operation]:
+    return [
+        each for each in run.objects if (each.tags.get("object"), each.tags.get("key")) == (PROCESS, REBUILD)
+    ]
+
+
+def _by_cluster(run: Run) -> list[list[Header]]:
+    """The headers between restores. A stream stays with the cluster that first responded to it."""
+    restores = [each.call_time_ns for each in _rebuilds(run) if not each.response]
+    parts: list[list[Header]] = [[] for _ in range(len(restores) + 1)]
+    part_of: dict[tuple[str, int], int] = {}
+    for header in run.headers:
+        part = part_of.setdefault((header.member, header.call), bisect_left(restores, header.back))
+        parts[part].append(header)
+    return parts
 
 
 def _identity(headers: Iterable[Header], direct: bool, tally: Tally) -> None:
@@ -218,24 +261,26 @@ def _identity(headers: Iterable[Header], direct: bool, tally: Tally) -> None:
                     f"{_of(cluster)} is of the cluster {cluster.cluster_id:x}, {_of(header)} of the cluster "
                     f"{header.cluster_id:x}"
                 )
-                _accuse(tally, "identity", "answers of two clusters", text, cluster, header)
+                _accuse(tally, "identity", Code.TWO_CLUSTER_IDS, text, cluster, header)
         if not (direct and header.member_id):
             continue
         told += 1
         owner = first.setdefault(header.member_id, header)
         if owner.member != header.member:
             text = f"{_of(owner)} and {_of(header)} both had the id {header.member_id:x}"
-            _accuse(tally, "identity", "two members with one id", text, owner, header)
+            _accuse(tally, "identity", Code.TWO_MEMBERS_WITH_ONE_ID, text, owner, header)
             continue
         now = current.setdefault(header.member, header)
         if now.member_id == header.member_id:
             continue
-        if owner is not header and now.back < header.call:
+        if owner is not header:
+            if now.back >= header.call:
+                continue
             text = (
                 f"{_of(header)} had the id {header.member_id:x}, which it had given up: {_of(now)} had "
                 f"{now.member_id:x}"
             )
-            _accuse(tally, "identity", "member with another id", text, owner, now, header)
+            _accuse(tally, "identity", Code.MEMBER_ID_CHANGED, text, owner, now, header)
         current[header.member] = header
     tally.saw("identity", told)
 
@@ -278,13 +323,20 @@ def _learners(run: Run, tally: Tally) -> None:
                     f"{_who(before)} was told that {number:x} is a learner, {_who(operation)} that it is a "
                     "voter; nobody had promoted it"
                 )
-                _fail(tally, "learners", "learner became a voter by itself", text, before, operation)
+                updates = [
+                    each
+                    for each, sent in asked
+                    if (sent.rpc, sent.request.get("ID")) == (UPDATE, number)
+                    and each.call_time_ns <= _returned(operation)
+                ]
+                named = {each.id: each for each in (before, *updates[-1:], operation)}
+                _fail(tally, "learners", Code.LEARNER_BECAME_VOTER_BY_ITSELF, text, *named.values())
             elif call.rpc == "Cluster/MemberPromote" and number == call.request.get("ID", 0):
                 start = _first_start(run, member, before)
                 silent = number not in started and listed[number] > _returned(operation)
                 if silent if start is None else start > _returned(operation):
                     text = f"{_who(operation)} promoted {number:x}, which had never started"
-                    _fail(tally, "learners", "promoted a learner that never started", text, operation)
+                    _fail(tally, "learners", Code.PROMOTED_LEARNER_THAT_NEVER_STARTED, text, operation)
             del shown[number]
 
 
@@ -323,11 +375,20 @@ def _members(run: Run, tally: Tally) -> None:
             lists.append((operation, {member.get("ID", 0) for member in response.get("members", ())}))
             _has_its_change(operation, call, response, tally)
     first = set().union(*(listed for operation, listed in lists if _returned(operation) < lost))
+    if run.alone:
+        first |= set().union(*(listed for _, listed in lists)) - _added_unseen(run, asked, lost)
     for number in [each for each in there.keys() | first if not there[each].given]:
         if number in first:
             there[number].given.append(BEGINNING)
         else:
             del there[number]
+    for rebuild in _rebuilds(run):
+        old = set().union(*(listed for each, listed in lists if _returned(each) < rebuild.call_time_ns))
+        for number, presence in there.items():
+            if number in old and number != rebuild.response:
+                presence.taken.append(moment(rebuild))
+            elif not rebuild.response and presence.given[0].call < rebuild.call_time_ns:
+                presence.given[:] = [moment(rebuild)]  # a restored member, who was not there before
     restarts = Windows([each for each in run.faults if each.get("restarts")])
     if run.direct:  # else others may update them too
         _refused_updates(asked, [operation for operation, _ in lists], restarts, tally)
@@ -338,12 +399,30 @@ def _members(run: Run, tally: Tally) -> None:
             tally.saw("members")
             if number in listed and not presence.possible(begun, back):
                 text = f"{_who(operation)} was told of {number:x}, which had been removed"
-                label = f"told of a removed member{_read_again(refused, operation, restarts)}"
+                label = _read_again(Code.REMOVED_MEMBER_LISTED, refused, operation, restarts)
                 _fail(tally, "members", label, text, operation)
             elif number not in listed and presence.certain(begun, back):
                 text = f"{_who(operation)} was not told of {number:x}, which was there"
-                label = f"not told of a member{_read_again(refused, operation, restarts)}"
+                label = _read_again(Code.MEMBER_NOT_LISTED, refused, operation, restarts)
                 _fail(tally, "members", label, text, operation)
+
+
+def _added_unseen(run: Run, asked: Sequence[tuple[Operation, Other]], since: int) -> set[int]:
+    """The members that may come from a MemberAdd without a response, the first of which was sent at `since`.
+    Such a member has a peer URL of that request until it is updated."""
+    urls = {
+        url.strip().lower()
+        for operation, call in asked
+        if call.rpc == "Cluster/MemberAdd" and operation.is_unknown
+        for url in call.request.get("peerURLs", ())
+    }
+    found = {call.request.get("ID", 0) for _, call in asked if call.rpc == UPDATE}
+    for operation, _ in asked:
+        response: Any = operation.response if operation.is_ok else {}
+        for number, has in map(_with_urls, response.get("members", ())):
+            if urls.intersection(map(str.lower, has)):
+                found.add(number)
+    return found - {each.member_id for each in run.headers if each.back < since}
 
 
 def _refused_updates(
@@ -373,14 +452,15 @@ def _refused_updates(
                 )
                 # A member that has read one refused update again finds URLs taken that others do not.
                 causes = chain(*refused.values()) if URLS_TAKEN in _error(by) else ()
-                label = f"refused update was carried out{_read_again(causes, operation, restarts)}"
+                label = _read_again(Code.REFUSED_UPDATE_APPLIED, causes, operation, restarts)
                 _fail(tally, "members", label, text, by, operation)
 
 
-def _read_again(refused: Iterable[Operation], told: Operation, restarts: Windows) -> str:
-    """For a label: may a member have read one of these updates from its log again before it told this?"""
+def _read_again(code: Code, refused: Iterable[Operation], told: Operation, restarts: Windows) -> Code:
+    """May a member have read one of these updates from its log again before it told this?"""
     logged = min((each.call_time_ns for each in refused if URLS_TAKEN in _error(each)), default=NEVER)
-    return AFTER_A_REFUSAL if logged < _returned(told) and restarts.touches(logged, _returned(told)) else ""
+    again = logged < _returned(told) and restarts.touches(logged, _returned(told))
+    return code.variant("AFTER_RESTART") if again else code
 
 
 def _with_urls(member: Fields) -> tuple[int, frozenset[str]]:
@@ -405,7 +485,7 @@ def _has_its_change(operation: Operation, call: Other, response: Any, tally: Tal
         text = (
             f"{_who(operation)} was answered {change.lower()} of {number:x} with a list in which it is undone"
         )
-        _fail(tally, "members", "change is not in its own answer", text, operation)
+        _fail(tally, "members", Code.MEMBER_CHANGE_NOT_IN_RESPONSE, text, operation)
 
 
 def _leaders(run: Run, election_ms: int, tally: Tally) -> None:
@@ -429,7 +509,7 @@ def _leaders(run: Run, election_ms: int, tally: Tally) -> None:
                 for each in run.faults
                 if member in each.get("targets", ()) and Windows([each]).touches(times[0], times[-1])
             )
-            label, records = "replaced leader did not step down", (seen[0], seen[-1], *suffered)
+            label, records = Code.REPLACED_LEADER_DID_NOT_STEP_DOWN, (seen[0], seen[-1], *suffered)
             tally.fail(Finding("leaders", label, text, records, at_ns=times[-1]))
 
 
@@ -476,8 +556,12 @@ def _compaction(history: Iterable[Operation], inherited: range, tally: Tally) ->
                     f"{_who(by)} compacted up to revision {revision}; {_who(operation)} had a hash that was "
                     f"compacted up to {told}"
                 )
-                which = "the compaction at 0" if not asked and 0 in remembered else "an older compaction"
-                _fail(tally, "compaction", f"hash of {which}", text, by, operation)
+                label = (
+                    Code.HASH_OF_COMPACTION_AT_0
+                    if not asked and 0 in remembered
+                    else Code.HASH_OF_OLDER_COMPACTION
+                )
+                _fail(tally, "compaction", label, text, by, operation)
 
 
 def _alarms(run: Run, tally: Tally) -> None:
@@ -503,8 +587,7 @@ def _alarms(run: Run, tally: Tally) -> None:
         for member, kind in sorted(alarms - asked_for):
             if kind == "CORRUPT" and not broken:
                 text = f"{_who(operation)} was told that {member:x} calls its store corrupt"
-                which = _called_corrupt(run, operation)
-                _fail(tally, "hashes", f"member calls {which} corrupt", text, operation)
+                _fail(tally, "hashes", _called_corrupt(run, operation), text, operation)
         begun, back = operation.call_time_ns, _returned(operation)
         wanted = _alarm(request)
         for alarm, presence in raised.items():
@@ -515,7 +598,7 @@ def _alarms(run: Run, tally: Tally) -> None:
             tally.saw("alarms", due)
             if due and alarm not in alarms:
                 text = f"{_who(operation)} was not told that {alarm[0]:x} has the alarm {alarm[1]}"
-                _fail(tally, "alarms", "alarm is not told", text, operation)
+                _fail(tally, "alarms", Code.ALARM_NOT_LISTED, text, operation)
     if run.direct:  # else somebody else may lower them
         for operation, request, alarms in told:
             for alarm in alarms if request.get("action", "GET") == "GET" else ():
@@ -547,9 +630,9 @@ def _without_space(
                 f"{operation_words(operation)} was carried out by {_who(operation)}, although the alarm "
                 f"NOSPACE was on since {seconds(full[place - 1][0])} at the latest"
             )
-            label = "inner txn put a key without space" if depth > 1 else "write without space"
+            label = Code.INNER_TXN_PUT_KEY_WITHOUT_SPACE if depth > 1 else Code.WRITE_WITHOUT_SPACE
             if depth <= 1 and any(at.call < _returned(operation) for at in others):
-                label += " after another alarm was lowered"
+                label = Code.WRITE_WITHOUT_SPACE_AFTER_LOWERED_ALARM
             _fail(tally, "alarms", label, text, operation)
 
 
@@ -573,17 +656,17 @@ def _snapshots(run: Run, tally: Tally) -> None:
         pieces = [data(each.get("blob", "")) for each in answer["messages"]]
         tally.saw("snapshots")
         left = sum(map(len, pieces[:-1]))
-        for piece, message in zip(pieces[:-1], answer["messages"], strict=False):
-            left -= len(piece)
+        for piece, message in zip(pieces, answer["messages"], strict=True):
+            left = max(0, left - len(piece))  # the digest does not count
             said = message.get("remaining_bytes", 0)
             if said != left:
                 text = f"{_who(operation)} was told that {said} bytes were to come, and got {left}"
-                _fail(tally, "snapshots", "snapshot of another length", text, operation)
+                _fail(tally, "snapshots", Code.SNAPSHOT_WRONG_LENGTH, text, operation)
                 break
         digest = sha256(b"".join(pieces[:-1])).digest()
         if not pieces or pieces[-1] != digest:
             text = f"{_who(operation)} was sent a copy of the store whose digest is another one"
-            _fail(tally, "snapshots", "snapshot with a wrong digest", text, operation)
+            _fail(tally, "snapshots", Code.SNAPSHOT_WRONG_DIGEST, text, operation)
 
 
 def _service(run: Run, tally: Tally) -> None:
@@ -623,7 +706,7 @@ def _service(run: Run, tally: Tally) -> None:
                 f"{_who(operations[0])} gave no answer to {kind}, nor the {len(operations) - 1} times after "
                 "that, while it carried out what others asked"
             )
-            _fail(tally, "service", "never answered", text, *operations[:TIMES])
+            _fail(tally, "service", Code.NEVER_ANSWERED, text, *operations[:TIMES])
 
 
 def _given_up(operation: Operation) -> bool:
@@ -637,7 +720,7 @@ def _gateway(kinds: Mapping[tuple[Any, str], Sequence[Operation]], tally: Tally)
         tally.saw("service", len(by_json))
         if unknown and any(each.is_ok and not each.tags.get("gateway") for each in operations):
             text = f"{_who(unknown[0])} knew no {kind}, which the same member answers by gRPC"
-            _fail(tally, "service", "not offered by the gateway", text, unknown[0])
+            _fail(tally, "service", Code.NOT_OFFERED_BY_GATEWAY, text, unknown[0])
 
 
 def _error(operation: Operation) -> str:

@@ -25,23 +25,22 @@ from collections.abc import Sequence
 from itertools import accumulate
 from typing import NamedTuple
 
+from gauntlet.checkers.check import STRICT, checker
+from gauntlet.checkers.codes import Code
+from gauntlet.checkers.guarantees import Tally
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.objects import Op, Report, by_end, judge_objects, say
 from gauntlet.checkers.verdict import CheckResult
-from porcupine.labels import STALE_READ
 from porcupine.models import Counter
 
 NAME = "counter"
 NAMES = ("add", "get", "read")
 
-TOO_SMALL = "sum too small"
-TOO_GREAT = "sum too great"
-SAME_SUM = "two adds told the same sum"
 
-
-def check_counters(run: Run) -> CheckResult:
+@checker(NAME, "Every number read is a sum of adds that were possible by then.", STRICT)
+def check_counters(run: Run, tally: Tally) -> CheckResult:
     """Every counter of the run. ValueError for amounts and values that are no integers."""
-    return judge_objects(NAME, run, NAMES, check_counter, lambda ops: Counter())
+    return judge_objects(NAME, run, tally, NAMES, check_counter, lambda ops: Counter())
 
 
 class _Sums(NamedTuple):
@@ -119,7 +118,7 @@ def _within(report: Report, reading: Op, ended: _Sums, called: _Sums) -> int:
     )
     told = f", the last of them {say(others[-1].operation)}" if others else ""
     report.add(
-        TOO_SMALL if small else TOO_GREAT,
+        Code.SUM_TOO_SMALL if small else Code.SUM_TOO_LARGE,
         lambda: f"{say(operation)}: the sum was {word} {bound}; {why}{told}.",
         *(each.operation for each in others),
         operation,
@@ -151,7 +150,7 @@ def _forward(report: Report, readings: Sequence[Op], sign: int) -> None:
 def _went_back(report: Report, earlier: Op, later: Op) -> None:
     one, other = earlier.operation, later.operation
     report.add(
-        STALE_READ,
+        Code.STALE_READ,
         lambda: f"{say(one)} had returned; {say(other)}, called after that, was answered from an older sum.",
         one,
         other,
@@ -170,4 +169,9 @@ def _distinct(report: Report, readings: Sequence[Op]) -> None:
 
 def _same(report: Report, first: Op, second: Op) -> None:
     one, other = first.operation, second.operation
-    report.add(SAME_SUM, lambda: f"{say(one)} and {say(other)} both made the sum {first.answer}.", one, other)
+    report.add(
+        Code.DUPLICATE_SUM,
+        lambda: f"{say(one)} and {say(other)} both made the sum {first.answer}.",
+        one,
+        other,
+    )

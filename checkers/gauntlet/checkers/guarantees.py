@@ -17,14 +17,21 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
-from gauntlet.checkers.story import active
-from gauntlet.checkers.verdict import CheckResult
+from gauntlet.checkers.codes import Code
+from gauntlet.checkers.verdict import CheckResult, Explanation
 from porcupine.history import Operation
 from porcupine.search import Verdict
 
 KEPT = 20  # findings of a label that are kept in full; all are counted
+
+
+class Guarantee(NamedTuple):
+    """`quote`: the words of etcd's documentation for it, where that has some."""
+
+    text: str
+    quote: str = ""
 
 
 @dataclass(slots=True)
@@ -49,12 +56,32 @@ class Finding:
     """For how long everybody could have known better. What is plainest to see is shown first of its label."""
     brief: str = ""
     """The contradiction in a short sentence, where its operations alone do not show it."""
+    code: str = ""
+    """Names the kind of violation, whatever the label says. By default the `id` of a label that is a
+    `Code`, and any other label itself."""
 
-    def to_json(self, faults: Sequence[Mapping[str, Any]] = ()) -> dict[str, Any]:
+    def __post_init__(self) -> None:
+        self.code = self.code or (self.label.id if isinstance(self.label, Code) else self.label)
+        self.label = str(self.label)
+
+    @classmethod
+    def of(cls, guarantee: str, label: str, text: str, *operations: Operation, **more: Any) -> Finding:
+        """With these operations as its evidence; one without an id stands for what watchers were told."""
+        at_ns = max((each.return_time_ns or each.call_time_ns for each in operations), default=0)
+        return cls(
+            guarantee, label, text, (), [each.id for each in operations if each.id >= 0], at_ns, **more
+        )
+
+    def has(self, *codes: Code) -> bool:
+        """Whether its code is one of these."""
+        return any(self.code == code.id for code in codes)
+
+    def to_json(self, faults: Sequence[Mapping[str, Any]] = ()) -> Explanation:
         """The form of `CheckResult.explanation`."""
         during = active(faults, self.at_ns, self.at_ns)
         text = self.text if not during else f"{self.text} Faults active then: {', '.join(during)}."
         return {
+            "code": self.code,
             "guarantee": self.guarantee,
             "label": self.label,
             "text": text,
@@ -66,7 +93,7 @@ class Finding:
             "at_ns": self.at_ns,
             "part": self.part,
             "revision": self.revision,
-            **({"brief": self.brief} if self.brief else {}),
+            "brief": self.brief,
         }
 
     def _expectations(self) -> list[dict[str, Any]]:
@@ -111,9 +138,7 @@ class Tally:
         many are kept of each label, and those that show a known bug stand apart."""
         if finding.guarantee not in self.names:
             raise ValueError(f"{finding.guarantee!r} is none of its promises")
-        bug = self.known(finding, operations) if self.known is not None else None
-        if bug is not None:
-            self.known_bugs.setdefault(bug, []).append(finding)
+        if self.excuses(finding, *operations):
             return
         self.counts[finding.guarantee] = self.counts.get(finding.guarantee, 0) + 1
         self.labels[finding.label] = self.labels.get(finding.label, 0) + 1
@@ -121,12 +146,26 @@ class Tally:
         if len(alike) < KEPT or finding.late_ns > max(alike):
             self.findings.append(finding)
 
+    def excuses(self, finding: Finding, *operations: Operation) -> bool:
+        """Whether a known bug explains the finding, which is then counted under that bug."""
+        bug = self.known(finding, operations) if self.known is not None else None
+        if bug is not None:
+            self.known_bugs.setdefault(bug, []).append(finding)
+        return bug is not None
+
+    def with_known_bugs(self, result: CheckResult, faults: Sequence[Mapping[str, Any]]) -> CheckResult:
+        """Adds the known bugs that were met to a result that does not have them yet."""
+        if "known_bugs" not in result.details:
+            result.summary += self._excused()
+            result.details["known_bugs"] = {
+                bug: {"times": len(found), "first": found[0].to_json(faults)}
+                for bug, found in self.known_bugs.items()
+            }
+        return result
+
     def accuse(self, guarantee: str, label: str, text: str, *operations: Operation) -> None:
-        """A finding whose evidence are these operations; one without an id stands for what watchers
-        were told. text: whole sentences."""
-        at_ns = max((each.return_time_ns or each.call_time_ns for each in operations), default=0)
-        finding = Finding(guarantee, label, text, (), [each.id for each in operations if each.id >= 0], at_ns)
-        self.fail(finding, *operations)
+        """A finding whose evidence are these operations. text: whole sentences."""
+        self.fail(Finding.of(guarantee, label, text, *operations), *operations)
 
     def remark(self, finding: Finding) -> None:
         """Notes something unusual that does not change the verdict."""
@@ -163,27 +202,23 @@ class Tally:
             "guarantees": {each: self._details(each) for each in self.names},
             "findings": [finding.to_json(faults) for finding in findings],
             "labels": self.labels,
-            "known_bugs": {
-                bug: {"times": len(found), "first": found[0].to_json(faults)}
-                for bug, found in self.known_bugs.items()
-            },
             "remarks": [remark.to_json(faults) for remark in self.remarks],
             "remarks_in_all": self.counts.get("remarks", 0),
         }
+        result = CheckResult(name, Verdict.UNKNOWN, "", full)
         if findings:
             alike = (finding for finding in findings if finding.label == findings[0].label)
             first = max(alike, key=lambda finding: finding.late_ns)
-            summary = f"{first.label}; broken: {', '.join(self.broken())} ({subject}){self._excused()}"
-            return CheckResult(name, Verdict.INVALID, summary, full, first.to_json(faults))
-        if nothing is not None or not self.checked:
-            why = nothing or f"nothing to check ({subject})"
-            return CheckResult(name, Verdict.UNKNOWN, why, full, exercised=False)
-        if self.unproven:
+            result.verdict, result.explanation = Verdict.INVALID, first.to_json(faults)
+            result.summary = f"{first.label}; broken: {', '.join(self.broken())} ({subject})"
+        elif nothing is not None or not self.checked:
+            result.summary, result.exercised = nothing or f"nothing to check ({subject})", False
+        elif self.unproven:
             why = "; ".join(f"{each}: {reason}" for each, reason in self.unproven.items())
-            return CheckResult(
-                name, Verdict.UNKNOWN, f"nothing is wrong, but not proven: {why}{self._excused()}", full
-            )
-        return CheckResult(name, Verdict.VALID, self._held(subject), full)
+            result.summary = f"nothing is wrong, but not proven: {why}"
+        else:
+            result.verdict, result.summary = Verdict.VALID, self._held(subject)
+        return self.with_known_bugs(result, faults)
 
     def _held(self, subject: str) -> str:
         held = [each for each in self.names if self.state(each) == "valid"]
@@ -191,7 +226,7 @@ class Tally:
         more = f"; {remarks} remarks on what is not promised" if remarks else ""
         if idle := [each for each in self.names if self.state(each) == "not exercised"]:
             more += f"; not exercised: {', '.join(idle)}"
-        return f"kept: {', '.join(held) or 'what was looked at'} ({subject}){more}{self._excused()}"
+        return f"kept: {', '.join(held) or 'what was looked at'} ({subject}){more}"
 
     def _excused(self) -> str:
         broken = [each for each in self.names if self.state(each) == KNOWN]
@@ -205,6 +240,21 @@ class Tally:
             "violations": self.counts.get(guarantee, 0),
             "why_not_proven": self.unproven.get(guarantee),
         }
+
+
+def active(faults: Iterable[Mapping[str, Any]], start_ns: int, end_ns: int) -> list[str]:
+    """The faults that were on at any moment of that time: in the record's own ``words``, else by name with
+    what they were on."""
+    found = []
+    for fault in faults:
+        begun, end, evidence = fault.get("start_ns"), fault.get("end_ns"), fault.get("evidence")
+        if isinstance(evidence, Mapping) and evidence.get("refused"):
+            continue
+        if isinstance(begun, int) and begun <= end_ns and (not isinstance(end, int) or end >= start_ns):
+            targets = ", ".join(str(target) for target in fault.get("targets") or ())
+            named = f"{fault.get('name')} ({targets})" if targets else str(fault.get("name"))
+            found.append(str(fault.get("words") or named))
+    return list(dict.fromkeys(found))
 
 
 def seconds(ns: int) -> str:

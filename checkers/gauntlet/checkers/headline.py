@@ -13,8 +13,10 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Any, Final
 
+from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.etcd.words import STALE_ANSWER, TAKEN_TWICE, TWO_WRITES, gap, text
+from gauntlet.checkers.etcd.words import gap, text
+from gauntlet.checkers.verdict import Explanation
 from porcupine.history import Operation
 
 LONGEST_VALUE: Final = 24  # characters
@@ -42,11 +44,10 @@ class _Said:
         return returned is not None and returned < other.operation.call_time_ns
 
 
-def headline(explanation: Mapping[str, Any], named: Sequence[Operation], history: Iterable[Operation]) -> str:
+def headline(explanation: Explanation, named: Sequence[Operation], history: Iterable[Operation]) -> str:
     """Of an explanation that has its `story`. `named`: its operations, the first called first."""
     said = [found for operation in named if (found := _said(operation)) is not None]
-    label = str(explanation.get("label"))
-    for rule in _OF_A_READ if label.startswith("range ") else _RULES.get(label, ()):
+    for rule in _RULES.get(explanation.get("code", ""), ()):
         for sentence in rule(said, history):
             return sentence
     return explanation.get("brief") or _plainly(explanation)
@@ -130,6 +131,8 @@ def _stale(said: Sequence[_Said], _history: Iterable[Operation]) -> Iterator[str
             how = "it had been deleted"
         elif reader.shown[key] is None:
             how = f"{_value(written)} had been written"
+        elif _value(written) == _value(reader.shown[key]):  # they differ beyond what is shown
+            continue
         else:
             how = f"{_value(written)} had replaced it"
         yield f"{_answered(reader, key)}, {when} {how}"
@@ -186,14 +189,14 @@ def _early(said: Sequence[_Said], _history: Iterable[Operation]) -> Iterator[str
 
 _Rule = Callable[[Sequence[_Said], Iterable[Operation]], Iterator[str]]
 _RULES: Final[Mapping[str, Sequence[_Rule]]] = {
-    STALE_ANSWER: (_stale, _older),
-    TAKEN_TWICE: (_older, _reused),
-    TWO_WRITES: (_reused,),
+    Code.STALE_RESPONSE.id: (_stale, _older),
+    Code.REVISION_REUSED.id: (_older, _reused),
+    Code.TWO_WRITES_WITH_ONE_REVISION.id: (_reused,),
+    **{code.id: (_garbage, _early, _lost) for code in Code if code.name.startswith("RANGE_")},
 }
-_OF_A_READ: Final[Sequence[_Rule]] = (_garbage, _early, _lost)
 
 
-def _plainly(explanation: Mapping[str, Any]) -> str:
+def _plainly(explanation: Explanation) -> str:
     """The label with the last of the operations and the first; of records that are no operations, the first
     sentence of the text."""
     label, told = explanation.get("label"), explanation["story"]

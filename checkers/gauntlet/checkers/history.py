@@ -28,6 +28,9 @@ the kind and the name of the object, and the call and the answer as porcupine's 
 
 The first line also has ``"format_version": 2``. Format 1 is recognised by its fields, and read by `v1`.
 
+A run with an application has format 3, which adds `long_values`. The application's lines have its `process`
+and `life`. Traffic that was not decoded is a line with those, `member`, `at_ns` and ``"undecoded": why``.
+
 All of it is decoded once, for every check: calls on keys and leases as `etcd.calls`, the answers of
 keep-alive and range streams as calls of their own, watches as `watch.records`, and the rest as `calls.Other`.
 """
@@ -36,7 +39,7 @@ from __future__ import annotations
 
 import json
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 from itertools import chain, islice
@@ -46,6 +49,8 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.line_types import check_types
+from gauntlet.checkers.long_values import FORMAT, Unpacker
 from gauntlet.checkers.v1.history import operations_of
 from gauntlet.checkers.v1.watches import watchers_of
 from gauntlet.checkers.watch.leftovers import return_leftovers
@@ -53,7 +58,6 @@ from gauntlet.checkers.watch.records import Delivery, Event, KeyValue, Request, 
 from porcupine.gc_paused import gc_paused
 from porcupine.history import HistoryError, Operation, Outcome
 from porcupine.jsonl import (
-    HISTORY_FORMAT,
     VERSION_FIELD,
     check_version,
     operation_of,
@@ -77,6 +81,44 @@ class Header(NamedTuple):
     revision: int
     raft_term: int
     of_events: bool  # does it stand on what a watcher was told of keys?
+
+
+WATCH_REFUSED, WATCH_CANCELLED = "watch refused", "watch cancelled"
+
+
+class Failure(NamedTuple):
+    """An error of a call, the end of a stream that owes responses, or a watch that the server ended.
+
+    For such a watch `code` is one of the two above, and `request` has `pending`, the create requests that may
+    be meant, and `provoked`: whether the client had cancelled it, or chosen an ID that was in use.
+    """
+
+    id: int  # of the line in the history
+    rpc: str
+    member: str
+    called: int
+    back: int
+    code: str
+    message: str
+    request: Fields
+    call: Any  # the request as one of `etcd.calls`
+    tags: Fields
+
+
+class Process(NamedTuple):
+    """A copy of an application. `life`: how often it had been restarted."""
+
+    name: str
+    life: int
+
+
+class Undecoded(NamedTuple):
+    """Traffic whose meaning the history does not have."""
+
+    member: str
+    process: str
+    at_ns: int
+    reason: str
 
 
 @dataclass(slots=True)
@@ -113,6 +155,20 @@ class Run:
     """May the store have been compacted without a request in the history?"""
     own_prefix: bytes | None = None
     """Where other clients write too: the keys that they leave alone. None: the history has every write."""
+    within: Callable[[float, Callable[[], Any]], Any] | None = None
+    """Calls a function and gives its result, or None if it has to be stopped after about so many seconds."""
+    failures: Sequence[Failure] = ()
+    processes: Mapping[Hashable, Process] = field(default_factory=dict)
+    """By client, for those of an application."""
+    undecoded: Sequence[Undecoded] = ()
+    """With any, no check of the history is decided."""
+    omitted: Mapping[int, int] = field(default_factory=dict)
+    """By line ID: the bytes of its request's values of which only a digest was recorded."""
+
+    @property
+    def alone(self) -> bool:
+        """Whether the history has every request that the cluster ever got."""
+        return self.direct and self.own_prefix is None
 
     def answered(self, what: type | str) -> Iterator[tuple[Operation, Any, Any]]:
         """(operation, call, answer) of each call of a kind that was answered and not refused. what: a class
@@ -154,14 +210,17 @@ def decoded(records: Iterable[tuple[int, Fields]]) -> Run:
     rest = iter(records)
     head = list(islice(rest, 1))
     records = chain(head, rest)
+    values = Unpacker(digests=any(first.get("digests") for _, first in head))
     for number, first in head:
-        check_version(first, "history", HISTORY_FORMAT, number)
+        check_version(first, "history", FORMAT, number)
         if is_format_1(first):
             with gc_paused():
                 if "op" not in first:
                     return Run(watches=watchers_of(records))
                 history, objects = operations_of(records)
                 return Run(history, objects=objects)
+        if first.get(VERSION_FIELD) == FORMAT:
+            records = values.unpack(records)
     found = _Found()
     headers: list[Header] = []
     streams: dict[int, _Stream] = {}
@@ -169,11 +228,14 @@ def decoded(records: Iterable[tuple[int, Fields]]) -> Run:
         reading.callback(_told_before.clear)
         for number, record in records:
             if VERSION_FIELD in record:
-                check_version(record, "history", HISTORY_FORMAT, number)
+                check_version(record, "history", FORMAT, number)
             try:
                 if "rpc" not in record:
-                    found.objects.append(_object(record))
+                    found.add_other(record)
                     continue
+                check_types(record)
+                if "process" in record:
+                    found.add_process(record)
                 response = record.get("response")
                 header = None if response is None else response.get("range_response", response).get("header")
                 if "stream" in record:
@@ -181,6 +243,8 @@ def decoded(records: Iterable[tuple[int, Fields]]) -> Run:
                     if stream is None:
                         kind = _STREAMS.get(record["rpc"], _Stream)
                         stream = streams[record["stream"]] = kind(found, record)
+                    if record.get("ended"):
+                        stream.note_end(record)
                     stream.take(record, number)
                     if header:
                         headers.append(_header(record, header, stream.first["at_ns"], record["at_ns"]))
@@ -188,6 +252,8 @@ def decoded(records: Iterable[tuple[int, Fields]]) -> Run:
                     if header:
                         headers.append(_header(record, header, record["call_ns"], record["return_ns"]))
                     found.operations.append(_operation(record))
+                    if record.get("error"):
+                        found.failures.append(_failure(record, record, record["error"], record["request"]))
             except KeyError as error:
                 raise HistoryError(f"the field {error.args[0]!r} is missing", number) from error
             except (AttributeError, TypeError, ValueError) as error:
@@ -196,7 +262,23 @@ def decoded(records: Iterable[tuple[int, Fields]]) -> Run:
             stream.end()
         found.operations.sort(key=_called)
         found.objects.sort(key=_called)
-    return Run(found.operations, found.watchers, found.objects, headers)
+    if ordered := next((each for each in found.operations if values.needs_order(each.call)), None):
+        who = found.processes.get(ordered.client, Process(f"client {ordered.client}", 0)).name
+        why = f"#{ordered.id} depends on the order of values, which --digests does not record"
+        found.undecoded.append(Undecoded(str(ordered.tags.get("member")), who, ordered.call_time_ns, why))
+    run = Run(found.operations, found.watchers, found.objects, headers, failures=found.failures)
+    run.processes, run.undecoded, run.omitted = found.processes, found.undecoded, values.omitted
+    return run
+
+
+def _failure(first: Fields, last: Fields, status: Fields, request: Fields) -> Failure:
+    """first, last: the lines with which it began and ended."""
+    rpc, called = first["rpc"], first.get("call_ns", first.get("at_ns"))
+    known = _CALLS.get(rpc.removesuffix("Stream"))
+    call = c.Other(rpc, request) if known is None else known[0](request)
+    back = last.get("return_ns") or last.get("at_ns", called)
+    said = status.get("code", ""), status.get("message", "")
+    return Failure(last["id"], rpc, first.get("member", ""), called, back, *said, request, call, _tags(first))
 
 
 def _header(record: Fields, header: Fields, call: int, back: int) -> Header:
@@ -211,6 +293,23 @@ class _Found:
     operations: list[Operation] = field(default_factory=list)
     watchers: list[Watcher] = field(default_factory=list)
     objects: list[Operation] = field(default_factory=list)
+    failures: list[Failure] = field(default_factory=list)
+    processes: dict[Hashable, Process] = field(default_factory=dict)
+    undecoded: list[Undecoded] = field(default_factory=list)
+
+    def add_other(self, record: Fields) -> None:
+        if "undecoded" in record:
+            check_types(record)
+            self.undecoded.append(
+                Undecoded(record["member"], record["process"], record["at_ns"], record["undecoded"])
+            )
+        else:
+            self.objects.append(_object(record))
+
+    def add_process(self, record: Fields) -> None:
+        process = self.processes[record["client"]] = Process(record["process"], record.get("life", 0))
+        if "stream" in record:  # the client of its keep-alives
+            self.processes[f"{record['client']}/{record['stream']}"] = process
 
 
 _called = attrgetter("call_time_ns")
@@ -235,8 +334,6 @@ def _operation(record: Fields) -> Operation:
     rpc, outcome, called = record["rpc"], _OUTCOMES.get(record["outcome"]), record["call_ns"]
     if outcome is None:
         raise ValueError(f"outcome is {record['outcome']!r}, not one of {', '.join(_OUTCOMES)}")
-    if type(called) is not int:
-        raise ValueError(f"call_ns is {called!r}, not an integer")
     request = record["request"]
     known = _CALLS.get(rpc)
     call: Any = c.Other(intern(rpc), request) if known is None else known[0](request)
@@ -422,10 +519,12 @@ _ANSWERS: Final[Mapping[type, tuple[str, Callable[[Any, Fields], Any]]]] = {
 }
 
 
-def _time_to_live(call: c.TimeToLive, response: Fields) -> c.TimeToLiveAnswer:
+def _time_to_live(_call: c.TimeToLive, response: Fields) -> c.TimeToLiveAnswer:
     keys = tuple(map(c.data, response.get("keys", ())))
     granted = response.get("grantedTTL", 0)
-    return c.TimeToLiveAnswer(_revision(response), call.id, response.get("TTL", 0), granted, keys)
+    return c.TimeToLiveAnswer(
+        _revision(response), response.get("ID", 0), response.get("TTL", 0), granted, keys
+    )
 
 
 def _leases(_call: Any, response: Fields) -> c.LeasesAnswer:
@@ -473,6 +572,15 @@ class _Stream:
 
     def take(self, record: Fields, number: int) -> None: ...
 
+    def owes(self) -> bool:
+        """Is the client waiting for a response?"""
+        return False
+
+    def note_end(self, record: Fields) -> None:
+        if record["ended"]["code"] != "OK" or self.owes():
+            request = self.first.get("request", {})
+            self.found.failures.append(_failure(self.first, record, record["ended"], request))
+
     def end(self) -> None:
         """At the end of the history."""
 
@@ -496,9 +604,11 @@ class _Asking(_Stream):
     def answer(self, record: Fields) -> None:
         raise NotImplementedError
 
-    def add(self, asked: Fields, call: Any, outcome: Outcome, answer: Any, at: int | None) -> None:
+    def add(
+        self, asked: Fields, call: Any, outcome: Outcome, answer: Any, at: int | None, **more: Any
+    ) -> None:
         over = {} if self.over is None or outcome is Outcome.OK else {"error": self.over.get("ended")}
-        tags = {**_tags(asked), **{name: value for name, value in over.items() if value}}
+        tags = {**_tags(asked), **more, **{name: value for name, value in over.items() if value}}
         client = f"{asked['client']}/{asked['stream']}"
         self.found.operations.append(
             Operation(client, call, asked["at_ns"], at, outcome, answer, asked["id"], tags)
@@ -506,7 +616,12 @@ class _Asking(_Stream):
 
 
 class _KeepAlives(_Asking):
+    def owes(self) -> bool:
+        return bool(self.asked) and self.over is None
+
     def answer(self, record: Fields) -> None:
+        if not self.asked:
+            raise ValueError("a keep-alive response has no request")
         asked, response = self.asked.popleft(), record["response"]
         call = c.KeepAlive(asked["request"].get("ID", 0))
         answer = c.KeepAliveAnswer(_revision(response), response.get("ID", 0), response.get("TTL", 0))
@@ -543,7 +658,8 @@ class _RangeStream(_Asking):
                 "count": max((piece.get("count", 0) for piece in self.pieces), default=0),
                 "more": any(piece.get("more", False) for piece in self.pieces),
             }
-            self.add(asked, call, Outcome.OK, _ranged(call, whole), at)
+            sizes = tuple(len(piece.get("kvs", ())) for piece in self.pieces)
+            self.add(asked, call, Outcome.OK, _ranged(call, whole), at, pieces=sizes)
 
 
 class _Observed(_Stream):
@@ -595,11 +711,34 @@ class _Watches(_Stream):
         self.heirs: list[tuple[Watcher, Watcher]] = []  # who got the ID of whom
         self.unfinished: dict[int, Delivery] = {}
         self.made = 0
+        self.pending: deque[Fields] = deque()  # the requests of `asked`
+        self.in_use: set[int] = set()  # a compaction ends a watch, and does not free its ID
+        self.cancels: dict[int, int] = {}  # by ID: the line of the last request to cancel it
+        self.progress_asked = False
+
+    def owes(self) -> bool:
+        return bool(self.active or self.asked)
+
+    def _note_cancel(self, record: Fields, response: Fields) -> None:
+        identity = response.get("watch_id", 0)
+        if response.get("created"):
+            code, pending = WATCH_REFUSED, tuple(self.pending)  # a proxy may refuse out of turn
+            provoked = any(each.get("watch_id") in self.in_use for each in pending)
+        else:
+            code, pending, watcher = WATCH_CANCELLED, (), self.active.get(identity)
+            provoked = self.cancels.get(identity, -1) >= (watcher.line if watcher else 0)
+            self.in_use.discard(identity)
+        status = {"code": code, "message": response.get("cancel_reason", "")}
+        request = {"pending": pending, "provoked": provoked}
+        self.found.failures.append(_failure(self.first, record, status, request))
 
     def take(self, record: Fields, number: int) -> None:
         at = record["at_ns"]
         if "response" in record:
-            self._told(record["response"], at, number)
+            response = record["response"]
+            if response.get("canceled") and not response.get("compact_revision"):
+                self._note_cancel(record, response)
+            self._told(response, at, number)
         elif "request" in record:
             create = record["request"].get("create_request")
             if create is not None:
@@ -609,9 +748,14 @@ class _Watches(_Stream):
                     record["client"], name, record.get("member", ""), _watch(create), at, number
                 )
                 watcher.user = record.get("user")
+                watcher.early_progress = self.progress_asked or create.get("watch_id") in self.cancels
                 self.asked.append(watcher)
+                self.pending.append(create)
                 self.found.watchers.append(watcher)
             cancel = record["request"].get("cancel_request")
+            self.progress_asked |= "progress_request" in record["request"]
+            if cancel is not None:
+                self.cancels[cancel.get("watch_id", 0)] = number
             if cancel is not None and (left := self.active.get(cancel.get("watch_id", 0))) is not None:
                 left.left_ns = at
         else:
@@ -630,6 +774,8 @@ class _Watches(_Stream):
     def _told(self, response: Fields, at: int, number: int) -> None:
         identity, revision = response.get("watch_id", 0), _revision(response) or 0
         if response.get("created"):
+            if self.pending:
+                self.pending.popleft()
             # One that nobody asked for is somebody who asked for nothing.
             watcher = self.asked.popleft() if self.asked else self._watcher(identity, at, number)
             watcher.deliveries.append(Delivery("created", at, number, revision))
@@ -641,6 +787,7 @@ class _Watches(_Stream):
             if identity in self.cancelled:
                 self.heirs.append((watcher, self.cancelled.pop(identity)))
             self.active[identity] = watcher
+            self.in_use.add(identity)
         if response.get("canceled"):
             was = self.active.pop(identity, None)
             watcher = self.ended[identity] = was or self._watcher(identity, at, number)
@@ -679,6 +826,9 @@ class _Watches(_Stream):
             delivery.events.append(_event(each))
             before = each.get("prev_kv")
             delivery.prev.append(None if before is None else _previous(before))
+            kv = each["kv"]
+            if (each.get("type") == "DELETE" and len(kv) > 2) or (before or kv).get("key") != kv.get("key"):
+                delivery.unusual += (each,)
         delivery.whole = not response.get("fragment")
         if not delivery.whole:
             self.unfinished[identity] = delivery

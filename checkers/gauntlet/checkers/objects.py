@@ -11,8 +11,11 @@ from collections import Counter
 from collections.abc import Callable, Collection, Hashable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from operator import attrgetter
-from typing import Any, NamedTuple
+from typing import Any
 
+from gauntlet.checkers.codes import Code
+from gauntlet.checkers.etcd.check import watched_store
+from gauntlet.checkers.guarantees import KEPT, Finding, Tally
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.verdict import CheckResult
 from porcupine import evidence
@@ -24,13 +27,11 @@ from porcupine.labels import describe_fully
 from porcupine.model import Model
 from porcupine.search import Budget, Verdict
 
-NO_ORDER = "no order"
 SEARCHED = 5_000  # operations of one object, for `LOCATE`
 LOCATE = "locate"  # in Run.notes: also search where a rule is broken, to tell how far an order gets
 CONFIGURATIONS = 50_000  # of a search, beside `PER_OPERATION` for each operation
 PER_OPERATION = 4
 STANDALONE = 20  # times as many for a history of objects alone
-KEPT = 20  # violations that are told; the rest are counted
 NEVER = float("inf")
 _OK, _UNKNOWN, _FAILED = Outcome.OK, Outcome.UNKNOWN, Outcome.FAILED
 
@@ -57,21 +58,11 @@ by_call = attrgetter("call")
 by_end = attrgetter("end")
 
 
-class Violation(NamedTuple):
-    label: str
-    text: str
-    operations: Sequence[Operation]
-
-    @property
-    def at(self) -> int:
-        return max(each.return_time_ns or each.call_time_ns for each in self.operations)
-
-
 @dataclass(slots=True)
 class Report:
     """Of one object. `unsuitable` says why it cannot be judged. `exact`: no violation means linearizable."""
 
-    violations: list[Violation] = field(default_factory=list)
+    violations: list[Finding] = field(default_factory=list)
     labels: Counter[str] = field(default_factory=Counter)
     details: dict[str, Any] = field(default_factory=dict)
     unsuitable: str = ""
@@ -80,9 +71,9 @@ class Report:
 
     def add(self, label: str, text: Callable[[], str], *operations: Operation) -> None:
         """Counts a violation; the text is made for the first of each label only."""
-        self.labels[label] += 1
+        self.labels[str(label)] += 1
         if self.labels[label] <= KEPT:
-            self.violations.append(Violation(label, text(), list(dict.fromkeys(operations))))
+            self.violations.append(Finding.of("", label, text(), *dict.fromkeys(operations)))
 
 
 class _Words(Model[None]):
@@ -131,6 +122,7 @@ def objects(operations: Iterable[Operation], kind: str, names: Collection[str]) 
 def judge_objects(
     name: str,
     run: Run,
+    tally: Tally,
     names: Collection[str],
     check: Callable[[Sequence[Op]], Report],
     model_of: Callable[[Sequence[Op]], Model[Any] | None],
@@ -138,8 +130,8 @@ def judge_objects(
     """All keys of the run, each checked by itself. Where the rules are not exact and found nothing, an order
     is searched with the model that the operations have, if they have one.
 
-    A search that gives up makes a history of objects alone unknown. In a run, whose calls on etcd have a
-    check of their own, the summary says so."""
+    A search that gives up makes it unknown, unless the store was watched: then the revisions give the order
+    of the calls that the operations consist of, and the check `etcd` decides it."""
     with gc_paused():
         found = objects(run.objects, name, names)
         reports = {key: check(ops) for key, ops in found.items()}
@@ -153,29 +145,25 @@ def judge_objects(
             str(key): report.details | {"violations": dict(report.labels)} for key, report in reports.items()
         },
     }
-    violations = [each for report in reports.values() for each in report.violations]
+    violations = [
+        each for report in reports.values() for each in report.violations if not tally.excuses(each)
+    ]
     if violations:
         labels: Counter[str] = sum((report.labels for report in reports.values()), Counter())
-        first = min(violations, key=lambda violation: (len(violation.operations) < 2, violation.at))
+        first = min(violations, key=lambda violation: (len(violation.operations) < 2, violation.at_ns))
         details["labels"] = dict(labels)
         details["first_violations"] = [
-            {"label": each.label, "text": each.text, "operations": [one.id for one in each.operations]}
-            for each in sorted(violations, key=lambda violation: violation.at)[:KEPT]
+            {"label": each.label, "text": each.text, "operations": each.operations}
+            for each in sorted(violations, key=lambda violation: violation.at_ns)[:KEPT]
         ]
         summary = ", ".join(f"{label}: {count}" for label, count in labels.most_common())
-        ids = [operation.id for operation in first.operations]
         part, searched = next(
             (key, each.searched) for key, each in reports.items() if first in each.violations
         )
-        explanation = {
-            "label": first.label,
-            "text": first.text,
-            "operations": ids,
-            "expectations": [],
-            "shrunk": ids,
-            "explained_operations": None if searched is None else evidence.summary(searched).get("explained"),
-            "part": None if part is None else str(part),
-        }
+        explanation = replace(first, part=None if part is None else str(part)).to_json()
+        explanation["explained_operations"] = (
+            evidence.summary(searched).get("explained") if searched is not None else None
+        )
         return CheckResult(name, Verdict.INVALID, summary, details, explanation)
     unsuitable = next((report.unsuitable for report in reports.values() if report.unsuitable), "")
     if unsuitable:
@@ -183,11 +171,14 @@ def judge_objects(
     if not any(op.ok for ops in found.values() for op in ops):
         why = f"no operation of a {name} was answered"
         return CheckResult(name, Verdict.UNKNOWN, why, details, exercised=False)
-    if details["reason"] and not run.history:
+    if details["reason"] and not (run.history and watched_store(run)):
         return CheckResult(name, Verdict.UNKNOWN, f"not decided: {details['reason']}", details)
     summary = f"{details['operations']} operations on {len(found)} keys contradict nothing"
-    open_keys = sum(1 for report in reports.values() if not report.exact)
-    if open_keys:
+    summary += " but by known bugs" * bool(tally.known_bugs)
+    open_keys = sum(1 for report in reports.values() if not (report.exact or report.violations))
+    if open_keys and run.history and watched_store(run):
+        summary += f"; for {open_keys} of them the order is decided by the check etcd"
+    elif open_keys:
         summary += (
             f" by the rules; whether an order explains all of it was not decided for {open_keys} of them"
         )
@@ -233,7 +224,7 @@ def _look_for_order(
         report.details["order"] = "there is none"
         own = {op.operation.id: op.operation for op in ops}
         small = [own[each.id] for each in explanation.shrunk or explanation.operations]
-        report.add(NO_ORDER, lambda: f"No order explains these together. {explanation.text}", *small)
+        report.add(Code.NO_ORDER, lambda: f"No order explains these together. {explanation.text}", *small)
 
 
 def _for_model(op: Op, model: Model[Any]) -> Operation:

@@ -31,30 +31,26 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, field
 
+from gauntlet.checkers.check import STRICT, checker
+from gauntlet.checkers.codes import Code
+from gauntlet.checkers.guarantees import Tally
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.objects import NEVER, Op, Report, by_end, judge_objects, say
 from gauntlet.checkers.verdict import CheckResult
-from porcupine.labels import FUTURE_READ
 from porcupine.models import Queue
 
 NAME = "queue"
 NAMES = ("enqueue", "dequeue", "drain")
 
-UNEXPECTED = "element never enqueued"
-FAILED_SEEN = "failed enqueue seen"
-DUPLICATED = "dequeued twice"
-LOST = "lost element"
-ORDER = "out of order"
-NOT_EMPTY = "empty answer of a queue that held something"
 
-
-def check_queues(run: Run, fifo: bool = True) -> CheckResult:
+@checker(NAME, "Elements leave in the order in which they came, each once, and none is lost.", STRICT)
+def check_queues(run: Run, tally: Tally, fifo: bool = True) -> CheckResult:
     """Every queue of the run."""
 
     def model_of(ops: Sequence[Op]) -> Queue | None:
         return Queue() if fifo and not any(op.name == "drain" for op in ops) else None
 
-    return judge_objects(NAME, run, NAMES, lambda ops: check_queue(ops, fifo), model_of)
+    return judge_objects(NAME, run, tally, NAMES, lambda ops: check_queue(ops, fifo), model_of)
 
 
 @dataclass(slots=True)
@@ -165,21 +161,27 @@ def _taken(report: Report, history: _History, element: Hashable, each: _Element)
         if failed is not None:
             refused = failed.operation
             report.add(
-                FAILED_SEEN,
+                Code.FAILED_ENQUEUE_SEEN,
                 lambda: f"{say(taken)} gave {element!r}, but {say(refused)} had failed.",
                 refused,
                 taken,
             )
         else:
-            report.add(UNEXPECTED, lambda: f"{say(taken)} gave {element!r}, which nobody enqueued.", taken)
+            report.add(
+                Code.ELEMENT_NEVER_ENQUEUED,
+                lambda: f"{say(taken)} gave {element!r}, which nobody enqueued.",
+                taken,
+            )
         return
     if first.end < each.added[0].call:
         added = each.added[0].operation
-        report.add(FUTURE_READ, lambda: f"{say(taken)} gave {element!r} before {say(added)}.", taken, added)
+        report.add(
+            Code.READ_FROM_FUTURE, lambda: f"{say(taken)} gave {element!r} before {say(added)}.", taken, added
+        )
     if len(each.taken) > len(each.added):
         takers = [op.operation for op in each.taken]
         report.add(
-            DUPLICATED,
+            Code.DEQUEUED_TWICE,
             lambda: (
                 f"{element!r} was enqueued {len(each.added)} times and dequeued {len(takers)} times: "
                 + ", ".join(map(say, takers[:3]))
@@ -226,7 +228,7 @@ def _lose(report: Report, add: Op, empty: Op, excused: int) -> None:
         else ""
     )
     report.add(
-        LOST,
+        Code.LOST_ELEMENT,
         lambda: (
             f"{say(one)} had returned; {say(other)} found the queue empty, and {add.argument!r} was never "
             f"dequeued{but}."
@@ -269,7 +271,7 @@ def _overtaken(report: Report, first: _Element, second: _Element) -> None:
             f"{say(add)} had returned before {say(later)} was called, but {say(taken)} had returned; {end}."
         )
 
-    report.add(ORDER, text, add, later, taken, *([own] if own is not None else []))
+    report.add(Code.OUT_OF_ORDER, text, add, later, taken, *([own] if own is not None else []))
 
 
 def _empty(report: Report, history: _History, single: Sequence[_Element], sure: bool) -> None:
@@ -317,7 +319,7 @@ def _held(report: Report, op: Op, there: Sequence[_Element]) -> None:
     operation = op.operation
     named = [each.added[0].operation for each in cover]
     report.add(
-        NOT_EMPTY,
+        Code.QUEUE_NOT_EMPTY,
         lambda: (
             f"{say(operation)} found nothing, but all the time something was there: "
             + ", ".join(map(say, named[:4]))

@@ -1,15 +1,18 @@
 """The checks by name: those that come with Gauntlet, those that are installed, and those in anybody's module;
-and the judgement of a whole run."""
+and the one way in which all of them are run."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 from functools import partial
 from importlib.metadata import entry_points
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
+import msgspec
+from gauntlet.checkers.application.check import check_application
 from gauntlet.checkers.auth import check_auth
-from gauntlet.checkers.check import Check, judged
+from gauntlet.checkers.check import Check, Checker, of_class
 from gauntlet.checkers.cluster import check_cluster
 from gauntlet.checkers.counter import check_counters
 from gauntlet.checkers.election.check import check_elections
@@ -17,14 +20,16 @@ from gauntlet.checkers.history import Run
 from gauntlet.checkers.lease.check import check_leases
 from gauntlet.checkers.lock.check import check_locks
 from gauntlet.checkers.queue import check_queues
+from gauntlet.checkers.responses.check import check_responses
 from gauntlet.checkers.sets import check_sets
 from gauntlet.checkers.stats import check_stats
 from gauntlet.checkers.story import tell
-from gauntlet.checkers.txn import check_transactions
+from gauntlet.checkers.txn.checking import check_txn
 from gauntlet.checkers.v1.names import REGISTER_CHECKS, check_registers, check_store
 from gauntlet.checkers.verdict import CheckResult, overall
 from gauntlet.checkers.watch.check import check_watch
-from porcupine.names import imported, unknown
+from porcupine.history import HistoryError
+from porcupine.names import imported, unknown, where
 from porcupine.search import Verdict
 
 PYTHON = "python"  # the kernel of checks that search nothing
@@ -32,45 +37,18 @@ PYTHON = "python"  # the kernel of checks that search nothing
 GROUP: Final = "gauntlet.checks"  # of entry points
 
 
-class Checker(NamedTuple):
-    judge: Callable[[Run], CheckResult]
-    about: str  # what a valid verdict means, in a sentence
-
+FAILED: Final = "failed"  # in the details of a check that raised an exception: which
 
 CHECKERS: dict[str, Checker] = {
-    "stats": Checker(
-        check_stats, "Enough operations succeeded outside faults for the run to prove anything."
-    ),
-    "txn": Checker(
-        check_transactions, "Transactions took effect one after the other, as strict serializability demands."
-    ),
-    "set": Checker(check_sets, "No element that was added is lost, and none shows that nobody added."),
-    "counter": Checker(check_counters, "Every number read is a sum of adds that were possible by then."),
-    "queue": Checker(
-        check_queues, "Elements leave in the order in which they came, each once, and none is lost."
-    ),
-    "watch": Checker(check_watch, "Watchers are told every event once, in order, and resume without a gap."),
-    "lease": Checker(
-        check_leases,
-        "A lease lives as long as it is kept alive, ends when it is not, and its keys go with it.",
-    ),
-    "lock": Checker(
-        check_locks, "A lock is granted in the order of the requests, to one living lease at a time."
-    ),
-    "election": Checker(
-        check_elections, "There is one leader at a time, and observers never see an older one."
-    ),
-    "etcd": Checker(
-        check_store,
-        "Every answer is what the store held at its revision, none is stale, and each write happened once.",
-    ),
-    "cluster": Checker(
-        check_cluster, "What members say of themselves agrees: terms, hashes, members and alarms."
-    ),
-    "auth": Checker(
-        check_auth, "Nobody is answered without the right to ask, and nobody refused who has it."
-    ),
+    each.name: each
+    for each in (
+        *(check_stats, check_txn, check_sets, check_counters, check_queues, check_watch, check_leases),
+        *(check_locks, check_elections, check_store, check_cluster, check_responses, check_auth),
+        check_application,
+    )
 }
+BESIDE: Final = ("cluster", "responses")
+"""These check every run, whatever its workload, and count where they found something to look at."""
 
 
 class UnknownCheck(ValueError):
@@ -83,14 +61,14 @@ def find(name: str) -> Checker:
         return CHECKERS[name]
     points = entry_points(group=GROUP)
     if name in REGISTER_CHECKS and name not in points.names:
-        return Checker(partial(check_registers, name), CHECKERS["etcd"].about)
+        return replace(check_store, name=name, body=partial(check_registers, name))
     if ":" not in name and name not in points.names:
         raise UnknownCheck(unknown("check", name, sorted({*CHECKERS, *points.names})))
     try:
         kind: type[Check] = imported("check", name if ":" in name else points[name].value, Check)
     except ValueError as error:
         raise UnknownCheck(str(error)) from error
-    return Checker(partial(judged, name, kind), kind.about())
+    return of_class(name, kind)
 
 
 def installed() -> dict[str, Checker]:
@@ -100,7 +78,7 @@ def installed() -> dict[str, Checker]:
 
 def by_name(name: str) -> Callable[[Run], CheckResult]:
     """What judges a run by that name."""
-    return find(name).judge
+    return partial(_isolated, find(name), refusal=ValueError)
 
 
 def judge(
@@ -112,21 +90,59 @@ def judge(
     for name in dict.fromkeys((*names, "stats")):
         if tell is not None:
             tell(name)
-        results.append(judge_one(name, run))
+        results.append(apply(find(name), run))
     return overall(results), results
 
 
 def judge_one(name: str, run: Run) -> CheckResult:
-    """One check, with its cost, what stands behind its verdict, and an explanation that explains itself."""
+    """ValueError where a built-in check finds that the history is not of its kind."""
+    return apply(find(name), run, ValueError)
+
+
+def apply(check: Checker, run: Run, refusal: type[Exception] = HistoryError) -> CheckResult:
+    """One check, with its cost, what stands behind its verdict, and an explanation that explains itself.
+    refusal: by which a built-in check says that the input is wrong. No other exception gets out."""
     begun = run.clock() if run.clock is not None else 0.0
-    result = by_name(name)(run)
+    result = _isolated(check, run, refusal)
     seconds = run.clock() - begun if run.clock is not None else None
-    if result.explanation is not None:
-        tell(result.explanation, run)
-    if name != "stats":
+    if check.name != "stats":
         result.details["certificate"] = _without_order(result) | result.details.get("certificate", {})
     result.details["cost"] = cost(result, run, seconds)
     return result
+
+
+def _isolated(check: Checker, run: Run, refusal: type[Exception]) -> CheckResult:
+    """A check that fails or runs out of time is unknown, and the results of the others are not lost."""
+
+    def work() -> CheckResult:
+        result = check(run)
+        if run.undecoded and result.exercised and (check.name in CHECKERS or check.module):
+            result = _incomplete(result, run)
+        if result.explanation is not None:
+            tell(result.explanation, run)
+        msgspec.to_builtins(result.to_json())  # what cannot be stored is this check's failure
+        return result
+
+    try:
+        result = work() if run.within is None or run.seconds is None else run.within(run.seconds, work)
+    except MemoryError:
+        return CheckResult(check.name, Verdict.UNKNOWN, "not decided: it needs more memory, or a shorter run")
+    except BaseException as error:
+        if isinstance(error, KeyboardInterrupt) or (isinstance(error, refusal) and not check.module):
+            raise
+        why = f"{type(error).__name__}: {error}{where(error, check.module or check.body.__module__)}"
+        return CheckResult(check.name, Verdict.UNKNOWN, f"the check failed: {why}", {FAILED: why})
+    return result or CheckResult(check.name, Verdict.UNKNOWN, f"not decided within {run.seconds:.3g} s")
+
+
+def _incomplete(result: CheckResult, run: Run) -> CheckResult:
+    """What a history lacks can hide a violation, or look like one."""
+    first, more = run.undecoded[0], len(run.undecoded) - 1
+    why = f"traffic of {first.process} to {first.member} at {first.at_ns / 1e9:.1f} s could not be decoded"
+    summary = f"{why}: {first.reason}" + (f" (and {more} more)" if more else "")
+    return CheckResult(
+        result.name, Verdict.UNKNOWN, summary, result.details if result.name == "stats" else {}
+    )
 
 
 def cost(result: CheckResult, run: Run, seconds: float | None) -> dict[str, Any]:
@@ -149,7 +165,8 @@ def cost(result: CheckResult, run: Run, seconds: float | None) -> dict[str, Any]
 def _without_order(result: CheckResult) -> dict[str, str]:
     """Of checks that hold a history against rules: they know of no order, and need none to refute."""
     if result.verdict is Verdict.VALID:
-        return {"kind": "rules", "text": "every rule of this check held; it gives no order"}
+        but = ", apart from known bugs" if result.known_bugs else ""
+        return {"kind": "rules", "text": f"every rule of this check held{but}; it gives no order"}
     if result.verdict is Verdict.UNKNOWN or result.explanation is None:
         return {"kind": "none", "text": "none"}
     count = len(result.explanation.get("operations") or result.explanation.get("records") or ())

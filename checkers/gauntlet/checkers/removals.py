@@ -29,12 +29,10 @@ from itertools import islice
 from operator import itemgetter
 from typing import Any, Final
 
+from gauntlet.checkers.codes import Code
 from gauntlet.checkers.objects import Op, Report, say
 from porcupine.history import Operation
-from porcupine.labels import FUTURE_READ, LOST_WRITE, STALE_READ
 
-NEVER_ADDED = "element never added"
-CAME_BACK = "removed element seen"
 ADD, REMOVE, CONTAINS, READ = "add", "remove", "contains", "read"
 MOST_SUSPECTS: Final = 1000  # elements of one read
 
@@ -145,18 +143,18 @@ class _Sweep:
 
     def _never_added(self, op: Op, elements: Iterable[Hashable]) -> None:
         for element in elements:
-            label = FUTURE_READ if element in self.ever else NEVER_ADDED
+            label = Code.READ_FROM_FUTURE if element in self.ever else Code.ELEMENT_NEVER_ADDED
             self._add(label, f"shows {element!r}, which nobody had called an add of", None, op.operation)
 
     def _missed(self, op: Op, element: Hashable) -> None:
         before = self.there.holder[element]
-        label = LOST_WRITE if before.name == ADD else STALE_READ
+        label = Code.LOST_WRITE if before.name == ADD else Code.STALE_READ
         why = f"does not show {element!r}, and nobody had called a remove of it since"
         self._add(label, why, before.operation, op.operation)
 
     def _came_back(self, op: Op, element: Hashable) -> None:
         why = f"shows {element!r}, and nobody had called an add of it since"
-        self._add(CAME_BACK, why, self.gone.holder[element].operation, op.operation)
+        self._add(Code.REMOVED_ELEMENT_SEEN, why, self.gone.holder[element].operation, op.operation)
 
     def _add(self, label: str, why: str, before: Operation | None, after: Operation) -> None:
         def text() -> str:

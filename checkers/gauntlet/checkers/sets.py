@@ -30,28 +30,27 @@ from collections import Counter
 from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass, field
 
+from gauntlet.checkers.check import STRICT, checker
+from gauntlet.checkers.codes import Code
+from gauntlet.checkers.guarantees import Tally
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.objects import NEVER, Op, Report, judge_objects, say
-from gauntlet.checkers.removals import NEVER_ADDED, check_removals
+from gauntlet.checkers.removals import check_removals
 from gauntlet.checkers.stats import quantiles
 from gauntlet.checkers.verdict import CheckResult
-from porcupine.labels import FUTURE_READ, LOST_WRITE, STALE_READ
 from porcupine.models import Set
 
 NAME = "set"
 NAMES = ("add", "read", "remove", "contains")
 
-DUPLICATED = "duplicated element"
-FAILED_ADD = "failed add seen"
-SPLIT = "reads without an order"
-WRONG_ORDER = "adds against real time"
 
 Elements = frozenset[Hashable]
 
 
-def check_sets(run: Run) -> CheckResult:
+@checker(NAME, "No element that was added is lost, and none shows that nobody added.", STRICT)
+def check_sets(run: Run, tally: Tally) -> CheckResult:
     """Every set of the run. ValueError for an answer that is no collection."""
-    return judge_objects(NAME, run, NAMES, check_set, lambda ops: Set())
+    return judge_objects(NAME, run, tally, NAMES, check_set, lambda ops: Set())
 
 
 class _Read:
@@ -71,7 +70,7 @@ def _elements(op: Op, report: Report) -> Elements:
     if isinstance(shown, tuple) and len(shown) != len(elements):
         twice = next(each for each, count in Counter(shown).items() if count > 1)
         text = f"{say(op.operation)} shows {twice!r} more than once."
-        report.add(DUPLICATED, lambda: text, op.operation)
+        report.add(Code.DUPLICATED_ELEMENT, lambda: text, op.operation)
     return elements
 
 
@@ -131,18 +130,25 @@ def _unfounded(history: _History, report: Report, read: _Read, element: Hashable
     if element in history.adds:
         add = history.adds[element][0].operation
         report.add(
-            FUTURE_READ, lambda: f"{say(operation)} shows {element!r} before {say(add)}.", add, operation
+            Code.READ_FROM_FUTURE,
+            lambda: f"{say(operation)} shows {element!r} before {say(add)}.",
+            add,
+            operation,
         )
     elif element in history.failed:
         add = history.failed[element].operation
         report.add(
-            FAILED_ADD,
+            Code.FAILED_ADD_SEEN,
             lambda: f"{say(operation)} shows {element!r}, but {say(add)} had failed.",
             add,
             operation,
         )
     else:
-        report.add(NEVER_ADDED, lambda: f"{say(operation)} shows {element!r}, which nobody added.", operation)
+        report.add(
+            Code.ELEMENT_NEVER_ADDED,
+            lambda: f"{say(operation)} shows {element!r}, which nobody added.",
+            operation,
+        )
 
 
 def _missed(history: _History, report: Report) -> None:
@@ -205,7 +211,7 @@ def _stale_or_lost(
         return f"{story}; {say(later)} does." if later is not None else f"{story}, and no later read does."
 
     named = [before, operation] if later is None else [before, operation, later]
-    report.add(STALE_READ if again else LOST_WRITE, text, *named)
+    report.add(Code.STALE_READ if again else Code.LOST_WRITE, text, *named)
 
 
 def _groups(history: _History, report: Report) -> list[_Read] | None:
@@ -230,7 +236,7 @@ def _split(report: Report, first: _Read, second: _Read) -> None:
     mine = min(first.elements - second.elements, key=repr)
     theirs = min(second.elements - first.elements, key=repr)
     report.add(
-        SPLIT,
+        Code.READS_WITHOUT_ORDER,
         lambda: f"{say(one)} shows {mine!r} and not {theirs!r}, {say(other)} the other way round.",
         one,
         other,
@@ -274,7 +280,7 @@ def _against_time(report: Report, groups: Sequence[_Read], early: Op, its: int, 
     between = groups[at // 2].op.operation
     one, other = early.operation, late.operation
     report.add(
-        WRONG_ORDER,
+        Code.ADDS_AGAINST_REAL_TIME,
         lambda: (
             f"{say(between)} shows {late.argument!r} and not {early.argument!r}, but {say(one)} had returned "
             f"before {say(other)} was called."

@@ -9,12 +9,14 @@ asked of the workload's own calls, so that an administrator who is served cannot
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Collection, Hashable, Mapping, Sequence
 from itertools import pairwise
 from typing import Any, NamedTuple
 
-from gauntlet.checkers.etcd.calls import Other
+from gauntlet.checkers.check import checker
+from gauntlet.checkers.etcd.calls import Other, Put, Refused, Txn
+from gauntlet.checkers.guarantees import Tally
 from gauntlet.checkers.history import Run, error_of
 from gauntlet.checkers.verdict import CheckResult
 from porcupine.history import Operation, Outcome
@@ -110,6 +112,7 @@ ANSWERS = frozenset(
     }
 )
 """Errors by which a member that serves says no."""
+FAILURES = ("UNAVAILABLE", "DEADLINE_EXCEEDED", "INTERNAL")
 
 
 def _served(operation: Operation) -> bool:
@@ -122,7 +125,8 @@ def _availability(operations: Sequence[Operation]) -> dict[str, Any]:
     return {"operations": len(operations), "ok": succeeded, "share": share}
 
 
-def check_stats(run: Run) -> CheckResult:
+@checker("stats", "Enough operations succeeded outside faults for the run to prove anything.")
+def check_stats(run: Run, tally: Tally) -> CheckResult:
     """Valid, or unknown when too little succeeded for the other checks to mean anything."""
     windows = Windows(run.faults)
     inside: list[Operation] = []
@@ -161,10 +165,22 @@ def check_stats(run: Run) -> CheckResult:
         "faults": len(run.faults),
         "errors": dict(sorted(errors.items(), key=lambda item: -item[1])[:20]),
     }
-    verdict, summary = _judge(clear, faulty)
-    if verdict is Verdict.VALID and LOAD in run.notes and (why := _unserved(run.notes[LOAD], outside, seen)):
-        verdict, summary = Verdict.UNKNOWN, why
+    verdict, summary = _judge(clear, faulty, bool(run.faults))
+    if verdict is Verdict.VALID and (load := run.notes.get(LOAD)):
+        why = (
+            _unserved(load, outside, seen) or _no_write(load, history, seen) or _never(outside, inside, seen)
+        )
+        verdict, summary = (Verdict.UNKNOWN, why + _usual_error(load, history)) if why else (verdict, summary)
     return CheckResult("stats", verdict, summary, details)
+
+
+def _usual_error(load: Load, history: Sequence[Operation]) -> str:
+    said = (
+        each.response.message if isinstance(each.response, Refused) else error_of(each).get("message")
+        for each in history
+        if each.client in load.clients
+    )
+    return "".join(f" (most often: {text})" for text, _ in Counter(filter(None, said)).most_common(1))
 
 
 def _unserved(load: Load, outside: Sequence[Operation], seen: Collection[int]) -> str | None:
@@ -176,7 +192,38 @@ def _unserved(load: Load, outside: Sequence[Operation], seen: Collection[int]) -
     return None
 
 
-def _judge(outside: Mapping[str, Any], inside: Mapping[str, Any]) -> tuple[Verdict, str]:
+def _no_write(load: Load, history: Sequence[Operation], seen: Collection[int]) -> str | None:
+    """A refusal counts as served, so reads and refusals alone could make up the share. A workload that
+    grants permissions itself is refused on purpose."""
+    if any(each.client in load.clients and _name(each) == "Auth/UserGrantRole" for each in history):
+        return None
+    writes = [each for each in history if each.client in load.clients and _puts(each.call)]
+    done = (each.id in seen or (each.is_ok and not isinstance(each.response, Refused)) for each in writes)
+    return f"none of the workload's {len(writes)} writes succeeded" if writes and not any(done) else None
+
+
+def _never(outside: Sequence[Operation], inside: Sequence[Operation], seen: Collection[int]) -> str | None:
+    """A kind of call on keys or leases that one member never served, although it served writes: learners do
+    not. A store may say that it lacks the call, and an alarm may forbid it."""
+    good = [each for each in (*outside, *inside) if _served(each) or each.id in seen]
+    served = {(each.tags.get("member"), _name(each)) for each in good}
+    voters = {each.tags.get("member") for each in good if each.is_ok and _puts(each.call)}
+    failed = Counter(
+        (each.tags.get("member"), _name(each))
+        for each in outside
+        if not isinstance(each.call, Other) and error_of(each).get("code") in FAILURES
+    )
+    for (member, name), times in failed.items():
+        if times >= ENOUGH // 2 and member in voters and (member, name) not in served:
+            return f"{member} served no {name} request, and failed {times} outside faults"
+    return None
+
+
+def _puts(call: object) -> bool:
+    return isinstance(call, Put) or (isinstance(call, Txn) and any(map(_puts, call.success + call.failure)))
+
+
+def _judge(outside: Mapping[str, Any], inside: Mapping[str, Any], faults: bool) -> tuple[Verdict, str]:
     total, ok, seen = outside["operations"], outside["ok"], outside["seen"]
     if total + inside["operations"] == 0:
         return Verdict.UNKNOWN, "no operation was recorded"
@@ -184,8 +231,6 @@ def _judge(outside: Mapping[str, Any], inside: Mapping[str, Any]) -> tuple[Verdi
         return Verdict.UNKNOWN, "no operation succeeded"
     if total and (ok + seen) / total < LEAST_SUCCESS:
         return Verdict.UNKNOWN, f"only {ok + seen} of {total} operations outside faults succeeded"
-    during = (
-        f"{inside['ok']} of {inside['operations']} during faults" if inside["operations"] else "no faults"
-    )
+    during = f"{inside['ok']} of {inside['operations']} during faults" if faults else "no faults"
     late = f", {seen} of them without an answer" if seen else ""
     return Verdict.VALID, f"{ok + seen} of {total} operations outside faults succeeded{late}; {during}"

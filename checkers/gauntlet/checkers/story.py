@@ -3,23 +3,27 @@ who, where, what and when, and the faults that were active then."""
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable, Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
+from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd.calls import CALLS, Other
 from gauntlet.checkers.etcd.words import operation_words, text
+from gauntlet.checkers.guarantees import active
 from gauntlet.checkers.headline import headline
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.objects import WORDS
 from gauntlet.checkers.txn.records import is_txn
 from gauntlet.checkers.txn.words import operation_text
-from porcupine.explain import Explanation
+from gauntlet.checkers.verdict import Explanation
+from porcupine import explain
 from porcupine.history import Operation
 from porcupine.labels import moment
 from porcupine.models.keyed import On
 
 MOST_TOLD = 20
+_WITH_FIX = (Code.WRITE_UNDER_LOST_LOCK.id, Code.WRITE_WITHOUT_LOCK.id)  # their text ends with the usual fix
 
 
 def describe(operation: Operation) -> str:
@@ -62,22 +66,7 @@ def subject(operation: Operation) -> tuple[str, Hashable]:
     return str(call[0]), key if isinstance(key, str) else None
 
 
-def active(faults: Iterable[Mapping[str, Any]], start_ns: int, end_ns: int) -> list[str]:
-    """The faults that were on at any moment of that time: in the record's own ``words``, else by name with
-    what they were on."""
-    found = []
-    for fault in faults:
-        begun, end, evidence = fault.get("start_ns"), fault.get("end_ns"), fault.get("evidence")
-        if isinstance(evidence, Mapping) and evidence.get("refused"):
-            continue
-        if isinstance(begun, int) and begun <= end_ns and (not isinstance(end, int) or end >= start_ns):
-            targets = ", ".join(str(target) for target in fault.get("targets") or ())
-            named = f"{fault.get('name')} ({targets})" if targets else str(fault.get("name"))
-            found.append(str(fault.get("words") or named))
-    return list(dict.fromkeys(found))
-
-
-def tell(explanation: dict[str, Any], run: Run) -> None:
+def tell(explanation: Explanation, run: Run) -> None:
     """Adds ``story`` (its operations, the first called first), ``headline`` (all of it in one short sentence)
     and ``faults``, and names the faults in its text."""
     wanted = set(explanation.get("operations") or ())
@@ -87,7 +76,7 @@ def tell(explanation: dict[str, Any], run: Run) -> None:
     explanation["story"] = told
     if "headline" not in explanation:
         explanation["headline"] = headline(explanation, named, run.history)
-    if "faults" not in explanation:
+    if not explanation.get("faults"):
         during = list(dict.fromkeys(fault for each in told for fault in each["faults"]))
         explanation["faults"] = during
         if during:
@@ -108,7 +97,7 @@ def _told(operation: Operation, faults: Sequence[Mapping[str, Any]]) -> dict[str
     }
 
 
-def what_was_due(explanation: Mapping[str, Any]) -> str:
+def what_was_due(explanation: Explanation) -> str:
     """The heading of its expectations: of a search they are what it could not place."""
     searched = "explained_operations" in explanation
     return (
@@ -116,15 +105,14 @@ def what_was_due(explanation: Mapping[str, Any]) -> str:
     )
 
 
-def in_words(explanation: Mapping[str, Any]) -> list[str]:
+def in_words(explanation: Explanation) -> list[str]:
     """The explanation as lines of text: the headline, the operations, then expected against got. The long
     text only where neither the headline nor the operations tell the same."""
     label, told = explanation.get("label", "no label"), explanation.get("story") or ()
     headline = explanation.get("headline") or explanation.get("text", "")
-    plain = headline.startswith(f"{label}:")
-    lines = [headline if plain else f"{label}: {headline}"]
-    unexplained = not told or (plain and len(told) == 1)
-    if unexplained and explanation.get("text", "").rstrip(".") != headline.rstrip("."):
+    lines = [f"{label}: {headline.removeprefix(f'{label}: ')}"]
+    adds = len(told) < 2 or explanation.get("code") in _WITH_FIX
+    if adds and explanation.get("text", "").rstrip(".") != headline.rstrip("."):
         lines += ["", explanation["text"]]
     if told:
         lines += ["", "the operations:"]
@@ -146,20 +134,16 @@ def in_words(explanation: Mapping[str, Any]) -> list[str]:
     return lines
 
 
-def explained(explanation: Explanation) -> dict[str, Any]:
+def explained(explanation: explain.Explanation) -> Explanation:
     """An explanation of porcupine as JSON: operations by their ids."""
+    told = ("description", "reason", "expected", "got")
     return {
+        "code": explanation.label.replace(" ", "-"),
         "label": explanation.label,
         "text": explanation.text,
         "operations": [operation.id for operation in explanation.operations],
         "expectations": [
-            {
-                "operation": each.operation.id,
-                "description": each.description,
-                "reason": each.reason,
-                "expected": each.expected,
-                "got": each.got,
-            }
+            {"operation": each.operation.id} | {name: getattr(each, name) for name in told}
             for each in explanation.expectations
         ],
         "shrunk": [operation.id for operation in explanation.shrunk],

@@ -6,8 +6,8 @@ Invalid outranks unknown outranks valid. Nothing counts unknown as a pass; no ch
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Mapping
-from dataclasses import dataclass, field
-from typing import Any
+from dataclasses import dataclass, field, fields
+from typing import Any, TypedDict
 
 from porcupine.checking import worst
 from porcupine.search import Verdict
@@ -15,46 +15,65 @@ from porcupine.search import Verdict
 EXIT_CODES: Mapping[Verdict, int] = {Verdict.VALID: 0, Verdict.INVALID: 1, Verdict.UNKNOWN: 2}
 
 
+class Explanation(TypedDict, total=False):
+    """A `Finding` as results.json has it. Runs of earlier releases have no `code`."""
+
+    code: str
+    guarantee: str
+    label: str
+    text: str
+    brief: str
+    operations: list[int]
+    shrunk: list[int]
+    expectations: list[dict[str, Any]]
+    records: list[dict[str, Any]]
+    faults: list[str]
+    at_ns: int
+    part: str | None
+    revision: int | None
+    explained_operations: int | None  # how far a search came
+    values_alone: Any  # format 1: the verdict without revisions
+    steps: list[dict[str, Any]]  # of a cycle of transactions
+    disagreement: str  # between their values and their revisions
+    headline: str  # these two are added by `story.tell`
+    story: list[dict[str, Any]]
+    check: str  # added by hunts
+
+
 @dataclass(slots=True)
 class CheckResult:
     """`summary` is one sentence; `details` are numbers and lists for tables; `explanation` says why it
-    failed.
-
-    An explanation is an object with at least ``label``, ``text`` and ``operations`` (ids of the history's
-    operations, the contradicting ones), and mostly ``expectations`` and ``shrunk`` (see `explained`);
-    `story.tell` adds ``headline``, all of it in one short sentence, ``story`` and ``faults``.
-    """
+    failed."""
 
     name: str
     verdict: Verdict
     summary: str
     details: dict[str, Any] = field(default_factory=dict)
-    explanation: dict[str, Any] | None = None
+    explanation: Explanation | None = None
     exercised: bool = True
     """False: the run gave no occasion to break what this check knows, which is neither good nor bad."""
 
+    @property
+    def findings(self) -> list[Explanation]:
+        """The violations that were kept, without those of known bugs."""
+        return self.details.get("findings") or ([self.explanation] if self.explanation else [])
+
+    @property
+    def known_bugs(self) -> dict[str, Explanation]:
+        """The first finding of each known bug that was met."""
+        return {bug: met["first"] for bug, met in self.details.get("known_bugs", {}).items()}
+
     def to_json(self) -> dict[str, Any]:
         """The check's entry in `results.json`."""
-        return {
-            "name": self.name,
-            "verdict": self.verdict.value,
-            "summary": self.summary,
-            "details": self.details,
-            "explanation": self.explanation,
-            "exercised": self.exercised,
+        return {each.name: getattr(self, each.name) for each in fields(CheckResult)} | {
+            "verdict": self.verdict.value
         }
 
     @classmethod
     def from_json(cls, value: Mapping[str, Any]) -> CheckResult:
         """The inverse of `to_json`. ValueError or KeyError for anything else."""
-        return cls(
-            value["name"],
-            Verdict(value["verdict"]),
-            value["summary"],
-            dict(value.get("details") or {}),
-            value.get("explanation"),
-            value.get("exercised", True),
-        )
+        given = {each.name: value[each.name] for each in fields(cls)[3:] if value.get(each.name) is not None}
+        return cls(value["name"], Verdict(value["verdict"]), value["summary"], **given)
 
 
 def overall(results: Iterable[CheckResult], required: Container[str] | None = None) -> Verdict:
@@ -71,7 +90,7 @@ def overall(results: Iterable[CheckResult], required: Container[str] | None = No
     return worst(verdicts) if verdicts else Verdict.UNKNOWN
 
 
-def first_explanation(results: Iterable[CheckResult]) -> dict[str, Any] | None:
+def first_explanation(results: Iterable[CheckResult]) -> Explanation | None:
     """The explanation to show first: of the first check that failed and can name two or more operations that
     contradict each other; else of the first that can say anything. One operation alone convinces nobody.
     Locks and elections come last: they are made of keys and leases, and show the bugs of those as well."""

@@ -1,57 +1,102 @@
-"""What a file of operations is, and how its operations are read for a model of porcupine.
-
-A format is recognised by the first lines that any of them can claim; lines before them (a log's talk) are
-passed over.
-"""
+"""Recognises the format of a history by its structure, never by a value in it."""
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Iterable, Iterator
-from itertools import islice
+from contextlib import suppress
+from itertools import chain, islice
 from typing import Final
 
-from porcupine.formats import jepsen
+from porcupine.formats import edn, jepsen
+from porcupine.formats.independent import Exchange
+from porcupine.formats.jepsen_events import event_text, from_edn, from_json, logged
 from porcupine.history import History, HistoryError
+from porcupine.json_stream import JsonError, JsonStream
 from porcupine.jsonl import VERSION_FIELD, read_operations
 
-JSONL, LOG, EDN, KV = "jsonl", "jepsen-log", "edn", "kv"
+JSONL, LOG, EDN, JSON, KV = "jsonl", "jepsen-log", "edn", "json", "kv"
 FORMATS: Final = {
     JSONL: "JSON lines, one operation each",
     LOG: "a log of Jepsen",
     EDN: "an EDN history of Jepsen",
+    JSON: "a JSON history of Jepsen",
     KV: "a key-value history of the Go checker porcupine",
 }
-LOOKED_AT: Final = 20_000  # lines, until the format has to be plain
+LOOKED_AT: Final = 200_000  # lines, until the format has to be plain
+_OPENING: Final = 1000  # characters that are compared with the patterns
 
-_LOGGED = re.compile(r".*\bjepsen\.util(?:\s+-|:)\s+\S+\s+:\w+\s+:\S+|:?\w+\t:\w+\t:\S+")
-_MAP_OF_KEYS = re.compile(r".*:f :(?:get|put|append)\b.*:key\s")
-_EDN = re.compile(r"\s*[\[(]*\s*(?:#[\w.]+\s*)?\{\s*:\w")
+_EDN = re.compile(r"[\s,\[(]*(?:#[\w./-]+\s*)?\{[\s,]*:\w")
+_JSON = re.compile(r'[\s\[]*\{\s*"')
+_UNDECIDED = re.compile(r"[\s,\[({]*(?:#[\w./-]+[\s{]*)?(?:;.*)?", re.DOTALL)
 
 
 def detect(lines: Iterable[str]) -> str | None:
     """The format of the text that begins with these lines; None when it is none of ours."""
-    for line in islice(lines, LOOKED_AT):
-        if not line.strip():
-            continue
-        if _LOGGED.match(line):
+    rest = islice(lines, LOOKED_AT)
+    head, opening = [], ""
+    for line in rest:
+        head.append(line)
+        start = line.lstrip()[:_OPENING]
+        opening += start.partition(";")[0]
+        if len(opening) > _OPENING or not _UNDECIDED.fullmatch(start):
+            break
+    if _JSON.match(opening):
+        fields = first_fields(chain(head, rest))
+        if fields & {"call_ns", "outcome", "call", VERSION_FIELD}:
+            return JSONL
+        return JSON if fields & {"process", "f"} or fields >= {"type", "value"} else None
+    found = None
+    if _EDN.match(opening) or opening.startswith(("[[[", "(((")):
+        try:
+            first = next(edn.read_lines(chain(head, rest)), (0, None))[1]
+        except edn.EdnError:
+            return EDN  # whose reader names the error
+        if isinstance(first, dict) and "type" in first:
+            return KV if "key" in first and first.get("f") in ("get", "put", "append") else EDN
+    for line in chain(head, rest):  # a log may print maps before its first event
+        if event_text(line) is not None:
             return LOG
-        if _EDN.match(line):
-            return KV if _MAP_OF_KEYS.match(line) else EDN
-        if line.lstrip().startswith("{"):
-            return JSONL if _is_operation(line) else None
-    return None
+        if _EDN.match(line) and ":invoke" in line:
+            found = EDN
+        elif _JSON.match(line) and not found:
+            found = detect([line]) if line is not head[-1] else None
+    return found
 
 
-def _is_operation(line: str) -> bool:
-    try:
-        record = json.loads(line)
-    except ValueError:
-        return '"call_ns"' in line or '"outcome"' in line
-    return isinstance(record, dict) and (
-        "call_ns" in record or "outcome" in record or VERSION_FIELD in record
-    )
+def first_fields(lines: Iterable[str]) -> set[str]:
+    """The field names of the first JSON object, as far as it can be read."""
+    stream = JsonStream(lines)
+    names = set()
+    with suppress(JsonError):
+        if stream.next() == "[":
+            stream.take("[", "a list")
+        for name in stream.fields():
+            names.add(name)
+            if stream.next() == "[":  # it may hold most of the file
+                for _ in stream.elements():
+                    stream.value()
+            else:
+                stream.value()
+    return names
+
+
+def read_exchanges(lines: Iterable[str], format: str) -> list[Exchange]:
+    """The client operations of a history in any format but `JSONL`. HistoryError if there is none."""
+    exchanges = jepsen.exchanges_of({LOG: logged, JSON: from_json}.get(format, from_edn)(lines))
+    if not exchanges:
+        raise HistoryError(f"there is no operation in it ({FORMATS[format]} was expected)")
+    return exchanges
+
+
+def translate(exchanges: list[Exchange], format: str, model: str) -> History:
+    """Their history for that model. ValueError for a model that the format has no operations for."""
+    if model not in jepsen.VOCABULARIES:
+        raise ValueError(f"{FORMATS[format]} has no operations for the model {model}")
+    writes = (each.invocation.function in ("put", "append") for each in exchanges)
+    if format == KV and not model.startswith("kv") and any(writes):
+        raise ValueError(f"{FORMATS[KV]} is judged by the models kv and kv-whole, not by {model}")
+    return jepsen.history_of(exchanges, model)
 
 
 def read(lines: Iterable[str], format: str, model: str) -> History:
@@ -59,15 +104,7 @@ def read(lines: Iterable[str], format: str, model: str) -> History:
     ValueError for a model that the format has no words for."""
     if format == JSONL:
         return History(read_operations(lines))
-    if model not in jepsen.VOCABULARIES:
-        raise ValueError(f"{FORMATS[format]} has no operations for the model {model}")
-    if format == KV and not model.startswith("kv"):
-        raise ValueError(f"{FORMATS[KV]} is judged by the models kv and kv-whole, not by {model}")
-    source = jepsen.logged if format == LOG else jepsen.from_edn
-    history = jepsen.read_events(source(lines), *jepsen.VOCABULARIES[model])
-    if not history:
-        raise HistoryError(f"there is no operation in it ({FORMATS[format]} was expected)")
-    return history
+    return translate(read_exchanges(lines, format), format, model)
 
 
 def decoded(lines: Iterable[bytes]) -> Iterator[str]:

@@ -1,20 +1,32 @@
-"""The part of EDN (extensible data notation, as Clojure prints it) that recorded histories use.
+"""EDN (extensible data notation), with what Clojure's printer adds to it. One pass, line by line.
 
-Values become Python's: nil None, true and false, integers and floats, strings str, keywords `Keyword`,
-vectors and lists tuple, maps dict, sets frozenset. Tags (``#inst``, ``#jepsen...``) are read and left out.
-Commas are space and ``;`` begins a comment, as in Clojure.
+Values become Python's, all hashable: nil None, booleans, integers, floats, ratios `Fraction`, strings,
+characters and symbols str, keywords `Keyword`, vectors and lists tuple, maps `Map`, sets frozenset. Tags
+(``#inst``, ``#object``) are left out, and the tagged value stays.
 """
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Iterable, Iterator
+from fractions import Fraction
 from functools import lru_cache
 from typing import Any
 
+from porcupine.files import MAX_DEPTH, TOO_DEEP, TOO_MANY_DIGITS
+
 
 class EdnError(ValueError):
-    """The text is not EDN, or uses a part of it that histories do not."""
+    """The text is not EDN, or exceeds a limit."""
+
+
+class LineError(EdnError):
+    """`line` is where reading stopped, counted from 1."""
+
+    def __init__(self, reason: str, line: int) -> None:
+        super().__init__(reason)
+        self.line = line
 
 
 class Keyword(str):
@@ -23,18 +35,43 @@ class Keyword(str):
     __slots__ = ()
 
 
+class Map(dict[Any, Any]):
+    """A map that can be a key or an element. It must not be changed."""
+
+    __slots__ = ()
+
+    def __hash__(self) -> int:  # type: ignore[override]  # dict has none
+        return hash(frozenset(self.items()))
+
+
+_STRING_END = re.compile(r'[^"\\]*(?:\\.[^"\\]*)*"', re.DOTALL)
 _TOKEN = re.compile(
-    r"""[\s,]+|;[^\n]*|(?P<string>"(?:[^"\\]|\\.)*")|(?P<open>\#\{|[\[({])|(?P<close>[\])}])"""
-    r"""|(?P<tag>\#[A-Za-z][^\s,"\[\](){};]*)|(?P<atom>[^\s,"\[\](){};]+)""",
+    r'[^\s,"\[\](){};#\\][^\s,"\[\](){};]*|[\[\](){}]|#[{_]|;[^\r\n]*'
+    rf'|"{_STRING_END.pattern}|".*'  # the second is a string that continues on the next line
+    r'|#<[^<>]*>|(?:#|\\.?)[^\s,"\[\](){};]*',
     re.DOTALL,
 )
-_STRING_ENDS = re.compile(r'(?:[^";]|"(?:[^"\\]|\\.)*"|;[^\n]*)*', re.DOTALL)  # no text is left open
-_FLAT = re.compile(r'\s*(?:#[\w.]+\s*)?\{(?:[^{}\[\]()"#;\\]|"[^"\\\n]*")*\}\s*')
-_ITEM = re.compile(r'"[^"]*"|(?!#)[^\s,"{}]+(?![\w.]*\{)')
 _CLOSING = {"[": "]", "(": ")", "{": "}", "#{": "}"}
-_ESCAPES = {"n": "\n", "t": "\t", "r": "\r", '"': '"', "\\": "\\", "b": "\b", "f": "\f"}
-_INTEGER = re.compile(r"[+-]?\d+N?")
-_FLOAT = re.compile(r"[+-]?\d+(\.\d*)?([eE][+-]?\d+)?M?")
+_DISCARD = "#_"
+_ESCAPE = re.compile(r"(?:\\u[0-9a-fA-F]{4})+|\\(.)", re.DOTALL)
+_ESCAPES = {"n": "\n", "t": "\t", "r": "\r", "b": "\b", "f": "\f"}
+_CONSTANTS = {
+    "nil": None,
+    "true": True,
+    "false": False,
+    "##Inf": math.inf,
+    "##-Inf": -math.inf,
+    "##NaN": math.nan,
+    "\\newline": "\n",
+    "\\space": " ",
+    "\\tab": "\t",
+    "\\return": "\r",
+}
+_NUMBER = re.compile(
+    r"[+-]?(?:(?P<integer>\d+)N?|(?P<hex>0[xX][0-9a-fA-F]{1,256})N?|(?P<ratio>\d+/[1-9]\d*)"
+    r"|\d+(?:\.\d*)?(?:[eE][+-]?\d+)?M?)"
+)
+_SYMBOL = re.compile(r"(?![+-]?\d)[\w.*+!?<>=$%&/'#-]")
 
 
 def read(text: str) -> object:
@@ -47,146 +84,130 @@ def read(text: str) -> object:
 
 def read_all(text: str) -> Iterator[object]:
     """Every value in the text, one after the other."""
-    tokens = _tokens(text)
-    for kind, token in tokens:
-        if kind != "tag":
-            yield _value(kind, token, tokens)
+    return (value for _, _, value in _values([text], unwrap=False))
 
 
-class LineError(EdnError):
-    """Of `read_lines`: `line` is where it stopped, counted from 1."""
-
-    def __init__(self, reason: str, line: int) -> None:
-        super().__init__(reason)
-        self.line = line
+def read_first(text: str) -> tuple[object, str]:
+    """The first value (None if there is none), and the text after it, which need not be EDN."""
+    return next(((value, text[end:]) for _, end, value in _values([text], unwrap=False)), (None, ""))
 
 
 def read_lines(lines: Iterable[str]) -> Iterator[tuple[int, object]]:
     """(line of its beginning, value) for each value of a text, which is read line by line. A vector or list
     around everything is not a value: its items are. Raises LineError."""
-    source = _Source(lines)
-    tokens = source.tokens()
-    around: str | None = None
-    begun = False
-    for kind, token in tokens:
-        line = source.line
-        try:
-            if kind == "close" and around is not None and token == _CLOSING[around]:
-                around = None
-            elif token in ("[", "(") and not begun:
-                around = token
-            elif kind != "tag":
-                yield line, _value(kind, token, tokens)
-        except EdnError as error:
-            raise error if isinstance(error, LineError) else LineError(str(error), line) from error
-        begun = begun or kind != "tag"
-    if around is not None:
-        raise LineError(f"{around!r} is never closed", source.line)
+    return ((line, value) for line, _, value in _values(lines, unwrap=True))
 
 
-class _Source:
-    def __init__(self, lines: Iterable[str]) -> None:
-        self._lines = lines
-        self.line = 0
-
-    def tokens(self) -> Iterator[tuple[str, Any]]:
-        """As `_tokens`; a line that is one map of simple values comes as that map, of the kind "value"."""
-        open_string = ""  # a text that goes on on the next line
-        for number, line in enumerate(self._lines, start=1):
-            if not open_string:
-                self.line = number
-            if not open_string and _FLAT.fullmatch(line):
-                flat = _flat(line, number)
-                if flat is not None:
-                    yield "value", flat
-                    continue
-            text = open_string + line
-            if (text.count('"') % 2 or '\\"' in text) and _STRING_ENDS.fullmatch(text) is None:
-                open_string = text
+def _values(lines: Iterable[str], unwrap: bool) -> Iterator[tuple[int, int, object]]:
+    """(first line, column after its end, value)."""
+    stack: list[tuple[str, list[object]]] = []  # open collections and discards
+    around = ""
+    begun = number = 0
+    value: object
+    try:
+        for number, end, token in _tokens(lines):
+            if not stack:
+                begun = number
+            first = token[0]
+            if first not in '[](){}"#':
+                value = _atom(token)
+            elif token in _CLOSING or token == _DISCARD:
+                if unwrap and not stack and first in "[(":
+                    around, unwrap = token, False
+                elif len(stack) == MAX_DEPTH:
+                    raise EdnError(TOO_DEEP)
+                else:
+                    stack.append((token, []))
                 continue
-            open_string = ""
-            try:
-                yield from _tokens(text)
-            except LineError:
-                raise
-            except EdnError as error:
-                raise LineError(str(error), number) from error
-        if open_string:
-            raise LineError("a text is never closed", self.line)
-
-
-def _tokens(text: str) -> Iterator[tuple[str, str]]:
-    position = 0
-    while position < len(text):
-        match = _TOKEN.match(text, position)
-        if match is None:
-            raise EdnError(f"cannot read {text[position : position + 20]!r}")
-        position = match.end()
-        if match.lastgroup is not None:
-            yield match.lastgroup, match.group()
-
-
-def _flat(line: str, number: int) -> dict[object, object] | None:
-    items = _ITEM.findall(line)
-    if len(items) % 2:
-        return None
-    try:
-        return dict(zip(map(_simple, items[::2]), map(_simple, items[1::2]), strict=True))
+            elif first == '"':
+                value = _ESCAPE.sub(_unescaped, token[1:-1]) if "\\" in token else token[1:-1]
+            elif first == "#":
+                if not token.startswith(("##", "#'", "#<")):  # else a constant, a variable or a Java object
+                    continue
+                value = _atom(token)
+            elif stack:
+                value = _collection(*stack.pop(), token)
+            elif token == _CLOSING.get(around):
+                around = ""
+                continue
+            else:
+                raise EdnError(f"{token!r} closes nothing")
+            if not stack:
+                unwrap = False
+                yield begun, end, value
+            elif stack[-1][0] == _DISCARD:
+                stack.pop()
+            else:
+                stack[-1][1].append(value)
+    except LineError:
+        raise
     except EdnError as error:
-        raise LineError(str(error), number) from error
+        raise LineError(str(error), begun) from error
+    if stack:
+        raise LineError(f"{stack[-1][0]!r} is never closed", begun)
+    if around:
+        raise LineError(f"{around!r} is never closed", number)
 
 
-def _simple(item: str) -> object:
-    if item.isdecimal():
-        return int(item)
-    return item[1:-1] if item[0] == '"' else _word(item)
+def _tokens(lines: Iterable[str]) -> Iterator[tuple[int, int, str]]:
+    """(first line, column after its end, token), without comments."""
+    string: list[str] = []  # the lines so far of one that is open
+    begun = 0
+    for number, line in enumerate(lines, start=1):
+        start = 0
+        if string:
+            rest = _STRING_END.match(line)
+            if rest is None:
+                string.append(line)
+                continue
+            start = rest.end()
+            yield begun, start, "".join(string) + rest[0]
+            string = []
+        for match in _TOKEN.finditer(line, start):
+            token = match[0]
+            if token[0] == '"' and not _STRING_END.match(token, 1):
+                string, begun = [token], number
+            elif token[0] != ";":
+                yield number, match.end(), token
+    if string:
+        raise LineError("a string is never closed", begun)
 
 
-def _value(kind: str, token: Any, tokens: Iterator[tuple[str, Any]]) -> object:
-    if kind == "value":
-        return token
-    if kind == "string":
-        return re.sub(r"\\(.)", lambda match: _ESCAPES.get(match[1], match[1]), token[1:-1], flags=re.DOTALL)
-    if kind == "atom":
-        return _atom(token)
-    if kind == "close":
-        raise EdnError(f"{token!r} closes nothing")
-    items: list[object] = []
-    for inner_kind, inner in tokens:
-        if inner_kind == "close":
-            if inner != _CLOSING[token]:
-                raise EdnError(f"{token!r} is closed by {inner!r}")
-            return _collection(token, items)
-        if inner_kind != "tag":
-            items.append(_value(inner_kind, inner, tokens))
-    raise EdnError(f"{token!r} is never closed")
+def _unescaped(match: re.Match[str]) -> str:
+    if match[1] is None:
+        return bytes.fromhex(match[0].replace("\\u", "")).decode("utf-16-be", "surrogatepass")
+    return _ESCAPES.get(match[1], match[1])
 
 
-def _collection(opening: str, items: list[object]) -> object:
-    try:
-        if opening == "{":
-            if len(items) % 2:
-                raise EdnError("a map has a key without a value")
-            return dict(zip(items[::2], items[1::2], strict=True))
+def _collection(opening: str, items: list[object], closing: str) -> object:
+    if closing != _CLOSING.get(opening):
+        raise EdnError(f"{opening!r} is closed by {closing!r}")
+    if opening != "{":
         return frozenset(items) if opening == "#{" else tuple(items)
-    except TypeError as error:
-        raise EdnError("a map stands where only simple values can") from error
+    if len(items) % 2:
+        raise EdnError("a map has a key without a value")
+    keys = items[::2]
+    made = Map(zip(keys, items[1::2], strict=True))
+    if len(made) < len(keys):  # :a and "a" differ in EDN, so only keywords are compared
+        keywords = [key for key in keys if isinstance(key, Keyword)]
+        if len(set(keywords)) < len(keywords):
+            raise EdnError("a map has the same key twice")
+    return made
 
 
 @lru_cache(maxsize=4096)
-def _word(token: str) -> object:
-    return _atom(token)
-
-
 def _atom(token: str) -> object:
-    if token.startswith(":") and len(token) > 1:
-        return Keyword(token[1:])
-    if token in ("nil", "true", "false"):
-        return {"nil": None, "true": True, "false": False}[token]
-    if _INTEGER.fullmatch(token):
-        return int(token.rstrip("N"))
-    if _FLOAT.fullmatch(token):
-        return float(token.rstrip("M"))
-    if re.fullmatch(r"[A-Za-z_.*+!?<>=$%&/-][^\s]*", token):
-        return token  # a symbol
-    raise EdnError(f"cannot read {token!r}")
+    if token in _CONSTANTS:
+        return _CONSTANTS[token]
+    if number := _NUMBER.fullmatch(token):
+        try:
+            if number["integer"] or number["hex"]:
+                return int(token.rstrip("N"), 16 if number["hex"] else 10)
+            return Fraction(token) if number["ratio"] else float(token.rstrip("M"))
+        except ValueError:
+            raise EdnError(TOO_MANY_DIGITS) from None
+    if token[0] in ":\\" and len(token) > 1:
+        return Keyword(token[1:]) if token[0] == ":" else token[1:]
+    if _SYMBOL.match(token):
+        return token
+    raise EdnError(f"cannot read {token[:40]!r}")

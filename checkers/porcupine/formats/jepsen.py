@@ -1,146 +1,204 @@
-"""Jepsen's histories, from its EDN (history.edn) or its log (jepsen.log, history.txt), for the models of
-`porcupine.models`.
+"""What the events of a Jepsen history mean, as operations of the models of `porcupine.models`.
 
-An event, as EDN and as a line of the log::
-
-    {:type :invoke, :process 0, :f :write, :value 3, :time 1200, :index 0}
-    INFO  jepsen.util - 0	:invoke	:write	3            (or only what stands behind the dash)
-
-What ``:fail`` means depends on the function: a compare-and-swap that failed was refused, and a dequeue that
-failed with ``:empty`` found nothing; these are answers. Any other ``:fail`` says that nothing happened, and
-``:info`` that nobody knows. Operations on many registers carry ``[key value]`` (`jepsen.independent`); they
-become `porcupine.models.keyed.On`.
+1. ``:ok`` took effect, ``:fail`` did not, and ``:info`` or no completion may have.
+2. Two failures are responses, because their error names the state: a compare-and-swap with one of
+   `COMPARISON_ERRORS`, and a dequeue or pop with one of `EMPTY_ERRORS`.
+3. Every client operation is translated, or the history is refused. Only the nemesis is skipped.
+4. Operations on independent keys become `porcupine.models.keyed.On`.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
-from typing import Any, NamedTuple
+import reprlib
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from typing import Any
 
-from porcupine.formats import edn
+from porcupine.formats import lookalikes
 from porcupine.formats.events import Pairing
+from porcupine.formats.independent import (
+    MICRO_OPERATIONS,
+    READS,
+    Exchange,
+    is_pair,
+    is_transaction,
+    key_of,
+    split_keys,
+)
+from porcupine.formats.jepsen_events import Event as Event
+from porcupine.formats.jepsen_events import from_edn as from_edn
+from porcupine.formats.jepsen_events import logged as logged
 from porcupine.history import History, HistoryError, Outcome
 from porcupine.models.keyed import On
 
-
-class Event(NamedTuple):
-    line: int
-    process: Hashable
-    kind: str  # invoke, ok, fail, info
-    function: str
-    value: Any
-    key: Any = None
-    error: Any = None
-
-
-_LOGGED = re.compile(
-    r"(?:.*\bjepsen\.util(?:\s+-|:)\s+)?(?P<process>:?\w+)\s+:(?P<kind>\w+)\s+:(?P<function>[^\s,{}\[\]()]+)"
-    r"(?:\s+(?P<value>.*?))?\s*"
-)
-_MEANT = re.compile(r".*\bjepsen\.util(?:\s+-|:)\s+\S+\s+:|:?\w+\t:")  # must be an event, then
-_WITHOUT_ERROR = re.compile(r"(.*?)(?:\t.*)?")
-
-
-def logged(lines: Iterable[str]) -> Iterator[Event]:
-    """The events of a log; lines of other loggers are passed over."""
-    for number, line in enumerate(lines, start=1):
-        if not _MEANT.match(line):
-            continue
-        match = _LOGGED.fullmatch(line)
-        if match is None:
-            raise HistoryError(f"cannot read {line.strip()[:200]!r}", number)
-        process, kind, function, text = match.group("process", "kind", "function", "value")
-        if process == ":nemesis":
-            continue
-        try:
-            values = list(edn.read_all(text or ""))  # a message may stand behind the value
-        except edn.EdnError as error:
-            raise HistoryError(str(error), number) from error
-        value, error_value = (*values[:2], None, None)[:2]
-        yield Event(number, process, kind, function, value, None, error_value)
-
-
-def from_edn(lines: Iterable[str]) -> Iterator[Event]:
-    """The events of an EDN history, one map each, with or without a vector around them; read line by line."""
-    try:
-        for number, value in edn.read_lines(lines):
-            if not isinstance(value, dict) or not {"process", "type", "f"} <= value.keys():
-                raise HistoryError("not a map with :process, :type and :f", number)
-            process, kind, function = value["process"], value["type"], str(value["f"])
-            if process != "nemesis":
-                error = value.get("error")
-                yield Event(number, process, kind, function, value.get("value"), value.get("key"), error)
-    except edn.LineError as error:
-        raise HistoryError(str(error), error.line) from error
-
+COMPARISON_ERRORS = ("precondition-failed", "key-does-not-exist")
+EMPTY_ERRORS = ("empty", "exhausted")
+_OUTCOMES = {"ok": Outcome.OK, "fail": Outcome.FAILED, "info": Outcome.UNKNOWN}
+_ERROR_NAME = re.compile(r"\[:([\w-]+)[\s\]]|:?([\w-]+)$")
 
 Call = Callable[[Event], Hashable]
 """The call of an invocation. TypeError or ValueError for one that the model does not know."""
 End = Callable[[Event, Any], tuple[Outcome, Hashable]]
-"""Outcome and answer of an end that is not ``:info``, and the call that it ends."""
+"""Outcome and response of a completion that is not ``:info``, given the call that it completes."""
+
+
+def exchanges_of(events: Iterable[Event]) -> list[Exchange]:
+    """The events in pairs, with their keys split off. HistoryError with the number of a broken line."""
+    exchanges = _paired(events)
+    split_keys(exchanges)
+    lookalikes.separate(exchanges)
+    return exchanges
+
+
+def history_of(exchanges: Sequence[Exchange], model: str) -> History:
+    """The history for a model of `VOCABULARIES`. HistoryError for an operation that it does not have."""
+    call, end = VOCABULARIES[model]
+    if call is register_call:
+        if has_versions(exchanges):
+            raise HistoryError("the values are [version value] pairs: use the model versioned-register")
+        call = _one_register_call
+    return keyed_history(exchanges, call, end)
+
+
+def keyed_history(exchanges: Sequence[Exchange], call: Call, end: End) -> History:
+    """The history in that vocabulary, with `On` around calls that do not name their key themselves."""
+    _translate(exchanges, call, end)
+    if call not in (map_call, _txn_call):
+        for each in exchanges:
+            if each.invocation.key is not None:
+                each.operation.call = On(each.invocation.key, each.operation.call)
+    return History(each.operation for each in exchanges)
 
 
 def read_events(events: Iterable[Event], call: Call, end: End) -> History:
-    """The history. HistoryError with the number of a broken line."""
+    """The history in a vocabulary that gets the values as recorded. HistoryError names a broken line."""
+    exchanges = _paired(events)
+    _translate(exchanges, call, end)
+    return History(each.operation for each in exchanges)
+
+
+def has_versions(exchanges: Sequence[Exchange]) -> bool:
+    """Are these the registers of Jepsen's etcd test, which are invoked with ``[nil value]``?"""
+    return bool(exchanges) and all(
+        is_pair(value := each.invocation.value)
+        and value[0] is None
+        and (each.invocation.function != "cas" or is_pair(value[1]))
+        for each in exchanges
+    )
+
+
+def _paired(events: Iterable[Event]) -> list[Exchange]:
     pairing = Pairing()
+    exchanges = []
+    running: dict[Hashable, Exchange] = {}
     for event in events:
+        process, line = event.process, event.line
+        if event.kind == "invoke":
+            pairing.invoke(process, None, line)
+            running[process] = Exchange(pairing.operations[-1], event)
+            exchanges.append(running[process])
+            continue
+        if event.kind not in _OUTCOMES:
+            raise HistoryError(f"unknown kind of event :{event.kind}", line)
+        if event.kind == "info" and process not in running and not str(process).isdecimal():
+            continue  # a nemesis under another name
+        pairing.end(process, _OUTCOMES[event.kind], None, line)
+        exchange = running.pop(process)
+        if event.kind != "info":
+            invoked = exchange.invocation.function
+            if event.function != invoked:
+                raise HistoryError(f"process {process} invoked :{invoked}, not :{event.function}", line)
+            key = exchange.invocation.key
+            if key is not None and event.key is None:
+                event = event._replace(key=key)
+            if key not in (None, event.key):
+                raise HistoryError(f"process {process} invoked on key {key!r}, not {event.key!r}", line)
+            exchange.completion = event
+    return exchanges
+
+
+def _translate(exchanges: Iterable[Exchange], call: Call, end: End) -> None:
+    for each in exchanges:
+        operation, event = each.operation, each.invocation
         try:
-            if event.kind == "invoke":
-                asked = call(event)
-                hash(asked)
-                pairing.invoke(event.process, asked, event.line)
-            elif event.kind == "info":
-                pairing.end(event.process, Outcome.UNKNOWN, None, event.line)
-            elif event.kind in ("ok", "fail"):
-                running = pairing.running(event.process, event.line)
-                outcome, response = end(event, running.call)
-                hash(response)
-                pairing.end(event.process, outcome, response, event.line)
-            else:
-                raise HistoryError(f"unknown kind of event :{event.kind}", event.line)
+            operation.call = call(event)
+            if each.completion is not None:
+                event = each.completion
+                operation.outcome, response = end(event, operation.call)
+                operation.response = response if operation.is_ok else None
+                if operation.is_unknown:
+                    operation.return_time_ns = None
+        except HistoryError:
+            raise
         except (TypeError, ValueError) as error:
-            if isinstance(error, HistoryError):
-                raise
             raise HistoryError(str(error), event.line) from error
-    return pairing.history()
 
 
 def _unknown(event: Event, what: str) -> ValueError:
-    return ValueError(f"not an operation of {what}: :{event.function} {event.value!r}")
+    return ValueError(f"not an operation of {what}: :{event.function} {reprlib.repr(event.value)}")
+
+
+def _error_name(error: object) -> str:
+    """Of ``:name``, ``[:name details]`` or ``{:type :name}``; the first two also as the text of a log."""
+    if isinstance(error, tuple) and error:
+        error = error[0]
+    elif isinstance(error, dict):
+        error = error.get("type")
+    match = _ERROR_NAME.match(error) if isinstance(error, str) else None
+    return match[1] or match[2] if match else ""
+
+
+def _one_register_call(event: Event) -> Hashable:
+    if event.function in READS and not (event.value and is_transaction(event.value)):
+        return ("read",)
+    if event.function == "write":
+        return ("write", event.value)
+    if event.function == "cas" and is_pair(event.value):
+        return ("cas", *event.value)
+    raise _unknown(event, "a register")
 
 
 def register_call(event: Event) -> Hashable:
-    """Of one register, or of many by key."""
-    match event.function, event.value:
-        case "read", (key, _):
-            return On(key, ("read",))
-        case "read", _:
-            return ("read",)
-        case "write", (key, int() | str() as value):
-            return On(key, ("write", value))
-        case "write", int() | str() as value:
-            return ("write", value)
-        case "cas", (key, (expected, new)):
-            return On(key, ("cas", expected, new))
-        case "cas", (expected, new):
-            return ("cas", expected, new)
-    raise _unknown(event, "a register")
+    """For `read_events`: of one register, or of many if this event's value can be ``[key value]``."""
+    key = key_of(event)
+    if key is None:
+        return _one_register_call(event)
+    return On(key, _one_register_call(event._replace(value=event.value[1])))
 
 
 def register_end(event: Event, call: Any) -> tuple[Outcome, Hashable]:
     value = event.value
     if isinstance(call, On):
-        call, value = call.call, value[1] if isinstance(value, tuple) and len(value) == 2 else value
-    if call[0] == "cas" and value != "timed-out":
-        return Outcome.OK, event.kind == "ok"
-    if event.kind == "fail":
-        return Outcome.FAILED, None
-    return Outcome.OK, value if call[0] == "read" else None
+        call, value = call.call, value[1] if is_pair(value) else value
+    if event.kind == "ok":
+        if call[0] == "read":
+            return Outcome.OK, value
+        asked = call[1:] if call[0] == "cas" else call[1]
+        if value != asked and (asked is None or type(value) is type(asked)):  # another type is a status
+            raise ValueError(f":{call[0]} of {reprlib.repr(asked)} completes with {reprlib.repr(value)}")
+        return Outcome.OK, (value is not False) if call[0] == "cas" else None
+    # A store may refuse to compare an absent key with nil, which says nothing against the comparison.
+    compared = call[0] == "cas" and call[1] is not None and _error_name(event.error) in COMPARISON_ERRORS
+    return (Outcome.OK, False) if compared else (Outcome.FAILED, None)
+
+
+def _versioned_call(event: Event) -> Hashable:
+    if not is_pair(event.value):
+        raise _unknown(event, "a versioned register")
+    return _one_register_call(event._replace(value=event.value[1]))
+
+
+def _versioned_end(event: Event, call: Any) -> tuple[Outcome, Hashable]:
+    match event.kind, event.value:
+        case "fail", _:
+            return Outcome.FAILED, None
+        case _, (int() | None as version, _):
+            return Outcome.OK, event.value if call[0] == "read" else version
+    raise _unknown(event, "a versioned register")
 
 
 def map_call(event: Event) -> Hashable:
-    key, value = event.key, event.value
+    key, value = str(event.key) if isinstance(event.key, int) else event.key, event.value
     if event.function == "get" and isinstance(key, str):
         return ("get", key)
     if event.function in ("put", "append") and isinstance(key, str) and isinstance(value, str):
@@ -151,64 +209,106 @@ def map_call(event: Event) -> Hashable:
 def map_end(event: Event, call: Any) -> tuple[Outcome, Hashable]:
     if event.kind == "fail":
         return Outcome.FAILED, None
-    return Outcome.OK, event.value if call[0] == "get" else None
+    return Outcome.OK, ("" if event.value is None else event.value) if call[0] == "get" else None
 
 
 def counter_call(event: Event) -> Hashable:
-    match event.function, event.value:
-        case "add", int(amount):
-            return ("add", amount)
-        case "read" | "get", _:
-            return ("get",)
+    if event.function == "add" and type(event.value) is int:
+        return ("add", event.value)
+    if event.function in READS:
+        return ("get",)
     raise _unknown(event, "a counter")
 
 
-def set_call(event: Event) -> Hashable:
-    if event.function in ("add", "remove"):
-        return (event.function, event.value)
-    if event.function == "read":
-        return ("read",)
-    raise _unknown(event, "a set")
+def _calls(what: str, with_value: Sequence[str], without: Sequence[str]) -> Call:
+    def call(event: Event) -> Hashable:
+        name = "read" if event.function in READS else event.function
+        if name in with_value and event.value is not None:
+            return (name, event.value)
+        if name in without:
+            return (name,)
+        raise _unknown(event, what)
+
+    return call
 
 
-def queue_call(event: Event) -> Hashable:
-    if event.function == "enqueue":
-        return ("enqueue", event.value)
-    if event.function == "dequeue":
-        return ("dequeue",)
-    raise _unknown(event, "a queue")
+set_call = _calls("a set", ["add", "remove"], ["read"])
+queue_call = _calls("a queue", ["enqueue"], ["dequeue", "drain"])
+lock_call = _calls("a mutex", [], ["acquire", "release"])
+object_call = _calls("a set, counter or queue", ["add", "remove", "enqueue"], ["read", "dequeue", "drain"])
 
 
-def lock_call(event: Event) -> Hashable:
-    if event.function in ("acquire", "release"):
-        return (event.function,)
-    raise _unknown(event, "a mutex")
-
-
-def _object_end(event: Event, call: Any) -> tuple[Outcome, Hashable]:
+def object_end(event: Event, call: Any) -> tuple[Outcome, Hashable]:
     name, value = call[0], event.value
     if event.kind == "fail":
-        empty = name == "dequeue" and {event.error, value} & {"empty", "exhausted"}
-        return (Outcome.OK, None) if empty else (Outcome.FAILED, None)
-    if name == "read":
-        return Outcome.OK, frozenset(value) if isinstance(value, tuple) else value
-    return Outcome.OK, value if name in ("get", "dequeue") else None
+        empty = any(_error_name(each) in EMPTY_ERRORS for each in (event.error, value))
+        return Outcome.OK if empty and name in ("dequeue", "pop") else Outcome.FAILED, None
+    if name == "read" and isinstance(value, tuple) and len(elements := frozenset(value)) == len(value):
+        return Outcome.OK, elements
+    return Outcome.OK, value if name in ("read", "get", "dequeue", "drain", "pop") else None
+
+
+def _set_end(event: Event, call: Any) -> tuple[Outcome, Hashable]:
+    """In Clojure nil is an empty collection."""
+    return object_end(event._replace(value=()) if event.value is None else event, call)
 
 
 def _token_end(event: Event, call: Any) -> tuple[Outcome, Hashable]:
-    outcome, _ = _object_end(event, call)
+    outcome, _ = object_end(event, call)
     return outcome, event.value if outcome is Outcome.OK and call == ("acquire",) else None
+
+
+def _bank_end(event: Event, call: Any) -> tuple[Outcome, Hashable]:
+    if event.kind == "fail" or call[0] != "read":
+        return _OUTCOMES[event.kind], None
+    if isinstance(event.value, dict):
+        return Outcome.OK, tuple(event.value.items())
+    if isinstance(event.value, tuple):
+        return Outcome.OK, event.value if all(map(is_pair, event.value)) else tuple(enumerate(event.value))
+    raise _unknown(event, "a bank")
+
+
+def _micro_operations(event: Event) -> tuple[tuple[str, Hashable, Hashable], ...]:
+    if not is_transaction(event.value):
+        raise ValueError(
+            f"a transaction is {reprlib.repr(event.value)} (:{event.function}), not a vector of"
+            " the micro-operations :r, :w and :append"
+        )
+    return tuple(
+        (MICRO_OPERATIONS[f], key if event.key is None else (event.key, key), value[0] if value else None)
+        for f, key, *value in event.value
+    )
+
+
+def _txn_call(event: Event) -> Hashable:
+    return ("txn", _micro_operations(event))
+
+
+def _txn_end(event: Event, call: Any) -> tuple[Outcome, Hashable]:
+    if event.kind == "fail":
+        return Outcome.FAILED, None
+    done = _micro_operations(event)
+    asked, told = ([each[:2] if each[0] == "r" else each for each in micros] for micros in (call[1], done))
+    if asked != told:
+        raise ValueError("the transaction completes with other micro-operations than it was invoked with")
+    return Outcome.OK, (("txn", done),)
 
 
 VOCABULARIES: Mapping[str, tuple[Call, End]] = {
     "register": (register_call, register_end),
     "cas-register": (register_call, register_end),
+    "versioned-register": (_versioned_call, _versioned_end),
+    "multi-register": (_txn_call, _txn_end),
+    "txn": (_txn_call, _txn_end),
     "kv": (map_call, map_end),
     "kv-whole": (map_call, map_end),
-    "counter": (counter_call, _object_end),
-    "set": (set_call, _object_end),
-    "queue": (queue_call, _object_end),
-    "mutex": (lock_call, _object_end),
+    "counter": (counter_call, object_end),
+    "set": (set_call, _set_end),
+    "queue": (queue_call, object_end),
+    "stack": (_calls("a stack", ["push"], ["pop"]), object_end),
+    "priority-queue": (_calls("a priority queue", ["push"], ["pop"]), object_end),
+    "mutex": (lock_call, object_end),
     "fenced-mutex": (lock_call, _token_end),
+    "bank": (_calls("a bank", ["transfer"], ["read"]), _bank_end),
 }
 """By the model's name."""

@@ -11,10 +11,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from porcupine.formats.jepsen import logged, read_events, register_call, register_end
+from porcupine.formats.jepsen import exchanges_of, history_of, logged
 from porcupine.history import History
 
 
 def read(lines: Iterable[str]) -> History:
     """The history of a log. Raises HistoryError with the number of a broken line."""
-    return read_events(logged(lines), register_call, register_end)
+    return history_of(exchanges_of(logged(lines)), "cas-register")

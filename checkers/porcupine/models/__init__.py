@@ -5,13 +5,16 @@ from __future__ import annotations
 from typing import Any
 
 from porcupine.model import Model
+from porcupine.models.bank import Bank
 from porcupine.models.cas_register import CasRegister
 from porcupine.models.counter import Counter
 from porcupine.models.kv import Kv, KvWhole
+from porcupine.models.multi_register import MultiRegister
 from porcupine.models.mutex import FencedMutex, Mutex
 from porcupine.models.queue import PriorityQueue, Queue, Stack
 from porcupine.models.register import Register
 from porcupine.models.sets import Set
+from porcupine.models.versioned_register import VersionedRegister
 from porcupine.names import imported, unknown
 
 MODELS: dict[str, type[Model[Any]]] = {
@@ -19,6 +22,8 @@ MODELS: dict[str, type[Model[Any]]] = {
     for model in (
         Register,
         CasRegister,
+        VersionedRegister,
+        MultiRegister,
         Kv,
         KvWhole,
         Counter,
@@ -28,6 +33,7 @@ MODELS: dict[str, type[Model[Any]]] = {
         PriorityQueue,
         Mutex,
         FencedMutex,
+        Bank,
     )
 }
 
@@ -48,16 +54,19 @@ def by_name(name: str) -> Model[Any]:
 
 __all__ = [
     "MODELS",
+    "Bank",
     "CasRegister",
     "Counter",
     "FencedMutex",
     "Kv",
     "KvWhole",
+    "MultiRegister",
     "Mutex",
     "PriorityQueue",
     "Queue",
     "Register",
     "Set",
     "Stack",
+    "VersionedRegister",
     "by_name",
 ]

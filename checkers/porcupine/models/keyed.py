@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 
 from porcupine.history import Operation
-from porcupine.model import Model
+from porcupine.model import Model, Shortcut
 
 
 class On(NamedTuple):
@@ -38,6 +38,13 @@ class Keyed(Model[Any]):
 
     def plain(self, operations: Sequence[Operation]) -> Model[Any]:
         return self.one.plain(operations)
+
+    def shortcut(self, operations: Sequence[Operation]) -> Shortcut | None:
+        return self.one.shortcut(operations)
+
+    @property
+    def has_shortcut(self) -> bool:
+        return self.one.has_shortcut
 
     def is_read(self, operation: Operation) -> bool:
         return self.one.is_read(operation)

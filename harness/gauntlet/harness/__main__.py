@@ -9,19 +9,13 @@ from __future__ import annotations
 import sys
 
 
-def run_ctl(arguments: list[str]) -> int:
-    """The exit code of `gauntlet ctl ARGUMENTS`, a program of its own that is looked up by name."""
-    from importlib import import_module
-
-    code: int = import_module("gauntlet.ctl.__main__").main(arguments, "gauntlet ctl")
-    return code
-
-
 def main() -> None:
     if sys.argv[1:2] == ["ctl"]:  # scripts call it in loops: it does not wait for the other commands to load
-        sys.exit(run_ctl(sys.argv[2:]))
+        from importlib import import_module
+
+        sys.exit(import_module("gauntlet.ctl.__main__").main(sys.argv[2:], "gauntlet ctl"))
     try:
-        from gauntlet.harness.interrupt import answer, ignore, leave
+        from gauntlet.harness.tools.interrupt import answer, ignore, leave
 
         answer(leave())
     except KeyboardInterrupt:

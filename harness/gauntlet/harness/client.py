@@ -23,8 +23,8 @@ from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
 from gauntlet.api.wire.client_connection import ClientStream
-from gauntlet.harness.channel import ChannelStream, Dial, GrpcChannel
-from gauntlet.harness.tls import Tls
+from gauntlet.harness.transport.channel import ChannelStream, Dial, GrpcChannel
+from gauntlet.harness.transport.tls import Tls
 from google.protobuf.message import DecodeError, Message
 
 Request = TypeVar("Request", bound=Message)
@@ -136,6 +136,7 @@ class Connection:
         self.timeout = timeout
         self.metadata = tuple(metadata)
         self.token: str | None = None  # set by authenticate
+        self.requires_leader = False  # then a member without a leader refuses calls and ends streams
         self._channel = dial(endpoint, tls)
         self._closed = False
 
@@ -198,7 +199,8 @@ class Connection:
             await self._channel.close()
 
     def _headers(self) -> tuple[tuple[str, str], ...]:
-        return self.metadata if self.token is None else (*self.metadata, ("token", self.token))
+        headers = (*self.metadata, ("hasleader", "true")) if self.requires_leader else self.metadata
+        return headers if self.token is None else (*headers, ("token", self.token))
 
     async def __aenter__(self) -> Self:
         return self

@@ -29,3 +29,12 @@ def unknown(what: str, name: str, known: Iterable[str], listed_by: str = "") -> 
     from porcupine import names
 
     return names.unknown(what, name, known, listed_by)
+
+
+def printable(line: str) -> str:
+    """`porcupine.escape.printable`, which only a line with control characters waits for."""
+    if line.isprintable():
+        return line
+    from porcupine import escape
+
+    return escape.printable(line)

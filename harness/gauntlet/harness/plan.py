@@ -7,18 +7,28 @@ import math
 import re
 import shlex
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, Self
+from typing import TYPE_CHECKING, Any, Self
 
-from gauntlet.harness.config import applies_here
+from gauntlet.harness.config import applies_here, seconds
 from gauntlet.harness.confinement.terms import PREFIX, WRITE_BUDGET, Terms, as_typed, chosen_prefix
 from gauntlet.harness.errors import HarnessError, unknown
-from gauntlet.harness.target_spec import is_external, takes_flags, without_proxy
+from gauntlet.harness.instrumented.settings import NONE, valid_delays
+from gauntlet.harness.spec import Kind, TargetSpec, Version
+
+if TYPE_CHECKING:
+    from gauntlet.workloads.workload import Workload
 
 DEFAULT_FAULTS = "all"
+NO_WORKLOAD = "none"
+UNLIMITED = 365 * 86_400.0  # as a duration: until the command exits, or a standing cluster is stopped
+FOR_APPLICATIONS = {"workload": NO_WORKLOAD, "duration": UNLIMITED}  # their defaults
+OF_A_COMMAND = ("copies", "ready", "ready_timeout")  # fields that need one
+OF_THE_RELAY = ("locks", "digests")
+MOST_COPIES = 64
 LEAST_DURATION = 0.5  # seconds
 ELECTION_MS = 1000  # the election time-out of a member that is told none
-_OF_PROCESSES = ("reference", "etcd:", "command:")  # targets whose members we start ourselves
 # The names in gauntlet.reference.mutants, which the harness does not import.
 MUTANTS = (
     *("stale-reads", "early-acknowledgement", "short-log-vote", "lost-apply", "reused-revisions"),
@@ -38,6 +48,10 @@ class PlanError(HarnessError, ValueError):
 
 class NotPossible(PlanError):
     """What this target does not allow; another one may."""
+
+
+class FaultUnavailable(NotPossible):
+    """A fault that was asked for by name cannot be injected."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,15 +86,36 @@ class Plan:
     disposable: bool = False  # an external cluster may be changed at will, and its data destroyed
     write_budget: float = WRITE_BUDGET  # MiB that a run may write to an external cluster
     shared: bool = False  # other clients write and compact, although Gauntlet started the cluster
+    allow_missing_faults: bool = False  # named faults that cannot be injected are left out, and no error
+    left_out: str = ""  # faults to do without, or `none`; then this machine has to do all the others
+    known: tuple[str, ...] = ()  # codes of findings that the store is known to have, and that do not count
+    bugs_of: str = ""  # a version of etcd whose known bugs apply, although the store is not identified as it
+    application: tuple[str, ...] = ()  # a command whose requests are recorded and checked
+    standing: bool = False  # the same for clients that somebody else starts
+    copies: int = 1  # of the command
+    ready: str = "connected"  # the condition on each copy for faults to begin
+    ready_timeout: float = 60.0  # seconds
+    locks: tuple[str, ...] = ()  # NAME=PREFIX: only the holder of this lock or election may write there
+    digests: bool = False  # long values are recorded as digests only
+    fault_scale: float = 1.0  # multiplies the length of faults and of the pauses between them
+    lock_delays: str = ""  # `30%` of the lines where etcd takes locks, a list of FILE:LINE, or `none`
+    interleaving: int = 0  # another order of simulated etcd's goroutines, for the same seed
+    coverage: bool = False  # count the statements that etcd reaches
 
     def __post_init__(self) -> None:
         for name in ("nodes", "clients", "keys"):
             if getattr(self, name) < 1:
                 raise PlanError(f"--{name} must be at least 1, not {getattr(self, name)}")
-        for name in ("rate", "timeout", "duration"):
+        for name in ("rate", "timeout", "duration", "ready_timeout"):
             value = getattr(self, name)
             if not math.isfinite(value) or value <= 0:
-                raise PlanError(f"--{name} must be a number above 0, not {value:g}")
+                raise PlanError(f"{option_of(name)} must be a number above 0, not {value:g}")
+        for name, least, most in (("copies", 1, MOST_COPIES), ("fault_scale", 0.1, 1000)):
+            if not least <= (value := getattr(self, name)) <= most:
+                raise PlanError(f"{option_of(name)} must be from {least} to {most}, not {value}")
+        for lock in self.locks:
+            if not all(lock.partition("=")):
+                raise PlanError(f"--lock takes NAME=PREFIX, not {lock!r}")
         if self.duration < LEAST_DURATION:
             raise PlanError(f"--duration must be at least {LEAST_DURATION:g} s, not {self.duration:g}")
         for setting in self.env:
@@ -89,28 +124,76 @@ class Plan:
         for flag in self.flags:
             if not self.for_member(flag)[1].startswith("-"):
                 raise PlanError(f"--flag takes a flag or MEMBER:FLAG, not {flag!r}")
+        if self.bugs_of and not Version.find(self.bugs_of):
+            raise PlanError(f"--bugs-of takes a version of etcd, such as 3.7.4, not {self.bugs_of!r}")
+        if not valid_delays(self.lock_delays):
+            raise PlanError(
+                "--lock-delays takes a share from 1% to 100%, lines such as server/lease/lessor.go:120 with"
+                f" commas, or none; not {self.lock_delays!r}"
+            )
         ours = not self.foreign
         if self.credentials and ours:
             raise PlanError("--credentials is for --target endpoints:..., whose members are not ours")
         if (self.tls or self.auth) and not ours:
             raise PlanError(f"--{'tls' if self.tls else 'auth'} is for members that Gauntlet starts")
-        if self.tls and self.target == "simulated":
+        if self.tls and self.spec.simulated:
             raise PlanError("--tls is for members that are processes, not for --target simulated")
-        if self.failpoints and (self.mutant or not without_proxy(self.target).startswith(_OF_PROCESSES)):
+        if self.failpoints and (self.mutant or not self.spec.local):
             raise PlanError(
                 "--failpoints is for --target reference, etcd:... and command:..., without a mutant"
             )
         if self.mutant and self.mutant not in MUTANTS:
             raise PlanError(unknown("mutant", self.mutant, MUTANTS))
-        if self.mutant and self.target not in ("reference", "simulated"):
+        if self.mutant and (self.spec.kind not in (Kind.REFERENCE, Kind.SIMULATED) or self.spec.etcds):
             raise PlanError("--mutant is for Gauntlet's own node: --target reference or simulated")
         if mistake := Terms(self.prefix, self.write_budget).mistake:
             raise PlanError(mistake)
 
     @property
+    def spec(self) -> TargetSpec:
+        return TargetSpec.parse(self.target)
+
+    @property
+    def delays_locks(self) -> bool:
+        """Is etcd delayed where it takes locks?"""
+        return self.lock_delays not in ("", NONE)
+
+    @property
+    def relayed(self) -> bool:
+        """Does the run record an application's requests?"""
+        return bool(self.application) or self.standing
+
+    @property
+    def unlimited(self) -> bool:
+        """Is it the application, and no time limit, that ends the load?"""
+        return self.relayed and self.duration >= UNLIMITED
+
+    @property
+    def copy_names(self) -> list[str]:
+        """Those of the command's copies: app1, app2 ..."""
+        return [f"app{number}" for number in range(1, self.copies + 1) if self.application]
+
+    @property
+    def load(self) -> str:
+        """The program and the workload, for headings."""
+        return load_of(self.to_json())
+
+    def workloads(self) -> list[type[Workload]]:
+        """The classes that `workload` names."""
+        from gauntlet.workloads.registry import find  # --help does without
+
+        return [] if self.workload == NO_WORKLOAD else list(find(self.workload))
+
+    def client_workloads(self) -> list[type[Workload]]:
+        """The class of each built-in client."""
+        from gauntlet.workloads.registry import taken
+
+        return [] if self.workload == NO_WORKLOAD else taken(self.workload, self.clients, self.seed)
+
+    @property
     def foreign(self) -> bool:
         """Is the cluster somebody else's?"""
-        return is_external(self.target)
+        return self.spec.external
 
     @property
     def confined(self) -> bool:
@@ -127,17 +210,15 @@ class Plan:
         """May the store be compacted without a request in the run's history?"""
         retentions = re.findall(r"auto[-_]compaction[-_]retention[= ](\S*)", self._settings)
         automatic = any(re.search("[1-9]", each) for each in retentions)
-        return self.others_write or automatic or self._configured_elsewhere
+        return self.others_write or automatic or self.configured_elsewhere
 
     @property
     def _settings(self) -> str:
-        return " ".join((without_proxy(self.target), *self.flags, *self.env)).lower()
+        return " ".join((self.spec.members, *self.flags, *self.env)).lower()
 
     @property
-    def _configured_elsewhere(self) -> bool:
-        return (
-            self.foreign or not takes_flags(self.target) or bool(re.search("config[-_]file", self._settings))
-        )
+    def configured_elsewhere(self) -> bool:
+        return self.foreign or not self.spec.takes_flags or bool(re.search("config[-_]file", self._settings))
 
     @property
     def election_ms(self) -> int | None:
@@ -145,32 +226,29 @@ class Plan:
         cluster, a file, a store that does not take etcd's flags, the simulator."""
         named = re.findall(r"election[-_]timeout[= ](\S*)", self._settings)
         plain = all(re.fullmatch(r"[1-9][0-9]*", each) for each in named)  # Go takes 0x3e8 and 1_000 too
-        if self._configured_elsewhere or self.target == SIMULATED.target:
+        if self.configured_elsewhere or self.spec.simulated:
             return None
         of_all = any(flag.startswith("--election-timeout=") for flag in self.flags)
         return max([*map(int, named), 0 if of_all else ELECTION_MS]) if plain else None
 
     def to_json(self) -> dict[str, Any]:
-        lists = {name: list(getattr(self, name)) for name in ("flags", "env", "checks", "avoid")}
-        return {**dataclasses.asdict(self), **lists}
+        values = dataclasses.asdict(self).items()
+        return {name: list(value) if isinstance(value, tuple) else value for name, value in values}
 
     @classmethod
     def from_json(cls, value: Mapping[str, Any]) -> Self:
         """The inverse of `to_json`; other fields are passed over. PlanError for nonsense."""
+        import msgspec  # --help does without
+
         known: dict[str, Any] = {}
         for field in dataclasses.fields(cls):
-            if field.name not in value:
-                continue
-            given, default = value[field.name], field.default
-            if isinstance(default, tuple):
-                if not isinstance(given, list) or not all(isinstance(item, str) for item in given):
-                    raise PlanError(f"{field.name} is {given!r}, not a list of strings")
-                given = tuple(given)
-            elif isinstance(default, float) and isinstance(given, int) and not isinstance(given, bool):
-                given = float(given)
-            elif type(given) is not type(default):
-                raise PlanError(f"{field.name} is {given!r}, not of type {type(default).__name__}")
-            known[field.name] = given
+            given, listed = value.get(field.name, field.default), isinstance(field.default, tuple)
+            kind: Any = tuple[str, ...] if listed else type(field.default)
+            try:
+                known[field.name] = msgspec.convert(given, kind)
+            except msgspec.ValidationError as error:
+                due = "a list of strings" if listed else f"of type {kind.__name__}"
+                raise PlanError(f"{field.name} is {given!r}, not {due}") from error
         return cls(**known)
 
     def changed(self, changes: Mapping[str, Any]) -> Self:
@@ -196,22 +274,31 @@ class Plan:
         value = list(map(_named, value)) if isinstance(value, tuple | list) else _named(value)
         if name == "prefix" and isinstance(value, str):
             value = as_typed(value)
+        if name in ("duration", "timeout", "until", "ready_timeout") and isinstance(value, str):
+            with suppress(ValueError):
+                value = seconds(value)
         cls.from_json({"target": "endpoints:" if name == "credentials" else DEFAULT.target, name: value})
         return value
 
     def command(self) -> str:
         """The command that repeats this run, quoted for a shell. What is left to its default is not in it, so
         where a pyproject.toml sets others they are ignored."""
-        simulated = self.target == SIMULATED.target
-        words = ["gauntlet", "simulate" if simulated else "run"]
+        simulated = self.spec.simulated
+        words = ["gauntlet", "simulate" if simulated else "up" if self.standing else "run"]
         if not simulated and applies_here():
             words.append("--no-config")
         for field in dataclasses.fields(self):
             value = getattr(self, field.name)
             if field.name == "prefix":  # each run chooses the rest anew
                 value = chosen_prefix(value)
-            option = _OPTIONS.get(field.name, f"--{field.name}")
+            if field.name == "lock_delays" and not self.delays_locks:  # `simulate` would draw them
+                value = NONE if self.spec.simulated_etcd else ""
+            if field.name == "toxiproxy" and simulated:
+                continue
+            option = option_of(field.name)
             default = getattr(SIMULATED if simulated else DEFAULT, field.name)
+            if self.relayed:
+                default = FOR_APPLICATIONS.get(field.name, default)
             always = field.name == "seed" or (field.name == "target" and not simulated)
             if field.name in _NEVER or (field.name in _EXTERNAL and not self.foreign):
                 continue
@@ -224,7 +311,7 @@ class Plan:
                     words.append(f"{option}={item}")
             else:
                 words += [option, str(value).removesuffix(".0") if isinstance(value, float) else str(value)]
-        return shlex.join(words)
+        return shlex.join([*words, "--", *self.application] if self.application else words)
 
     @staticmethod
     def for_member(setting: str) -> tuple[str | None, str]:
@@ -233,6 +320,19 @@ class Plan:
         if colon and member.startswith("m") and member[1:].isdigit():
             return member, rest
         return None, setting
+
+
+def load_of(stored: Mapping[str, Any]) -> str:
+    """`Plan.load` of a plan as JSON, which may be incomplete."""
+    workload, command = str(stored.get("workload", "")), stored.get("application")
+    if not (command or stored.get("standing")):
+        return workload
+    program = str(command[0]).rpartition("/")[2] if command else "your clients"
+    return program if workload == NO_WORKLOAD else f"{program} and {workload}"
+
+
+def option_of(field: str) -> str:
+    return _OPTIONS.get(field, f"--{field.replace('_', '-')}")
 
 
 def _named(value: object) -> object:
@@ -244,6 +344,6 @@ DEFAULT = Plan()
 # the faults are drawn by the seed where none are named.
 SIMULATED = Plan(target="simulated", workload="", faults="", duration=9.0, rate=20.0, clients=6, keys=4)
 
-_OPTIONS = {"flags": "--flag", "checks": "--check", "phases": "--plan", "write_budget": "--write-budget"}
-_NEVER = ("keep_data",)
+_OPTIONS = {"flags": "--flag", "checks": "--check", "phases": "--plan", "locks": "--lock"}
+_NEVER = ("keep_data", "application", "standing")
 _EXTERNAL = ("prefix", "disposable", "write_budget")  # what makes a difference only there

@@ -8,6 +8,11 @@
         client = connect(gauntlet_cluster.endpoints["m1"])
         gauntlet_cluster.run(faults="network", duration=5).assert_valid()
 
+    def test_my_service(gauntlet_cluster):        # your own clients, recorded, under faults until the end
+        with gauntlet_cluster.up(faults="kill") as up:
+            exercise(up.endpoints)
+        up.result.check()
+
     def test_one_of_many(gauntlet_shared_run):    # as gauntlet_run, on the cluster of the test before
         gauntlet_shared_run.check()
 
@@ -24,13 +29,15 @@ JUnit's file, and from the workers of pytest-xdist to the summary. `tmp_path_ret
 members' data too.
 
 pytest loads this file in every session of everybody who has Gauntlet installed, so nothing else is imported
-before there is a mark or a fixture is used.
+before there is a mark or a fixture is used. It also keeps to what pytest 6.2 has: no stash, and
+hook wrappers of the old style.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Generator, Iterator
+from argparse import ArgumentTypeError
+from collections.abc import Callable, Generator, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -42,30 +49,59 @@ if TYPE_CHECKING:
     from gauntlet.harness.run import RunResult
     from gauntlet.harness.testing import ClusterUnderTest, Settings, SharedCluster
 
+
+def _duration(text: str) -> float:
+    from gauntlet.harness.config import seconds
+
+    try:
+        return seconds(text)
+    except ValueError as error:
+        raise ArgumentTypeError(str(error)) from error
+
+
 OPTIONS = {
-    "target": ("TARGET", "reference, simulated, etcd:VERSION, etcd:/path/to/etcd or endpoints:HOST:PORT,..."),
+    "target": (
+        "TARGET",
+        "reference, simulated, [simulated:]etcd:VERSION, etcd:/path/to/etcd or endpoints:HOST:PORT,...",
+    ),
     "workload": ("NAME", "what clients do in tests that do not say it; mixed when not given"),
     "faults": ("NAMES", "faults, or groups of them, in tests that do not say it; all when not given"),
     "nodes": ("N", "members of the cluster in tests that do not say it; 3 when not given"),
-    "duration": ("SECONDS", "how long the load lasts in tests that do not say it; 10 when not given"),
+    "duration": ("TIME", "of the load, such as 90s or 2m, in tests that do not say it; 10s when not given"),
     "rate": ("N", "steps a second at most in tests that do not say it; less suits a small or busy machine"),
-    "suite": ("NAME", "of gauntlet.workloads.suites: smoke (2 minutes, the default), standard (15) or long"),
+    "suite": ("NAME", "of gauntlet.workloads.suites: smoke (2 minutes, the default), standard (20) or long"),
     "seed": ("N", "seed of every run; drawn when not given"),
     "toxiproxy": ("SERVER", "auto, real, embedded or http://HOST:PORT"),
     "prefix": ("PREFIX", "of all keys that are used on an endpoints: cluster; /gauntlet when not given"),
     "write_budget": ("MIB", "that one run may write to an endpoints: cluster; 64 when not given"),
+    "known": ("CODES", "of findings that the store is known to have, with commas; they do not count"),
+    "bugs_of": ("VERSION", "apply this etcd's known bugs to a store that is not identified as etcd"),
     "out": ("DIR", "keep run directories here, not in the test's tmp_path, with a page that links them"),
 }
-NUMBERS = {"nodes": int, "duration": float, "rate": float, "seed": int, "write_budget": float}
+NUMBERS: dict[str, Callable[[str], Any]] = {
+    "nodes": int,
+    "duration": _duration,
+    "rate": float,
+    "seed": int,
+    "write_budget": float,
+}
 SWITCHES = {
     "disposable": "the endpoints: cluster may be changed at will, and its data destroyed",
+    "allow_missing_faults": "leave out named faults that cannot be injected",
     "override_marks": "options on the command line take precedence over the mark gauntlet",
 }
 OF_THE_TARGET = ("disposable", "credentials")  # what a mark grants for its own target, and for no other
 COLOURS = {"valid": "green", "invalid": "red", "unknown": "yellow"}
 
-_PASSED: pytest.StashKey[bool] = pytest.StashKey()
-_IGNORED: pytest.StashKey[list[str]] = pytest.StashKey()
+_PROPERTIES = (
+    "gauntlet_seed",
+    "gauntlet_directory",
+    "gauntlet_verdict",
+    "gauntlet_command",
+    "gauntlet_suppressed",
+    "gauntlet_faults_left_out",
+)  # of each run
+_PASSED, _IGNORED = "gauntlet_passed", "gauntlet_ignored"  # attributes of an item
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -154,11 +190,13 @@ def gauntlet_shared_run(
     """Like gauntlet_run, on the cluster that the last such test has left, unless this one needs another. The
     test is skipped where the target does not allow what the mark asks for. After a valid run nothing of the
     members' data is kept."""
-    from gauntlet.harness.plan import NotPossible
+    from gauntlet.harness.plan import FaultUnavailable, NotPossible
 
     settings = _settings(request, keep_data=False)
     try:
         result = _gauntlet_shared_cluster.run(settings, _directory(request, tmp_path))
+    except FaultUnavailable:
+        raise
     except NotPossible as reason:
         pytest.skip(str(reason))
     _note(request.node, result)
@@ -169,28 +207,32 @@ def gauntlet_shared_run(
 def gauntlet_campaign(request: pytest.FixtureRequest) -> Findings:
     """What the seeds of the mark gauntlet_seeds came to; `check()` fails the test with what they found, each
     finding made small and with the command that repeats it."""
+    from gauntlet.harness.hunt.simulate import campaign
     from gauntlet.harness.plan import SIMULATED
-    from gauntlet.harness.simulate import campaign
+    from gauntlet.harness.testing import plan_values
 
     mark = request.node.get_closest_marker("gauntlet_seeds")
     if mark is None:
         raise pytest.UsageError(f"{request.node.nodeid} needs the mark gauntlet_seeds(count)")
-    request.node.stash[_IGNORED] = [
+    vars(request.node)[_IGNORED] = [
         f"{option_name(name)} does not apply to gauntlet_campaign" for name in _command_line(request.config)
     ]
 
     def seeds(count: int = 100, first: int = 1, **changes: Any) -> Findings:
-        return campaign(SIMULATED.changed(changes), range(first, first + count), say=print)
+        return campaign(SIMULATED.changed(plan_values(changes)), range(first, first + count), say=print)
 
     return seeds(*mark.args, **mark.kwargs)
 
 
-@pytest.hookimpl(wrapper=True)
+@pytest.hookimpl(hookwrapper=True)
 def pytest_make_collect_report(
     collector: pytest.Collector,
-) -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
+) -> Generator[None, Any, None]:
     """Everything that is wrong with marks is an error of the module that has them."""
-    report = yield
+    outcome = yield
+    if outcome.excinfo:
+        return
+    report = outcome.get_result()
     seen: list[pytest.Mark] = []
     wrong: list[str] = []
     for item in report.result or () if report.passed else ():
@@ -200,13 +242,10 @@ def pytest_make_collect_report(
                 wrong += [f"{item.nodeid}: {problem}" for problem in _wrong_with(mark)]
     if wrong:
         report.outcome, report.longrepr, report.result = "failed", "\n".join(wrong), []
-    return report
 
 
-@pytest.hookimpl(wrapper=True, trylast=True)
-def pytest_runtest_makereport(
-    item: pytest.Item, call: pytest.CallInfo[None]
-) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+@pytest.hookimpl(hookwrapper=True, trylast=True)
+def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Generator[None, Any, None]:
     """Reports of failed runs, and of what the harness cannot do, are what they say, without a traceback.
 
     Innermost, and only while the report is made: debuggers and `xfail(raises=RunFailed)` see what was raised.
@@ -218,16 +257,16 @@ def pytest_runtest_makereport(
         if isinstance(raised.value, (HarnessError, RunFailed)):
             text = "\n".join(filter(None, (str(raised.value), getattr(raised.value, "detail", ""))))
             short = pytest.fail.Exception(text, pytrace=False).with_traceback(raised.tb)
-            call.excinfo = pytest.ExceptionInfo.from_exception(short)
-    try:
-        report = yield
-    finally:
-        call.excinfo = raised
+            call.excinfo = type(raised).from_exc_info((type(short), short, raised.tb))
+    outcome = yield
+    call.excinfo = raised
+    if outcome.excinfo:
+        return
+    report = outcome.get_result()
     if call.when == "call":
-        item.stash[_PASSED] = report.passed
-    if call.when == "teardown" and (ignored := item.stash.get(_IGNORED, None)):
-        vars(report)["gauntlet_ignored"] = ignored  # pytest-xdist sends a report's attributes along
-    return report
+        vars(item)[_PASSED] = report.passed
+    if call.when == "teardown" and (ignored := vars(item).get(_IGNORED)):
+        vars(report)[_IGNORED] = ignored  # pytest-xdist sends a report's attributes along
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
@@ -238,7 +277,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: p
     runs = [
         (report.nodeid, run)
         for report in reports
-        if isinstance(report, pytest.TestReport) and report.when == "teardown"
+        if getattr(report, "when", "") == "teardown"
         for run in _runs(report)
     ]
     if not runs:
@@ -249,11 +288,16 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: p
         terminalreporter.write(f"{verdict.upper():<8}", bold=True, **{COLOURS[verdict]: True})
         where = f": {page}" if page.exists() else ""  # else the retention policy has removed it
         terminalreporter.write(f"{test}, seed {run['seed']}{where}\n")
+        for note in (
+            run["suppressed"],
+            run["faults_left_out"] and f"faults left out: {run['faults_left_out']}",
+        ):
+            terminalreporter.write(note and f"{'':<8}{note}\n")
         if verdict != "valid":
             terminalreporter.write(f"{'':<8}{run['command']}\n")
     if (out := _out(config)) is not None:
+        from gauntlet.harness.records.runs import find_runs
         from gauntlet.harness.report.index import write_index
-        from gauntlet.harness.runs import find_runs
 
         terminalreporter.write(f"all of them: {write_index(out, find_runs(out))}\n")
 
@@ -261,7 +305,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: p
 def _report_ignored(terminalreporter: pytest.TerminalReporter, reports: list[Any]) -> None:
     tests: dict[str, list[str]] = {}
     for report in reports:
-        for text in getattr(report, "gauntlet_ignored", ()):
+        for text in getattr(report, _IGNORED, ()):
             tests.setdefault(text, []).append(report.nodeid)
     if tests:
         terminalreporter.section("gauntlet settings that did not apply", yellow=True)
@@ -271,23 +315,23 @@ def _report_ignored(terminalreporter: pytest.TerminalReporter, reports: list[Any
 
 
 def _note(item: pytest.Item, result: RunResult) -> None:
-    item.user_properties += [
-        ("gauntlet_seed", result.directory.read_plan()["seed"]),
-        ("gauntlet_directory", str(result.directory.path)),
-        ("gauntlet_verdict", result.verdict.value),
-        ("gauntlet_command", result.command),
-    ]
+    values = (
+        result.directory.read_plan()["seed"],
+        str(result.directory.path),
+        result.verdict.value,
+        result.command,
+        result.record.suppressed,
+        ", ".join(result.record.left_out),
+    )
+    item.user_properties += zip(_PROPERTIES, values, strict=True)
 
 
-def _runs(report: pytest.TestReport) -> list[dict[str, Any]]:
-    """What `_note` wrote down, a dictionary for each run."""
-    runs: list[dict[str, Any]] = []
-    for name, value in report.user_properties:
-        if name == "gauntlet_seed":
-            runs.append({})
-        if name.startswith("gauntlet_"):
-            runs[-1][name.removeprefix("gauntlet_")] = value
-    return runs
+def _runs(report: pytest.TestReport) -> Iterator[dict[str, Any]]:
+    """What `_note` wrote down, a dictionary for each run. The test's own properties may have any name."""
+    for start in range(len(report.user_properties)):
+        run = report.user_properties[start : start + len(_PROPERTIES)]
+        if tuple(name for name, _ in run) == _PROPERTIES:
+            yield {name.removeprefix("gauntlet_"): value for name, value in run}
 
 
 def _wrong_with(mark: pytest.Mark) -> Iterator[str]:
@@ -305,8 +349,9 @@ def _wrong_with(mark: pytest.Mark) -> Iterator[str]:
 def _check(name: str, value: Any) -> None:
     """HarnessError or ValueError unless a run can have it."""
     from gauntlet.harness.plan import Plan
+    from gauntlet.harness.testing import plan_values
 
-    Plan.check_value(name, value)
+    value = Plan.check_value(name, plan_values({name: value})[name])
     if name == "faults":
         from gauntlet.harness.faults import parse_faults
 
@@ -316,9 +361,7 @@ def _check(name: str, value: Any) -> None:
 
         create_target(value, TargetOptions(Path()))
     elif name == "workload":
-        from gauntlet.workloads.registry import find
-
-        find(value)
+        Plan(workload=value).workloads()
     elif name == "checks":
         from gauntlet.checkers.registry import find as find_check
 
@@ -333,9 +376,9 @@ def _settings(request: pytest.FixtureRequest, keep_data: bool = True) -> Setting
     marked: dict[str, Any] = {}
     for mark in reversed(list(request.node.iter_markers("gauntlet"))):  # the closest one comes last
         marked |= mark.kwargs
-    given, request.node.stash[_IGNORED] = _merged(request.config, marked)
+    given, vars(request.node)[_IGNORED] = _merged(request.config, marked)
     if _redirected(request.config):
-        request.node.stash[_IGNORED].append("gauntlet_disposable does not carry over to --gauntlet-target")
+        vars(request.node)[_IGNORED].append("gauntlet_disposable does not carry over to --gauntlet-target")
     return Settings.of({"keep_data": keep_data, **given})
 
 
@@ -381,8 +424,12 @@ def configured(config: pytest.Config) -> dict[str, Any]:
     for name in OPTIONS.keys() - {"suite", "out"}:
         if (value := _option(config, name)) is not None:
             given[name] = value
-            with suppress(ValueError):  # the plan says what is wrong with it
+            with suppress(ValueError, ArgumentTypeError):  # the plan says what is wrong with it
                 given[name] = NUMBERS.get(name, str)(value)
+    if "known" in given:
+        given["known"] = given["known"].replace(",", " ").split()
+    if _option(config, "allow_missing_faults"):
+        given["allow_missing_faults"] = True
     return given
 
 
@@ -410,6 +457,9 @@ def _tidy(request: pytest.FixtureRequest, members: Path) -> None:
     """The members' data stays where pytest would keep a tmp_path."""
     from gauntlet.harness.targets.data import remove_data
 
-    policy = request.config.getini("tmp_path_retention_policy")
-    if policy == "none" or (policy == "failed" and request.node.stash.get(_PASSED, True)):
+    try:
+        policy = request.config.getini("tmp_path_retention_policy")
+    except ValueError:  # before 7.3, pytest keeps them all
+        return
+    if policy == "none" or (policy == "failed" and vars(request.node).get(_PASSED, True)):
         remove_data(members)

@@ -13,7 +13,7 @@ from functools import cache
 from multiprocessing.connection import Connection
 from typing import Any, TypeVar
 
-from gauntlet.harness.interrupt import answered_by
+from gauntlet.harness.tools.interrupt import answered_by
 
 T = TypeVar("T")
 

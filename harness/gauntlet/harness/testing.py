@@ -8,7 +8,8 @@
 
 `check()` and `assert_valid()` raise RunFailed unless the verdict is valid: its first line says what is wrong.
 What the harness cannot do (a target that does not start, a fault that it does not allow) is a HarnessError.
-Everything here blocks, and must be called on the thread that made it and outside any event loop.
+Call everything on the thread that made it. Calls block, in an event loop too; to keep your loop running, use
+`async with`, `arun` and `acall` of ClusterUnderTest.
 """
 
 from __future__ import annotations
@@ -17,31 +18,25 @@ import asyncio
 import secrets
 import shutil
 from collections.abc import Callable, Coroutine, Mapping
+from concurrent.futures import FIRST_COMPLETED, Future, wait
+from contextlib import ExitStack, closing
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self, TypeVar
 
-from gauntlet.harness.confinement.terms import new_run_prefix
+from gauntlet.harness.application.process import ENDPOINTS
+from gauntlet.harness.engine.observer import Observer, Stop
+from gauntlet.harness.engine.phases import Play
+from gauntlet.harness.engine.prepare import PreparedRun, prepare, standing_target
 from gauntlet.harness.errors import HarnessError, RunFailed
-from gauntlet.harness.plan import NotPossible, Plan, PlanError
-from gauntlet.harness.run import (
-    RunResult,
-    begin,
-    conclude,
-    default_directory,
-    discard,
-    finish,
-    play,
-    prepare,
-    record,
-    target_options,
-    tidy,
-)
-from gauntlet.harness.targets import Target, create_target
+from gauntlet.harness.plan import FOR_APPLICATIONS, NotPossible, Plan, PlanError
+from gauntlet.harness.records.rundir import RunDirectory
+from gauntlet.harness.run import RunResult, conclude, default_directory, discard, record, recording, tidy
+from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.data import remove_data
-from gauntlet.harness.tasks import run_until_interrupted
-from gauntlet.workloads.registry import find
+from gauntlet.harness.tasks import run_until_interrupted, shielded
+from gauntlet.harness.tools.runner import Runner
 from porcupine.search import Verdict
 
 __all__ = [
@@ -54,6 +49,7 @@ __all__ = [
     "RunResult",
     "Settings",
     "SharedCluster",
+    "Standing",
     "run_once",
 ]
 
@@ -62,7 +58,31 @@ T = TypeVar("T")
 DURATION = 10.0  # seconds of load where nothing else is said; tests should be short
 OF_THE_CLUSTER = frozenset(
     ("target", "mutant", "nodes", "toxiproxy", "flags", "env", "tls", "auth", "failpoints", "credentials")
-)
+) | {"lock_delays", "interleaving", "coverage"}
+
+
+def plan_values(given: Mapping[str, Any]) -> dict[str, Any]:
+    """For `Plan.changed`. Tests give workload, faults and checks as a name, a class or a list of both."""
+    values = (
+        {**FOR_APPLICATIONS, **given} if given.get("application") or given.get("standing") else dict(given)
+    )
+    for field_name in values.keys() & {"workload", "faults", "checks"}:
+        value = values[field_name]
+        parts = value if isinstance(value, list | tuple) else [value]
+        if field_name == "faults" and not parts:
+            raise PlanError('the list of faults is empty: for a run without faults, give "none"')
+        if parts and all(isinstance(part, str | type) for part in parts):
+            names = [part if isinstance(part, str) else _import_name(part) for part in parts]
+            values[field_name] = names if field_name == "checks" else ",".join(names)
+    return values
+
+
+def _import_name(kind: type) -> str:
+    if "." in kind.__qualname__:
+        raise PlanError(
+            f"define {kind.__qualname__} at the top of its module: a run is repeated by that name"
+        )
+    return f"{kind.__module__}:{kind.__qualname__}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,21 +95,28 @@ class Settings:
     @classmethod
     def of(cls, given: Mapping[str, Any]) -> Self:
         """From named values as in Plan. PlanError for names and values that make none."""
-        return cls(Plan(duration=DURATION).changed(given), draws_seed="seed" not in given)
+        return cls(Plan(duration=DURATION).changed(plan_values(given)), draws_seed="seed" not in given)
 
     def changed(self, changes: Mapping[str, Any]) -> Plan:
         """The plan of one run."""
         seed = {"seed": secrets.randbelow(2**31)} if self.draws_seed else {}
-        return self.plan.changed({**seed, **changes})
+        return self.plan.changed({**seed, **plan_values(changes)})
 
 
 def run_once(settings: Settings, parent: Path) -> RunResult:
     """A whole run on a cluster of its own, in a new directory below `parent`, judged."""
     plan = settings.changed({})
     work = record(plan, default_directory(plan, parent))
-    result = conclude(run_until_interrupted(work) if plan.confined else asyncio.run(work))
+    with closing(Runner()) as runner:
+        directory = runner.blocking(lambda: _play(plan, work, runner))
+    result = conclude(directory)
     tidy(result)
     return result
+
+
+def _play(plan: Plan, work: Coroutine[Any, Any, RunDirectory], runner: Runner) -> RunDirectory:
+    # The SIGTERM of a cancelled CI job must not leave keys behind.
+    return run_until_interrupted(work, runner.run) if plan.confined else runner.run(work)
 
 
 class ClusterUnderTest:
@@ -103,16 +130,17 @@ class ClusterUnderTest:
     """
 
     def __init__(self, settings: Settings, parent: Path) -> None:
+        if settings.plan.coverage:
+            raise PlanError("coverage is for a run with a cluster of its own")
         self.settings = settings
         self.directory = default_directory(settings.plan, parent)
         self.runs = self.directory / "runs"
         self.results: list[RunResult] = []
         self.on_result: Callable[[RunResult], None] = lambda _result: None
-        self._runner = asyncio.Runner()
+        self._runner = Runner()
+        self._busy: asyncio.AbstractEventLoop | None = None  # the loop, while `up` has it run in a thread
         self._read: dict[str, int] = {}  # bytes of each member's log that belong to earlier runs
-        self.target: Target = create_target(
-            settings.plan.target, target_options(settings.plan, self.directory / "members", any_seed=True)
-        )
+        self.target: Target = standing_target(settings.plan, self.directory / "members")
 
     @property
     def endpoints(self) -> dict[str, str]:
@@ -126,37 +154,64 @@ class ClusterUnderTest:
 
     def call(self, work: Coroutine[Any, Any, T]) -> T:
         """Does something to the cluster: `cluster.call(cluster.target.members["m1"].kill())`."""
+        if self._busy is not None:
+            return asyncio.run_coroutine_threadsafe(work, self._busy).result()
         return self._runner.run(work)
 
     def run(self, **changes: Any) -> RunResult:
         """A workload under faults on this cluster; named values as in Plan, but target, nodes and what
         belongs to the members' start stay as they are. The cluster is healed afterwards. Other clients may
         write and compact meanwhile, unless `shared=False` says that there are none."""
+        prepared = self._prepare(changes)
+        work = self._record(prepared, Observer(), Stop())
+        return self._conclude(self._runner.blocking(lambda: _play(prepared.plan, work, self._runner)))
+
+    def up(self, **changes: Any) -> Standing:
+        """`gauntlet up` for the time of a `with` or `async with` block: faults are injected, and the requests
+        of your own clients are recorded and checked. Named values as for `run`."""
+        return Standing(self, self._prepare({**changes, "standing": True}))
+
+    def _require_idle(self) -> None:
+        if self._busy is not None:
+            raise PlanError("no other run can begin inside up(); for more load, give it a workload")
+
+    def _prepare(self, changes: Mapping[str, Any]) -> PreparedRun:
+        self._require_idle()
         fixed = OF_THE_CLUSTER & set(changes)
         if fixed:
             raise PlanError(f"{min(fixed)} cannot change while the cluster stands")
         number = len(self.results) + 1
         plan = self.settings.changed({"shared": not self.settings.plan.foreign, **changes})
-        if plan.foreign:
-            plan = replace(plan, prefix=new_run_prefix(plan.prefix))
-        elif "prefix" not in changes:
+        if not plan.foreign and "prefix" not in changes:
             plan = replace(plan, prefix=f"{plan.prefix}/{number}")
-        path = default_directory(plan, self.runs)
-        prepare(plan, path)
-        directory = begin(plan, path)
-        work = finish(play(plan, self.target, directory), directory)
-        if plan.confined:  # the SIGTERM of a cancelled CI job must not leave keys behind
-            run_until_interrupted(work, self.call)
-        else:
-            self.call(work)
-        self._copy_logs(directory.members)
+        return prepare(plan, self.target)
+
+    def _conclude(self, directory: RunDirectory) -> RunResult:
         result = conclude(directory)
         self.results.append(result)
         self.on_result(result)
         return result
 
+    async def arun(self, **changes: Any) -> RunResult:
+        """`run` for async tests: your other tasks keep running. Cancelling it ends the run."""
+        self._require_idle()
+        return await self._runner.awaiting(lambda: self.run(**changes))
+
+    async def acall(self, work: Coroutine[Any, Any, T]) -> T:
+        """`call` for async tests. Calls and runs on one cluster take turns."""
+        if self._busy is not None:
+            return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, self._busy))
+        return await self._runner.awaiting(lambda: self.call(work))
+
+    async def _record(self, prepared: PreparedRun, observer: Observer, stop: Stop) -> RunDirectory:
+        with recording(prepared, default_directory(prepared.plan, self.runs)) as directory:
+            await Play(prepared, directory, observer, stop).run()
+            self._copy_logs(directory.members)
+        return directory
+
     def _copy_logs(self, members: Path) -> None:
         """What the members said since the last run is judged with this one."""
+        self.target.write_logs()
         for log in self.target.options.directory.glob("*.log"):
             with log.open("rb") as file:
                 file.seek(self._read.get(log.name, 0))
@@ -188,11 +243,95 @@ class ClusterUnderTest:
         if error is None and valid and not self.settings.plan.keep_data:
             remove_data(self.target.options.directory)
 
+    async def __aenter__(self) -> Self:
+        try:
+            return await self._runner.awaiting(self.__enter__)
+        except BaseException:
+            self._close()  # it may have started just as it was cancelled
+            raise
+
+    async def __aexit__(self, *why: Any) -> None:
+        await shielded(self._runner.awaiting(lambda: self.__exit__(*why)))
+
     def _close(self) -> None:
+        if self._runner.closed:
+            return
         try:
             self.call(self.target.stop())
         finally:
             self._runner.close()
+
+
+class _Announcement(Observer):
+    def __init__(self) -> None:
+        self.made: Future[tuple[Mapping[str, str], asyncio.AbstractEventLoop]] = Future()
+
+    def standing(self, variables: Mapping[str, str]) -> None:
+        self.made.set_result((variables, asyncio.get_running_loop()))
+
+
+class Standing:
+    """The context manager of `ClusterUnderTest.up`. A block that raises an exception is checked too."""
+
+    endpoints: dict[str, str]
+    """`HOST:PORT` by member name. Requests to these are recorded."""
+    environment: dict[str, str]
+    """The endpoints and credentials as etcdctl's environment variables."""
+    result: RunResult
+    """The checked run, after the block."""
+
+    def __init__(self, cluster: ClusterUnderTest, prepared: PreparedRun) -> None:
+        if not prepared.plan.unlimited or prepared.plan.until:
+            raise PlanError("up() lasts as long as its block: it takes no duration")
+        self._cluster, self._prepared = cluster, prepared
+
+    def __enter__(self) -> Self:
+        cluster, announcement = self._cluster, _Announcement()
+        cluster._require_idle()
+        self._stop, self._left = Stop(), asyncio.Event()
+
+        async def record_block() -> RunDirectory:
+            try:
+                return await cluster._record(self._prepared, announcement, self._stop)
+            finally:  # a run can end early, and the block may still `call`
+                if announcement.made.done():
+                    await self._left.wait()
+
+        with ExitStack() as stack:
+            runner = cluster._runner
+            self._recording = stack.enter_context(runner.submitted(lambda: runner.run(record_block())))
+            stack.callback(self._left.set)
+            either: list[Future[Any]] = [self._recording, announcement.made]
+            if self._recording in wait(either, return_when=FIRST_COMPLETED).done:
+                self._recording.result()
+            variables, cluster._busy = announcement.made.result()
+            self._stack = stack.pop_all()
+        self.environment = dict(variables)
+        addresses = (url.partition("://")[2] for url in variables[ENDPOINTS].split(","))
+        self.endpoints = dict(zip(cluster.target.members, addresses, strict=True))
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        loop, self._cluster._busy = self._cluster._busy, None
+        assert loop is not None
+        with self._stack:
+            loop.call_soon_threadsafe(self._left.set)
+            if kind in (KeyboardInterrupt, asyncio.CancelledError):
+                return
+            loop.call_soon_threadsafe(self._stop.ask)
+            directory = self._recording.result()
+        self.result = self._cluster._conclude(directory)
+
+    async def __aenter__(self) -> Self:
+        try:
+            return await shielded(asyncio.to_thread(self.__enter__))
+        except asyncio.CancelledError as cancelled:
+            if cancelled.__cause__ is None:  # it has started all the same
+                await self.__aexit__(asyncio.CancelledError)
+            raise
+
+    async def __aexit__(self, *why: Any) -> None:
+        await shielded(asyncio.to_thread(self.__exit__, *why))
 
 
 class SharedCluster:
@@ -212,14 +351,21 @@ class SharedCluster:
         """Judged, in a new directory below `parent`. The members' data is in it unless the run was valid.
         NotPossible, too, for workloads that need all of an external cluster that is not disposable."""
         plan = settings.changed({})
-        alone = not all(kind.mixes for kind in find(plan.workload))
+        alone = not all(kind.mixes for kind in plan.workloads())
         if (
             plan.foreign
             and plan.disposable
-            and any(kind.needs_auth and kind.makes_users for kind in find(plan.workload))
+            and any(kind.needs_auth and kind.makes_users for kind in plan.workloads())
         ):
             raise NotPossible(f"--workload {plan.workload} would lock the following runs out of this cluster")
-        if alone or plan.auth:
+        if (
+            alone
+            or plan.auth
+            or plan.relayed
+            or plan.spec.simulated_etcd
+            or plan.delays_locks
+            or plan.coverage
+        ):
             self.close()
             return run_once(Settings(plan), parent)
         prepare(plan, self._folder)  # a cluster is not started for what it would refuse
@@ -263,6 +409,6 @@ def _serves(standing: Plan, wanted: Plan) -> bool:
     do for runs that need none."""
     if standing.target != wanted.target:
         return False
-    has, wants = (target_options(plan, Path(), any_seed=True) for plan in (standing, wanted))
+    has, wants = (standing_target(plan, Path()).options for plan in (standing, wanted))
     alike = (replace(each, seed=0, short_log=False, say=print) for each in (has, wants))
     return has.short_log >= wants.short_log and next(alike) == next(alike)

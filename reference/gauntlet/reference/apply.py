@@ -72,6 +72,7 @@ class Applied:
     revision: int = 0
     job: CompactionJob | None = None
     late: Sequence[txn.Late] = ()
+    revoked_keys: int = 0
 
 
 class StateMachine:
@@ -320,6 +321,7 @@ class StateMachine:
         lease = self.lessor.lookup(request.ID)
         if lease is None:
             raise errors.LEASE_NOT_FOUND.fresh()
+        count = len(lease.keys)
         keys = yield from in_order(lease.keys)  # the same order on every member
         change = self.store.write()
         for number, key in enumerate(keys, 1):
@@ -328,7 +330,7 @@ class StateMachine:
                 yield
         yield from self._follow(change.end())
         self.lessor.revoke(request.ID)
-        return Applied()
+        return Applied(revoked_keys=count)
 
     def _lease_checkpoint(self, request: pb.LeaseCheckpointRequest, now: float) -> Applied:
         persist = self._persist_checkpoints or self.cluster.at_least(CHECKPOINTS_PERSIST)

@@ -34,12 +34,12 @@ class Leadership:
     def follow(self, leader: int, now: float) -> bool:
         """Raft says who leads, 0 for nobody. True when it is somebody new."""
         changed = leader not in (0, self.leader)
+        if self.leader and not leader:
+            self._leaderless_since = now
         self.leader = leader
         if changed:
             self.elected_at = now
             self.changes += 1
-        if not leader:
-            self._leaderless_since = now
         self._settle(now)
         return changed
 

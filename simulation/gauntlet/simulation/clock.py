@@ -24,6 +24,9 @@ class MachineClock:
     def wall(self) -> float:
         return self._epoch + self.monotonic()
 
+    def wall_ns(self, monotonic_ns: int) -> int:
+        return round(self._epoch * 1000) * 1_000_000 + monotonic_ns
+
     def moment(self, shown: float) -> int:
         """When the monotonic clock shows so much; now, if it did already. Not a rounding earlier: who looks
         at the clock then and finds it short of the time would wait for the same moment again, without end."""

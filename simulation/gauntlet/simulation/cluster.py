@@ -15,7 +15,7 @@ from gauntlet.reference.server.config import Config, build
 from gauntlet.reference.server.flags import parse
 from gauntlet.simulation.net import LinkState, Network
 from gauntlet.simulation.options import Options
-from gauntlet.simulation.process import Process
+from gauntlet.simulation.process import Life, NodeLife, Process
 from gauntlet.simulation.story import Story
 from gauntlet.simulation.world import World
 
@@ -40,9 +40,11 @@ class Cluster:
         flags: Callable[[str], Sequence[str]] = lambda _member: (),
         environment: Callable[[str], Mapping[str, str]] = lambda _member: {},
         spares: int = 0,
+        only_our_node: bool = True,
     ) -> None:
         """`flags` and `environment` of a member come after the cluster's own, and win. `spares`: further
-        machines, on which members run once they have been added."""
+        machines, on which members run once they have been added. Without `only_our_node`, `install` says what
+        each member runs."""
         self.world = world
         self.options = options
         self.network = Network(world, options.conditions)
@@ -50,6 +52,8 @@ class Cluster:
         self.processes: dict[str, Process] = {}
         self._flags, self._environment = flags, environment
         names = {f"m{number}": address(number) for number in range(1, members + spares + 1)}
+        self.own_flags: dict[str, list[str]] = {}
+        self._runs_node = dict.fromkeys(names, only_our_node)
         self.founders = list(names)[:members]
         founders = ",".join(f"{name}={peer_url(names[name])}" for name in self.founders)
         drift = world.random("clocks")
@@ -63,7 +67,7 @@ class Cluster:
 
     def _config(self, name: str, host: str, cluster: str, state: str) -> Config:
         options = self.options
-        own = [
+        self.own_flags[name] = [
             f"--name={name}",
             "--data-dir=/var/lib/etcd",
             f"--listen-client-urls=http://{host}:{CLIENT_PORT}",
@@ -82,8 +86,20 @@ class Cluster:
             f"--backend-batch-interval={options.commit_ms}ms",
             "--bcrypt-cost=4",
         ]
+        return self._parsed(name)
+
+    def install(self, name: str, new_life: Callable[[Process], Life]) -> None:
+        """From its next start on the member runs this. UsageError if our node does not take its flags."""
+        self._runs_node[name] = new_life is NodeLife
+        self.processes[name].new_life, self.processes[name].config = new_life, self._parsed(name)
+
+    def _parsed(self, name: str) -> Config:
+        options, own = self.options, self.own_flags[name]
+        flags, environment = (
+            (self._flags(name), self._environment(name)) if self._runs_node[name] else ((), {})
+        )
         return dataclasses.replace(
-            build(parse([*own, *self._flags(name)], self._environment(name))),
+            build(parse([*own, *flags], environment)),
             segment_bytes=options.segment_bytes,
             max_raft_message=options.max_raft_message,
             max_inflight=options.max_inflight,

@@ -12,14 +12,17 @@ Rules:
    sync (`syncs_left`), when there is most to lose. A disk can refuse them (`failing`).
 5. Most syncs are of one short write, which is kept or lost as a whole. So the count of syncs can wait for
    something rarer (`trigger`).
+6. On a `journaled` file system, as on ext4, changes of directories become safe in order. etcd relies on that:
+   it does not sync every directory in which it makes a file.
 """
 
 from __future__ import annotations
 
 import errno
+import itertools
 import os
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from enum import Enum, auto
 from pathlib import PurePath
 from random import Random
@@ -41,30 +44,43 @@ class Trigger(Enum):
 
 
 class Directory:
+    _order = itertools.count()
+
     def __init__(self) -> None:
         self.names: dict[str, File | Directory] = {}
         self._safe: dict[str, File | Directory] = {}
-        self._unsynced: list[dict[str, File | Directory | None]] = []
+        self.unsynced: dict[int, dict[str, File | Directory | None]] = {}  # by their order
 
     def change(self, names: dict[str, File | Directory | None]) -> None:
         """Makes, replaces and (None) removes names in one step."""
         _apply(self.names, names)
-        self._unsynced.append(names)
+        self.unsynced[next(self._order)] = names
 
     def sync(self) -> None:
         self._safe = dict(self.names)
-        self._unsynced.clear()
+        self.unsynced.clear()
 
-    def lose_power(self, random: Random, fates: Counter[str]) -> None:
-        for names in self._unsynced:
-            fate = random.choice(("name lost", "name kept"))
-            fates[fate] += 1
+    def walk(self) -> Iterator[Directory]:
+        yield self
+        for node in self.names.values():
+            if isinstance(node, Directory):
+                yield from node.walk()
+
+    def lose_power(self, random: Random, fates: Counter[str], last: int | None = None) -> None:
+        """last: the last change that is kept, where they are kept in order."""
+        for order, names in self.unsynced.items():
+            either = ("name lost", "name kept")
+            fate = random.choice(either) if last is None else either[order <= last]
+            fates[fate if last is None or order <= last else f"{fate} ({' to '.join(names)})"] += 1
             if fate == "name kept":
                 _apply(self._safe, names)
-        self._unsynced.clear()
+        self.unsynced.clear()
         self.names = dict(self._safe)
         for node in self.names.values():
-            node.lose_power(random, fates)
+            if isinstance(node, Directory):
+                node.lose_power(random, fates, last)
+            else:
+                node.lose_power(random, fates)
 
 
 def _apply(names: dict[str, File | Directory], changes: dict[str, File | Directory | None]) -> None:
@@ -82,6 +98,7 @@ class FileSystem:
         self.root = Directory()
         self.fates: Counter[str] = Counter()  # what became of changes that were not synced
         self.syncs = 0
+        self.journaled = False
         self.note = note
         self.effects_left: int | None = None  # until the process dies
         self.syncs_left: int | None = None  # until it does so before the next one
@@ -94,7 +111,14 @@ class FileSystem:
 
     def lose_power(self) -> None:
         self.effects_left = self.syncs_left = None
-        self.root.lose_power(self._random, self.fates)
+        changes = sorted(order for directory in self.root.walk() for order in directory.unsynced)
+        last = self._random.choice([-1, *changes]) if self.journaled else None
+        self.root.lose_power(self._random, self.fates, last)
+
+    def sync_names(self) -> None:
+        """Commits the journal."""
+        for directory in self.root.walk():
+            directory.sync()
 
     def flip_bit(self) -> str:
         """Turns over one bit of what is stored, and says where; empty when nothing is."""
@@ -189,6 +213,10 @@ class ProcessFiles:
         self._system.note(b"%d %d %d" % (offset, len(data), crc32(data)))  # hashing every page is slow
         self._file(fd).write(offset, data)
         return len(data)
+
+    def written(self, fd: int, /) -> int:
+        """Up to where the file has data; behind that it is a hole."""
+        return len(self._file(fd).data)
 
     def ftruncate(self, fd: int, size: int, /) -> None:
         self._change(b"ftruncate")

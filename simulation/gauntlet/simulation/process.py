@@ -1,5 +1,7 @@
 """A member of the cluster as a process on a machine of its own: its lives, one after the other.
 
+A life runs our node, or real etcd (etcd/life.py).
+
 What is real: all of the node, from the flags to the log's records. What is simulated is what `server.host`
 asks of the world. A worker's piece of work takes effect at the end of the time it takes; a process that dies
 meanwhile dies between two effects of it.
@@ -9,12 +11,14 @@ from __future__ import annotations
 
 import asyncio
 import io
+from abc import ABC, abstractmethod
 from asyncio import events
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from random import Random
 from typing import Any, cast
 
 from gauntlet.reference.server.config import Config
@@ -48,10 +52,21 @@ class DiskSpeed:
         )
 
 
+@dataclass(slots=True)
+class Stalls:
+    """What waits until a fault is over: syncs, or lines of the log. Only real etcd can wait like that."""
+
+    database: bool = False
+    other_files: bool = False
+    log: bool = False
+    database_ms: int = 0  # for each sync
+    held: int = 0  # how often something has waited
+
+
 class Worker:
     """The node's port `Worker` without a thread."""
 
-    def __init__(self, life: _Life, name: str, on_failure: Callable[[Exception], None]) -> None:
+    def __init__(self, life: Life, name: str, on_failure: Callable[[Exception], None]) -> None:
         self._life = life
         self._name = name
         self._on_failure = on_failure
@@ -82,10 +97,7 @@ class Worker:
         if self._queue and not (self._busy or self._failed):
             self._busy = True
             process = self._life.process
-            time = self._random.randint(*process.speed.of(self._name))
-            if process.slow_ms and self._name != "bcrypt":
-                time += self._random.randint(0, process.slow_ms * MS)
-                process.slowed += 1
+            time = process.disk_time(self._name, self._random)
             process.world.after(time, self._life.loop.call_soon, self._do)
         elif not self._busy and self._idle is not None and not self._idle.done():
             self._idle.set_result(None)
@@ -115,26 +127,53 @@ class LogFile(io.StringIO):
         return len(text)
 
 
-class _Life:
+class Life(ABC):
     """What ends with the process."""
 
-    def __init__(self, process: Process, number: int) -> None:
+    def __init__(self, process: Process) -> None:
         self.process = process
-        self.name = f"{process.name} life {number}"
+        self.name = f"{process.name} life {process.lives}"
         self.files = ProcessFiles(process.files, self.die)
         self.loop = Loop(  # type: ignore[abstract]  # asyncio asks for no more than this
             process.world,
             process.machine,
             process.clock,
-            process.unhandled,
+            self.unhandled,
             process.storm,
             process.died,
         )
+        self.member: Member | None = None
+        self.told_to_end = False
+
+    @abstractmethod
+    def begin(self) -> None: ...
+
+    @abstractmethod
+    def terminate(self) -> bool:
+        """Delivers SIGTERM. False if nothing handles it yet."""
+
+    @property
+    @abstractmethod
+    def leads(self) -> int:
+        """The term in which it believes that it leads, or 0."""
+
+    def unhandled(self, what: str, error: BaseException | None) -> None:
+        self.process.unhandled(what, error)
+
+    def die(self) -> None:
+        self.loop.dying = True
+
+    def end(self) -> None:
+        self.loop.kill()
+        self.files.process_ended()
+
+
+class NodeLife(Life):
+    def __init__(self, process: Process) -> None:
+        super().__init__(process)
         if process.story is not None:
             self.loop.on_turn = partial(process.story.turned, process)
         self.stop: asyncio.Event | None = None
-        self.member: Member | None = None
-        self.told_to_end = False
         self.workers: list[Worker] = []
 
     def begin(self) -> None:
@@ -167,14 +206,20 @@ class _Life:
         self.workers.append(worker)
         return worker
 
-    def die(self) -> None:
-        self.loop.dying = True
+    def terminate(self) -> bool:
+        if self.stop is None or self.member is None:
+            return False
+        self.loop.call_soon(self.stop.set)
+        return True
+
+    @property
+    def leads(self) -> int:
+        return self.member.node.term if self.member is not None and self.member.node.is_leader else 0
 
     def end(self) -> None:
         for worker in self.workers:
             worker.interrupt()
-        self.loop.kill()
-        self.files.process_ended()
+        super().end()
 
 
 class Process:
@@ -204,56 +249,61 @@ class Process:
         self.errors: list[str] = []  # that nothing in the node handled, and that no fault excuses
         self.slow_ms = 0  # that every write may take longer
         self.slowed = 0
+        self.stalls = Stalls()
+        self.delays_locks = False
+        self.interleaving = 0
+        self.failure = ""  # of the simulator or the real machine, which says nothing about the member
+        self.new_life: Callable[[Process], Life] = NodeLife
         self.lives = 0
         self.story: Story | None = None
-        self._life: _Life | None = None
-        self._graves: list[_Life] = []
+        self.life: Life | None = None
+        self._graves: list[Life] = []
 
     @property
     def running(self) -> bool:
-        return self._life is not None
+        return self.life is not None
 
     @property
     def is_current(self) -> bool:
         """Whether it is this process that runs at the moment."""
-        return self._life is not None and events._get_running_loop() is self._life.loop
+        return self.life is not None and events._get_running_loop() is self.life.loop
 
     @property
     def paused(self) -> bool:
-        return self._life is not None and self._life.loop.paused
+        return self.life is not None and self.life.loop.paused
 
     @property
     def member(self) -> Member | None:
         """The member of this life, once there is one."""
-        return None if self._life is None else self._life.member
+        return None if self.life is None else self.life.member
 
     def begin_anew(self, config: Config) -> None:
         """Another member is to run here: nothing is left on the disk."""
-        assert self._life is None
+        assert self.life is None
         self.config = config
         self.files.root = Directory()
 
     def start(self) -> None:
-        assert self._life is None
+        assert self.life is None
         self.machine.powered = True
         self.ended = None
         self.lives += 1
-        self._life = _Life(self, self.lives)
-        self._life.begin()
-        self._tell("starts")
+        self.life = self.new_life(self)
+        self.life.begin()
+        self.tell("starts")
 
     def kill(self) -> None:
-        self._tell("is killed")
+        self.tell("is killed")
         self._end()
 
     def kill_after(self, sends: int) -> None:
         """It is killed when it is to send something once more than so often."""
-        if self._life is not None:
-            self.machine.sends_left, self.machine.on_silence = sends, self._life.die
+        if self.life is not None:
+            self.machine.sends_left, self.machine.on_silence = sends, self.life.die
 
     def lose_power(self) -> None:
         """The machine is off until the next `start`, and has only what was synced."""
-        self._tell("loses its power")
+        self.tell("loses its power")
         self.machine.powered = False
         self._end()
         self.files.lose_power()
@@ -264,36 +314,42 @@ class Process:
         self.files.syncs_left, self.files.trigger = syncs, trigger
 
     def pause(self) -> None:
-        if self._life is not None:
-            self._tell("is paused")
-            self._life.loop.pause()
+        if self.life is not None:
+            self.tell("is paused")
+            self.life.loop.pause()
 
     def resume(self) -> None:
-        if self._life is not None:
-            self._tell("goes on")
-            self._life.loop.resume()
+        if self.life is not None:
+            self.tell("goes on")
+            self.life.loop.resume()
 
     def terminate(self) -> None:
         """SIGTERM: the member ends in its own time."""
-        life = self._life
+        life = self.life
         if life is not None:
             life.told_to_end = True
-            if life.stop is None or life.member is None:
+            if not life.terminate():
                 self._end()
-            else:
-                life.loop.call_soon(life.stop.set)
+
+    def disk_time(self, worker: str, random: Random) -> int:
+        """How long a piece of work takes, in ns."""
+        time = random.randint(*self.speed.of(worker))
+        if self.slow_ms and worker != "bcrypt":
+            time += random.randint(0, self.slow_ms * MS)
+            self.slowed += 1
+        return time
 
     # What a life reports.
 
     def left(self, reason: str | None) -> None:
         """The process has come to its own end."""
-        life = self._life
+        life = self.life
         assert life is not None
         if reason is not None and reason.startswith(DEFECT):
             self.errors.append(reason)
         if reason is not None or not life.told_to_end:
             self.ended = reason or "it was removed from the cluster"
-        self._tell(f"ends: {reason or 'as it was told to'}")
+        self.tell(f"ends: {reason or 'as it was told to'}")
         self._end()
 
     def died(self) -> None:
@@ -306,7 +362,7 @@ class Process:
     def storm(self, what: str) -> None:
         self.ended = what
         self.errors.append(what)
-        self._tell(what)
+        self.tell(what)
         self._end()
 
     def unhandled(self, what: str, error: BaseException | None) -> None:
@@ -319,12 +375,12 @@ class Process:
             life.loop.bury()
         self._graves.clear()
 
-    def _tell(self, what: str) -> None:
+    def tell(self, what: str) -> None:
         if self.story is not None:
             self.story.event(self.name, what)
 
     def _end(self) -> None:
-        life, self._life = self._life, None
+        life, self.life = self.life, None
         if life is not None:
             life.end()
             self.files.syncs_left = None  # the next life is not to lose its power for this one

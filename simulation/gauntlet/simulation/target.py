@@ -6,19 +6,16 @@ everything, so a run repeats to the last byte.
 
 from __future__ import annotations
 
-import asyncio
 import dataclasses
 import json
 from collections import Counter
-from collections.abc import Callable, Mapping
-from contextlib import ExitStack, suppress
+from collections.abc import Mapping
+from contextlib import ExitStack, closing
 from datetime import UTC, datetime
 
-from gauntlet.api import errors
-from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.channel import Dial, wire_channel
-from gauntlet.harness.formats import RUN_FORMAT
-from gauntlet.harness.rundir import SIMULATION
+from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.records.formats import RUN_FORMAT
+from gauntlet.harness.records.rundir import SIMULATION
 from gauntlet.harness.targets.base import (
     CLOCK,
     DISK,
@@ -27,9 +24,6 @@ from gauntlet.harness.targets.base import (
     PEER_NETWORK,
     POWER,
     PROCESS,
-    TURNED_AWAY,
-    DiskCounts,
-    Member,
     MemberDied,
     StatusClient,
     Target,
@@ -37,177 +31,22 @@ from gauntlet.harness.targets.base import (
     TargetOptions,
     TargetSpecError,
 )
-from gauntlet.harness.targets.unsynced import in_words
+from gauntlet.harness.transport.channel import Dial, wire_channel
 from gauntlet.reference.mutants import mutated
 from gauntlet.reference.server.flags import UsageError
-from gauntlet.reference.server.release import VERSION
-from gauntlet.simulation.cluster import CLIENT_PORT, LINK_PORT, Cluster, address, peer_url
-from gauntlet.simulation.files import Trigger
+from gauntlet.simulation.cluster import Cluster
 from gauntlet.simulation.links import SimulatedLinks
+from gauntlet.simulation.member import SimulatedMember as SimulatedMember
 from gauntlet.simulation.options import Options
 from gauntlet.simulation.process import Process
 from gauntlet.simulation.running_loop import VirtualTime
 from gauntlet.simulation.story import Story
 from gauntlet.simulation.world import EPOCH, World
 
-MOST_MISSED = 100  # entries: a thousand cost five seconds of CPU
-AIM_SECONDS = 0.1
-POWER_TRIES = 20  # looks, 50 ms apart, at whether the power has failed by itself
-
-
-class SimulatedMember(Member):
-    def __init__(self, process: Process, host: str, join: Callable[[str, str], None], aims: bool) -> None:
-        super().__init__(process.name, f"{host}:{LINK_PORT}", f"{host}:{CLIENT_PORT}", None)
-        self.peer_url = peer_url(host)
-        self._join = join
-        self._aims = aims
-        self.process = process
-        self.version = VERSION
-        held = process.config.snapshot_count + process.config.catch_up_entries
-        self.log_entries = held if held <= MOST_MISSED else None
-        self.excused = False  # from ending by itself, while its disk is broken
-        self._random = process.world.random(f"{process.name} power")
-        self._ended_before: str | None = None
-        self._refused_before = 0  # writes, in its earlier lives
-
-    @property
-    def ended(self) -> str | None:
-        """Why it first ended by itself without an excuse. A fault that restarts it does not hide that."""
-        return self._ended_before or (None if self.excused or self.turned_away else self.process.ended)
-
-    @property
-    def turned_away(self) -> bool:
-        return bool(TURNED_AWAY.search(self.process.ended or ""))
-
-    @property
-    def pid(self) -> int | None:
-        """Of this life; each has its own."""
-        return self.process.lives if self.process.running else None
-
-    @property
-    def running(self) -> bool:
-        return self.process.running and not self.process.paused
-
-    @property
-    def paused(self) -> bool:
-        return self.process.paused
-
-    def state(self, pid: int) -> str | None:
-        if pid != self.pid:
-            return None
-        return "T" if self.process.paused else "S"
-
-    async def status(self, *, timeout: float | None = None) -> pb.StatusResponse:
-        member = self.process.member
-        if member is None or self.paused:
-            raise errors.STOPPED.fresh()
-        node = member.node
-        header = pb.ResponseHeader(member_id=node.config.member_id)
-        return pb.StatusResponse(header=header, leader=node.leader, raftTerm=node.term)
-
-    async def kill(self) -> None:
-        """Where the seed decides about the machines, every other time between two sends. One whose disk has
-        failed is not waited for: it would end by itself meanwhile."""
-        process = self._living()
-        try:
-            if self._aims and self._random.random() < 0.5 and process.files.refused == self._refused_before:
-                process.kill_after(self._random.randrange(4))
-                await asyncio.sleep(AIM_SECONDS)
-        finally:
-            if process.running:
-                process.kill()
-
-    async def restart(self) -> None:
-        if self.process.running:
-            raise TargetError(f"{self.name} is running")
-        self._ended_before, self._refused_before = self.ended, self.process.files.refused
-        self.process.start()
-
-    async def pause(self) -> None:
-        self._living().pause()
-
-    async def resume(self) -> None:
-        self._living().resume()
-
-    async def terminate(self, grace: float = 10.0) -> int:
-        process = self._living()
-        slowed = process.slowed
-        process.terminate()
-        with suppress(TimeoutError):
-            async with asyncio.timeout(grace):
-                while process.running:  # noqa: ASYNC110 - there is no event for it
-                    await asyncio.sleep(0.01)
-        if process.running:
-            if not process.paused and process.slowed == slowed:
-                process.errors.append(f"it did not end within {grace:g} s of being told to")
-            process.kill()
-        return 0
-
-    async def join(self, cluster: str) -> None:
-        await self.leave()
-        self._join(self.name, cluster)
-
-    async def leave(self) -> None:
-        if self.process.running:
-            self.process.kill()
-
-    async def lose_power(self, syncs: int) -> str:
-        process = self._living()
-        before = Counter(process.files.fates)
-        # A member that is just starting will catch up, and then its writes to the log are longest.
-        weights = (1, 1, 4 if process.member is None else 1)
-        [trigger] = self._random.choices((None, Trigger.RENAME, Trigger.LONG_WRITE), weights)
-        process.lose_power_after(syncs, trigger)
-        for _ in range(POWER_TRIES):
-            if not process.running:
-                break
-            await asyncio.sleep(0.05)
-        else:
-            process.lose_power()
-        return in_words(process.files.fates - before)
-
-    async def break_disk(self, error: int) -> None:
-        self.process.files.failing = error
-        self.excused = True
-
-    async def flip_bit(self) -> str:
-        self.excused = True
-        return self.process.files.flip_bit()
-
-    async def mend_disk(self) -> bool:
-        self.process.files.failing = None
-        if self.excused:
-            self.excused, self.process.ended = False, None
-        if not self.process.running:
-            self.process.files.flip_back()
-        return True
-
-    async def slow_disk(self, ms: int) -> None:
-        self.process.slow_ms = ms
-
-    def disk_counts(self) -> DiskCounts:
-        return DiskCounts(self.process.files.refused, self.process.slowed)
-
-    def log_mark(self) -> object:
-        return self.process.files.syncs
-
-    async def set_clock(self, ahead: float, rate: float) -> None:
-        self.process.clock.jump(ahead)
-        self.process.clock.run_at(rate)
-
-    async def wall_clock(self) -> float:
-        return self.process.clock.wall()
-
-    def log_tail(self, lines: int = 20) -> list[str]:
-        return "".join(self.process.log.lines).splitlines()[-lines:]
-
-    def _living(self) -> Process:
-        if not self.process.running:
-            raise TargetError(f"{self.name} is not running")
-        return self.process
-
 
 class SimulatedTarget(Target):
+    only_our_node = True
+
     @property
     def dial(self) -> Dial:
         return wire_channel
@@ -249,23 +88,37 @@ class SimulatedTarget(Target):
         self._time.begin()
         self._links = SimulatedLinks(cluster.network)
         cluster.start()
-        for number, process in enumerate(cluster.processes.values(), 1):
-            member = SimulatedMember(process, address(number), cluster.join, aims=self._chosen is None)
-            self._simulated[process.name] = member
-            if process.name in self.spare_names:
-                self.spares[process.name] = member
+        for name, member in self._simulated.items():
+            if name in self.spare_names:
+                self.spares[name] = member
                 continue
-            self.members[process.name] = member
-            self.versions[process.name] = member.version
+            self.members[name] = member
+            self.versions[name] = member.version
         await self.wait_healthy(self.options.start_timeout)
+
+    def _make_member(self, cluster: Cluster, process: Process) -> SimulatedMember:
+        return SimulatedMember(process, process.machine.host, cluster.join, aims=self._chosen is None)
+
+    def _suited(self, drawn: Options) -> Options:
+        return drawn
 
     def _make_cluster(self) -> Cluster:
         options = self.options
         world = World(options.seed)
-        chosen = self._chosen or Options.drawn(world.random("options"))
+        chosen = self._chosen or self._suited(Options.drawn(world.random("options")))
         options.say(f"seed {options.seed}: {chosen}")
         try:
-            cluster = Cluster(world, options.nodes, chosen, options.flags_of, options.env_of, options.spares)
+            cluster = Cluster(
+                world,
+                options.nodes,
+                chosen,
+                options.flags_of,
+                options.env_of,
+                options.spares,
+                self.only_our_node,
+            )
+            for name, process in cluster.processes.items():
+                self._simulated[name] = self._make_member(cluster, process)
         except UsageError as error:
             raise TargetSpecError(f"{self.name}: {error}") from error
         if options.story:
@@ -276,21 +129,24 @@ class SimulatedTarget(Target):
         cluster, self._cluster = self._cluster, None
         with self._mutation:
             if cluster is not None:
-                if self._keep:
-                    self._write(cluster)
-                cluster.close()
+                with closing(cluster):
+                    if self._keep:
+                        self._write(cluster)
         self._links = None
         if self._time is not None:
             self._time.end()
 
+    def write_logs(self) -> None:
+        self.options.directory.mkdir(parents=True, exist_ok=True)
+        for name, member in self._simulated.items():
+            log = self.options.directory / f"{name}.log"
+            log.write_text("".join(member.process.log.lines), encoding="utf-8")
+
     def _write(self, cluster: Cluster) -> None:
         """The members' logs; what the seed chose and what came of it. The digest is equal wherever the run is
         repeated."""
-        self.options.directory.mkdir(parents=True, exist_ok=True)
+        self.write_logs()
         processes, world = cluster.processes, cluster.world
-        for name, process in processes.items():
-            log = self.options.directory / f"{name}.log"
-            log.write_text("".join(process.log.lines), encoding="utf-8")
         fates = sum((process.files.fates for process in processes.values()), Counter[str]())
         summary = {
             "seed": world.seed,
@@ -300,6 +156,7 @@ class SimulatedTarget(Target):
             "events": world.happened,
             "lives": {name: process.lives for name, process in processes.items()},
             "unsynced": dict(sorted(fates.items())),
+            "checkpoints": world.checkpoints,
         }
         text = json.dumps(RUN_FORMAT.stamped(summary), indent=2) + "\n"
         (self.options.directory / SIMULATION).write_text(text, encoding="utf-8")
@@ -307,6 +164,8 @@ class SimulatedTarget(Target):
     def check(self) -> None:
         for name, member in self._simulated.items():
             process = member.process
+            if process.failure:
+                raise HarnessError(f"the simulator could not run {name}: {process.failure}")
             if member.ended is not None and name in self.members:
                 what = f"ended by itself: {member.ended}"
             elif process.errors:

@@ -18,10 +18,12 @@ from __future__ import annotations
 import contextlib
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.targets.base import TargetOptions
 from gauntlet.harness.targets.links import PEER
+from gauntlet.simulation.etcd.target import SimulatedEtcd
 from gauntlet.simulation.options import Options
 from gauntlet.simulation.process import Process
 from gauntlet.simulation.target import SimulatedMember, SimulatedTarget
@@ -50,7 +52,9 @@ class SimulatedCluster:
     @property
     def leader(self) -> str | None:
         """Of those that believe they lead, the one of the newest term."""
-        leading = [(self._term(name), name) for name in self.members if self._leads(name)]
+        leading = [
+            (life.leads, name) for name in self.members if (life := self._process(name).life) and life.leads
+        ]
         return max(leading)[1] if leading else None
 
     def client(self, member: str = "m1", timeout: float = 5.0) -> EtcdClient:
@@ -110,25 +114,25 @@ class SimulatedCluster:
         assert isinstance(found, SimulatedMember)
         return found.process
 
-    def _leads(self, member: str) -> bool:
-        node = self._process(member).member
-        return node is not None and node.node.is_leader
-
-    def _term(self, member: str) -> int:
-        node = self._process(member).member
-        return 0 if node is None else node.node.term
-
 
 @contextlib.asynccontextmanager
 async def simulated_cluster(
-    members: int = 3, seed: int = 1, *, flags: Sequence[str] = (), options: Options | None = None
+    members: int = 3,
+    seed: int = 1,
+    *,
+    flags: Sequence[str] = (),
+    options: Options | None = None,
+    etcd: str = "",
 ) -> AsyncIterator[SimulatedCluster]:
     """A cluster that serves. `flags` are etcd's, for every member; `options` say how its machines are.
+    With `etcd`, a version or the path of a checkout, members run real etcd instead of Gauntlet's node.
 
     MemberDied when a member ended by itself although the test did nothing to it.
     """
-    settings = TargetOptions(directory=Path(), nodes=members, seed=seed, flags=tuple(flags))
-    target = SimulatedTarget("simulated", settings, options or Options(), keep=False)
-    async with target, contextlib.AsyncExitStack() as clients:
+    async with contextlib.AsyncExitStack() as clients:
+        folder = Path(clients.enter_context(TemporaryDirectory(prefix="gauntlet-")) if etcd else "")
+        settings = TargetOptions(directory=folder, nodes=members, seed=seed, flags=tuple(flags))
+        kind, name = (SimulatedEtcd, f"simulated:etcd:{etcd}") if etcd else (SimulatedTarget, "simulated")
+        target = await clients.enter_async_context(kind(name, settings, options or Options(), keep=False))
         yield SimulatedCluster(target, clients)
         target.check()

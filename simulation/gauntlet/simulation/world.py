@@ -31,6 +31,7 @@ class World:
         self.now = 0
         self.happened = 0  # events so far
         self._later: list[tuple[int, int, Callable[..., object], tuple[Any, ...]]] = []
+        self.checkpoints: list[tuple[float, str]] = []  # seconds, and the digest by then
         self._number = 0
         self._turns: deque[Callable[[], None]] = deque()
         self._hash = blake2b(digest_size=16)
@@ -84,6 +85,7 @@ class World:
         if len(notes) > NOTES:
             self._hash.update(b"".join(notes))
             notes.clear()
+            self.checkpoints.append((self.seconds, self._hash.hexdigest()[:8]))
 
     @property
     def digest(self) -> str:

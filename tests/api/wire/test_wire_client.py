@@ -1,5 +1,5 @@
 """Unary calls without a task each, as a load generator makes them. What both kinds of call have in common is
-tested in tests/harness/client, beside grpcio's."""
+tested in tests/harness/transport, beside grpcio's."""
 
 from __future__ import annotations
 

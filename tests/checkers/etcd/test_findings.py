@@ -9,8 +9,8 @@ import pytest
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.words import call_words
 from gauntlet.checkers.registry import judge_one
-from history_lines import Line, answer, call, kv, run_of, watcher
 from porcupine.search import Verdict
+from support.history_lines import Line, answer, call, kv, run_of, watcher
 
 
 def put(at: int, value: str, revision: int, key: str = "a") -> Line:

@@ -12,9 +12,9 @@ from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.calls import Other
 from gauntlet.checkers.etcd.check import check_etcd
 from gauntlet.checkers.history import read
-from history_lines import answer, call, in_order, kv, run_of, stream
 from porcupine.history import HistoryError, Outcome
 from porcupine.search import Verdict
+from support.history_lines import answer, call, in_order, kv, run_of, stream
 
 RPCS = {
     c.Range: "KV/Range",
@@ -90,7 +90,9 @@ def test_a_stream_of_a_range_is_one_snapshot() -> None:
     ("change", "reason"),
     [
         ({"outcome": "great"}, "outcome is 'great', not one of"),
-        ({"call_ns": "now"}, "call_ns is 'now', not an integer"),
+        ({"call_ns": "now"}, "Expected `int`, got `str` - at `$.call_ns`"),
+        ({"return_ns": ""}, "$.return_ns"),
+        ({"response": {"header": {"revision": []}}}, "$.response.header.revision"),
         ({"request": {"key": {"base64": "@"}}}, "base64"),
         ({"request": {"key": 4}}, "int"),
         ({"response": None}, "NoneType"),

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 from gauntlet.checkers.registry import by_name
-from history_lines import Line, answer, call, kv, run_of, watcher
 from porcupine.search import Verdict
+from support.history_lines import Line, answer, call, kv, run_of, watcher
 
 EVERYTHING = {"key": "\0", "range_end": "\0", "start_revision": 2}
 WRITTEN = [(0.0, answer(1, created=True)), (0.3, answer(2, events=[{"kv": kv("a/1", "x", 2, 2, 1)}]))]

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 from gauntlet.checkers.registry import by_name
-from history_lines import Line, answer, call, kv, run_of, watcher
 from porcupine.search import Verdict
+from support.history_lines import Line, answer, call, kv, run_of, watcher
 
 LATER = call("KV/Range", 0.8, {"key": "b"}, answer(2))
 KEPT = call("KV/Put", 0.4, {"key": "a"})

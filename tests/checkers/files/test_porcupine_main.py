@@ -45,12 +45,12 @@ def test_verdicts_and_words(tmp_path: Path, capsys: pytest.CaptureFixture[str]) 
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [
-        (["{good}", "--model", "nonsense"], "unknown model 'nonsense'; there are: cas-register"),
+        (["{good}", "--model", "nonsense"], "unknown model 'nonsense'; there are: bank, cas-register"),
         (["{good}", "--model", "kv", "--format", "xml"], "unknown format 'xml'; there are: auto, jsonl"),
         (["{good}", "--model", "register"], "judged by the models kv"),
         (["{good}", "--model", "kv", "--kernel", "third"], "unknown kernel 'third'"),
         (["{good}", "--model"], "--model"),
-        (["{good}"], "--model"),
+        (["{good}", "--certificate", "{good}"], "would overwrite the history"),
         (["missing", "--model", "kv"], "cannot open missing"),
         (["{empty}", "--model", "kv"], "the file is empty"),
         (["{other}", "--model", "kv"], "none of the known formats"),

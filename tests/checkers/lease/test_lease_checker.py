@@ -11,9 +11,9 @@ import pytest
 from gauntlet.checkers.lease.check import judge_leases
 from gauntlet.checkers.registry import judge_one
 from gauntlet.checkers.verdict import CheckResult
-from history_lines import SECOND, Line, answer, call, kv, message, run_of, stream
 from porcupine.history import Operation
 from porcupine.search import Verdict
+from support.history_lines import SECOND, Line, answer, call, kv, message, run_of, stream
 
 GONE = "etcdserver: requested lease not found"
 IN_USE = "etcdserver: lease already exists"
@@ -309,7 +309,8 @@ def test_a_list_of_leases_may_be_old_but_knows_none_that_nobody_was_granted(
         call("KV/Put", 1, {"key": "a"}, answer(2)),
         call("Lease/LeaseLeases", 2, {}, answer(2, leases=[{"ID": each} for each in ids])),
     )
-    assert judge_one("lease", run).verdict == verdict
+    assert judge_one("lease", replace(run, direct=True)).verdict == verdict
+    assert judge_one("lease", run).verdict == "valid"  # others may have been granted leases
 
 
 @pytest.mark.parametrize(

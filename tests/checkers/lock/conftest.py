@@ -9,8 +9,8 @@ import pytest
 from gauntlet.checkers.etcd.calls import CALLS, KV
 from gauntlet.checkers.etcd.versions import Change, Store
 from gauntlet.checkers.lock.records import recipes
-from history_lines import Line, answer, call, kv, run_of, stream
 from porcupine.history import Operation
+from support.history_lines import Line, answer, call, kv, run_of, stream
 
 
 class Lines:

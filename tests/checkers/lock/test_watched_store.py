@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
 from gauntlet.checkers.registry import by_name
 from gauntlet.checkers.verdict import CheckResult
-from history_lines import SECOND, Line, answer, call, kv, run_of, watcher
 from porcupine.search import Verdict
+from support.history_lines import SECOND, Line, answer, call, kv, run_of, watcher
 
 ONE, TWO = kv("q/1", "one", 2, 2, 1, 1), kv("q/2", "two", 3, 3, 1, 2)
 NEWER = kv("q/1", "more", 4, 2, 2, 1)
@@ -37,10 +38,10 @@ READ = call("KV/Range", 10, {"key": "x"}, answer(6, kvs=[kv("x", "", 6, 6, 1)], 
 BEFORE = call("KV/Range", 3.5, {"key": "x"}, answer(4))
 
 
-def judged(check: str, *lines: Any) -> CheckResult:
+def judged(check: str, *lines: Any, known=None) -> CheckResult:
     run = run_of(*GRANTS, QUEUE, BEFORE, READ, *lines)
     run.leader_changes = ()
-    return by_name(check)(run)
+    return by_name(check)(replace(run, known=known))
 
 
 def lock(revision: int, lease: int, at: float = 6) -> Line:
@@ -98,6 +99,7 @@ def test_what_the_store_bears_out_is_valid(name: str) -> None:
 @pytest.mark.parametrize("label", WRONG)
 def test_what_the_store_contradicts_is_named(label: str) -> None:
     check, lines = WRONG[label]
+    assert "the bug" in judged(check, lines, known=lambda *_: "the bug").known_bugs
     result = judged(check, *(lines if isinstance(lines, list) else [lines]))
     assert result.details["labels"] == {label: 1}, result.summary
 

@@ -8,14 +8,14 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 import pytest
+from gauntlet.checkers.codes import Code
 from gauntlet.checkers.counter import check_counters
 from gauntlet.checkers.history import Run
-from gauntlet.checkers.objects import NO_ORDER
 from gauntlet.checkers.queue import check_queues
 from gauntlet.checkers.sets import check_sets
 from porcupine import History, Model, Operation, Outcome, Rejected, Verdict
 from porcupine.models import Counter, Queue, Set
-from simulated_etcd import HISTORIES
+from support.simulated_etcd import HISTORIES
 
 RUNS = max(1500, HISTORIES)  # they are small
 Draw = tuple[tuple[Any, ...], Any]
@@ -151,7 +151,7 @@ def test_the_verdict_is_that_of_trying_every_order(kind: str) -> None:
         result = check(Run(objects=History(operations)))
         refuted = result.verdict is Verdict.INVALID
         assert refuted != possible, (seed, result.explanation, operations)
-        searched += refuted and NO_ORDER in result.details["labels"]
+        searched += refuted and Code.NO_ORDER in result.details["labels"]
         seen[refuted, possible] += 1
     print(f"{kind}: {dict(seen)}, refuted by search alone: {searched}")
     assert seen[True, False] > RUNS / 20

@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 from gauntlet.checkers.robustness import HASHED_FROM, fnv1a
-from gauntlet.harness import saved
+from gauntlet.harness.analysis import saved
 from porcupine.search import Verdict
-from simulated_etcd import ALL, Message, Process, Simulation, message
+from support.simulated_etcd import ALL, Message, Process, Simulation, message
 
 CLIENTS = 3
 

@@ -10,7 +10,7 @@ from gauntlet.checkers.history import decoded
 from gauntlet.checkers.registry import by_name
 from gauntlet.checkers.verdict import CheckResult
 from porcupine.search import Verdict
-from simulated_etcd import SEEDS, Message, Process, Refused, Simulation, message, within
+from support.simulated_etcd import SEEDS, Message, Process, Refused, Simulation, message, within
 
 KEYS = "abcd"
 USERS = ("ann", "bob", "all", "none")  # the last two: everything from the beginning on, and nothing ever

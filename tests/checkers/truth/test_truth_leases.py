@@ -17,7 +17,7 @@ from gauntlet.checkers.history import decoded
 from gauntlet.checkers.registry import by_name
 from gauntlet.checkers.verdict import CheckResult
 from porcupine.search import Verdict
-from simulated_etcd import SECOND, SEEDS, Message, Process, Simulation, message
+from support.simulated_etcd import SECOND, SEEDS, Message, Process, Simulation, message
 
 
 def holder(simulation: Simulation, client: int, turns: int) -> Process:

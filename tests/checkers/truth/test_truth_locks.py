@@ -18,7 +18,7 @@ from gauntlet.checkers.history import decoded
 from gauntlet.checkers.registry import by_name
 from gauntlet.checkers.verdict import CheckResult
 from porcupine.search import Verdict
-from simulated_etcd import ALL, SECOND, SEEDS, Message, Process, Simulation
+from support.simulated_etcd import ALL, SECOND, SEEDS, Message, Process, Simulation
 
 
 def write(simulation: Simulation, client: int, key: str, token: int, value: str) -> Process:

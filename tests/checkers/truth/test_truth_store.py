@@ -18,8 +18,8 @@ from gauntlet.checkers.history import Run, decoded
 from gauntlet.checkers.registry import by_name
 from gauntlet.checkers.verdict import CheckResult, overall
 from porcupine.search import Verdict
-from simulated_clients import simulated
-from simulated_etcd import SEEDS, Message
+from support.simulated_clients import simulated
+from support.simulated_etcd import SEEDS, Message
 
 
 def judged(lines: list[Message]) -> tuple[Verdict, list[CheckResult]]:

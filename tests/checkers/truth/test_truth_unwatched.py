@@ -17,8 +17,8 @@ from porcupine.exhaustive import has_order
 from porcupine.history import Operation, Outcome
 from porcupine.model import Model, Rejected
 from porcupine.search import Verdict
-from simulated_clients import EVERYTHING, Clients, simulated
-from simulated_etcd import SEEDS, Etcd, Message, Process, Refused, Simulation
+from support.simulated_clients import EVERYTHING, Clients, simulated
+from support.simulated_etcd import SEEDS, Etcd, Message, Process, Refused, Simulation
 
 Alteration = Callable[[random.Random, list[Message]], bool]
 

@@ -14,7 +14,7 @@ from gauntlet.checkers.history import Run
 from gauntlet.checkers.txn import check_transactions
 from gauntlet.checkers.txn.anomalies import NO_ORDER
 from porcupine import History, Operation, Outcome, Verdict
-from simulated_etcd import HISTORIES
+from support.simulated_etcd import HISTORIES
 
 MakeStore = Callable[..., Any]
 

@@ -11,8 +11,8 @@ from gauntlet.checkers.verdict import CheckResult
 from gauntlet.checkers.watch.check import judge_watchers
 from gauntlet.checkers.watch.event_log import Compaction, Effect
 from gauntlet.checkers.watch.records import Delivery, Watcher
-from history_lines import Line, answer, kv, message, run_of, stream
 from porcupine.search import Verdict
+from support.history_lines import Line, answer, kv, message, run_of, stream
 
 # Four revisions: a is made, a and b together, a goes, a is made anew.
 EFFECTS = [

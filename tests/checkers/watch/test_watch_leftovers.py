@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import pytest
+from gauntlet.checkers.codes import Code
 from gauntlet.checkers.registry import by_name
-from gauntlet.checkers.watch.leftovers import LEFTOVER
-from history_lines import Line, answer, call, kv, run_of
+from support.history_lines import Line, answer, call, kv, run_of
 
 KEYS = dict(enumerate("aabcbab", start=2))  # what each revision puts
 CANCELLED_AT = 5
@@ -42,17 +42,21 @@ def labels(second: Line, told: list[Line], identity: int = 7) -> set[str]:
 @pytest.mark.parametrize(
     ("second", "told", "found"),
     [
-        ({"key": "b"}, [events(3), events(6)], {LEFTOVER}),
-        ({"key": "a"}, [events(3), events(7)], {LEFTOVER}),
-        ({"key": "a", "start_revision": 2}, [events(3), events(2, 3)], {LEFTOVER}),
-        ({"key": "b"}, [answer(0, canceled=True, compact_revision=4), events(6)], {LEFTOVER}),
+        ({"key": "b"}, [events(3), events(6)], {Code.LEFTOVER_OF_CANCELLED_WATCH}),
+        ({"key": "a"}, [events(3), events(7)], {Code.LEFTOVER_OF_CANCELLED_WATCH}),
+        ({"key": "a", "start_revision": 2}, [events(3), events(2, 3)], {Code.LEFTOVER_OF_CANCELLED_WATCH}),
+        (
+            {"key": "b"},
+            [answer(0, canceled=True, compact_revision=4), events(6)],
+            {Code.LEFTOVER_OF_CANCELLED_WATCH},
+        ),
         (
             {"key": "b"},
             [answer(0, canceled=True, compact_revision=5)],
-            {LEFTOVER, "compaction that nobody made"},
+            {Code.LEFTOVER_OF_CANCELLED_WATCH, "compaction that nobody made"},
         ),
-        ({"key": "b"}, [events(3, 3)], {LEFTOVER, "key changed twice in a revision"}),
-        ({"key": "b"}, [events(3), events(8)], {LEFTOVER, "lost watch event"}),
+        ({"key": "b"}, [events(3, 3)], {Code.LEFTOVER_OF_CANCELLED_WATCH, "key changed twice in a revision"}),
+        ({"key": "b"}, [events(3), events(8)], {Code.LEFTOVER_OF_CANCELLED_WATCH, "lost watch event"}),
         ({"key": "a", "start_revision": 3}, [events(3), events(7)], set()),
     ],
     ids=[
@@ -78,4 +82,4 @@ def test_leftovers_are_one_finding(second: Line, told: list[Line], found: set[st
 def test_other_strays_are_no_leftovers(told: list[Line], identity: int) -> None:
     found = labels({"key": "b"}, told, identity)
     assert "unwanted event" in found
-    assert LEFTOVER not in found
+    assert Code.LEFTOVER_OF_CANCELLED_WATCH not in found

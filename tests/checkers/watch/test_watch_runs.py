@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.registry import by_name, judge
-from history_lines import Line, answer, call, kv, message, run_of, watcher
 from porcupine.search import Verdict
+from support.history_lines import Line, answer, call, kv, message, run_of, stream, watcher
 
 
 def put(key: str, value: str, lease: int = 0) -> Line:
@@ -70,7 +70,7 @@ def test_a_history_without_an_order_proves_nothing_of_its_watches() -> None:
 
 
 def test_nothing_recorded_is_said_and_is_no_pass() -> None:
-    verdict, results = judge(run_of(*HISTORY[1:3]), ["watch", "lease", "lock", "election"])
+    verdict, results = judge(run_of(HISTORY[2]), ["watch", "lease", "lock", "election"])
     assert verdict is Verdict.UNKNOWN
     for result in results[:4]:
         assert result.verdict is Verdict.UNKNOWN
@@ -98,11 +98,15 @@ def test_a_refused_watch_takes_nothing_from_the_one_whose_id_the_refusal_names()
     [([], "progress overtook first events"), ([{"kv": kv("a", "1", 2, 2, 1)}], "progress overtook an event")],
 )
 def test_progress_that_comes_too_early_is_told_apart(before: list[Line], label: str) -> None:
-    """Before the first event it is another bug of etcd's than in the middle."""
+    """etcd's race needs a progress request before the watch, and overtakes only its first events."""
     told = [(0.2, answer(2, events=before))] if before else []
     told += [(0.3, answer(9)), (0.4, answer(9, events=[{"kv": kv("a", "2", 5, 2, 2)}]))]
     run = run_of(watcher({"key": "a", "start_revision": 1}, (0.1, answer(1, created=True)), *told))
-    assert by_name("watch")(run).details["labels"] == {label: 1}
+    assert by_name("watch")(run).details["labels"] == {"progress overtook an event": 1}
+    create = {"create_request": {"key": "a", "start_revision": 1}}
+    asked = (0.0, "request", {"progress_request": {}}), (0.0, "request", create)
+    sent = ((at, "response", each) for at, each in [(0.1, answer(1, created=True)), *told])
+    assert by_name("watch")(run_of(stream("Watch/Watch", *asked, *sent))).details["labels"] == {label: 1}
 
 
 @pytest.mark.parametrize(
@@ -167,7 +171,7 @@ def test_what_is_lost_beside_a_negative_start_is_told_apart(member: str, at: flo
 
 @pytest.mark.parametrize(
     ("cancelled", "label"),
-    [(0.25, "missing previous value while it was cancelled"), (0.9, "missing previous value at first")],
+    [(0.25, "missing previous value while it was cancelled"), (0.9, "missing previous value")],
 )
 def test_a_previous_value_that_is_missing_at_the_end_is_told_apart(cancelled: float, label: str) -> None:
     about = {"stream": 71, "client": 71, "member": "m1", "rpc": "Watch/Watch"}

@@ -14,7 +14,7 @@ import pytest
 from gauntlet.harness.bench.compare import Comparison
 from gauntlet.harness.bench.plan import NONE, BenchPlan
 from gauntlet.harness.bench.text import as_text
-from v2_servers import witness
+from support.v2_servers import witness
 
 pytestmark = pytest.mark.campaign  # tox -e speed, with nothing beside it
 

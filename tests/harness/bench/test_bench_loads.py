@@ -15,11 +15,11 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.wire.http2_client import Http2Channel
 from gauntlet.harness.bench import steps
 from gauntlet.harness.bench.compare import _write_all
-from gauntlet.harness.bench.generator import Job, Measured, histogram
+from gauntlet.harness.bench.job import Job, Measured, histogram
 from gauntlet.harness.bench.loads import LOADS, PUT, RANGE, TXN, Load, Sizes
 from gauntlet.harness.bench.loops import Answer, Calls, Window
 from gauntlet.workloads.workload import Workload, step
-from one_member import alone, run_member
+from support.one_member import alone, run_member
 
 SIZES = Sizes(keys=1200, value_size=20, watchers=7, leases=5)
 OPERATIONS = 40

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from gauntlet.harness import cli
 from gauntlet.harness.bench.cells import Cell, climb, in_order
-from gauntlet.harness.bench.generator import Job, encoded, histogram
 from gauntlet.harness.bench.generators import shares
+from gauntlet.harness.bench.job import Job, encoded, histogram
 from gauntlet.harness.bench.loads import Sizes
 from gauntlet.harness.bench.page import as_html
 from gauntlet.harness.bench.plan import BenchPlan, split_target

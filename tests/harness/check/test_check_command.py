@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 from gauntlet.harness import cli
-from gauntlet.harness.judge import judge, read_run
-from gauntlet.harness.rundir import RunDirectory, RunDirectoryError
-from gauntlet.harness.saved import read
+from gauntlet.harness.analysis.pipeline import judge, read_run
+from gauntlet.harness.analysis.saved import read
+from gauntlet.harness.records.rundir import RunDirectory, RunDirectoryError
 
 Capture = pytest.CaptureFixture[str]
 Line = dict[str, Any]
@@ -144,7 +144,11 @@ def test_unknown_is_2_and_names_what_blew_up(tmp_path: Path, capsys: Capture) ->
     ("arguments", "words"),
     [
         (["{kv}", "--model", "nonsense"], "unknown model 'nonsense'; `gauntlet checks` lists them"),
-        (["{kv}"], "Give --model; `gauntlet checks` lists them"),
+        (["{ours}"], "check its directory, or give --model"),
+        (["{kv}", "--isolation", "serializable"], "--isolation is for txn, not for kv"),
+        (["{txns}", "--isolation", "serialisable"], "did you mean serializable?"),
+        (["{kv}", "--html", "{kv}"], "would overwrite the history"),
+        (["{kv}", "{kv}", "--html", "{missing}"], "one history at a time"),
         (["{kv}", "--model", "kv", "--format", "xml"], "unknown format 'xml'; there are: auto, jsonl"),
         (["{kv}", "--model", "kv", "--budget", "0"], "--budget"),
         (["{kv}", "--model", "kv", "--jobs", "0"], "jobs"),

@@ -11,7 +11,7 @@ from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.budget import Budget, Spent
 from gauntlet.harness.hunt.draw import drawn
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.rundir import read_lines
+from gauntlet.harness.records.rundir import read_lines
 from gauntlet.harness.testing import ClusterUnderTest, Settings
 from support import free_port
 
@@ -43,8 +43,8 @@ def test_the_projects_file_makes_only_its_own_target_disposable(tmp_path, monkey
     (tmp_path / "pyproject.toml").write_text(
         '[tool.gauntlet]\ntarget = "endpoints:a:1"\ndisposable = true\nprefix = "/team/"'
     )
-    monkeypatch.setattr("gauntlet.harness.cli_run.run", run := Mock())
-    monkeypatch.setattr("gauntlet.harness.cli_cleanup.cleanup", cleanup := Mock())
+    monkeypatch.setattr("gauntlet.harness.cli.commands.run.execute", run := Mock())
+    monkeypatch.setattr("gauntlet.harness.cli.commands.cleanup.cleanup.callback", cleanup := Mock())
     for words in ("run", "run --target endpoints:b:1", "run --target endpoints:b:1 --disposable", "cleanup"):
         assert call(words.split()) == 0
     assert [each.args[0].disposable for each in run.call_args_list] == [True, False, True]
@@ -55,7 +55,7 @@ def test_a_hunt_chooses_what_can_be_confined():
     def workloads(**given):
         return {drawn(seed, "endpoints:a:1", {"faults": "none", **given}, []).workload for seed in range(40)}
 
-    assert workloads(disposable=True) - workloads() == {"api", "auth", "membership"}
+    assert workloads(disposable=True) - workloads() == {"api", "auth", "membership", "overload"}
 
 
 def test_all_runs_of_a_hunt_share_one_budget():

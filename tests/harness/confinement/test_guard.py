@@ -13,7 +13,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
 from gauntlet.harness.confinement.channel import admit_http, guarded
 from gauntlet.harness.confinement.guard import GRANT, Guard, OverBudget, Refused
-from gauntlet.harness.gateway import as_json, gateway_path
+from gauntlet.harness.transport.gateway import as_json, gateway_path
 from gauntlet.workloads.client import PATHS, get, put, txn
 
 OWN = (b"/p/", b"/p/\0", b"/p/a", b"/p/a/b", b"/p/\xff")

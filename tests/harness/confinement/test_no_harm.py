@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 import support
-from bystander import LEASES, PASSWORD, SECRET, Bystander, leaks, real_etcd
 from gauntlet.harness.conformance.runner import NEEDS_DISPOSABLE
 from gauntlet.harness.plan import NotPossible, Plan
 from gauntlet.harness.targets import TargetError
 from gauntlet.harness.testing import ClusterUnderTest, Settings, run_once
 from gauntlet.workloads.registry import BUILT_IN
+from support.bystander import LEASES, PASSWORD, SECRET, Bystander, leaks, real_etcd
 
 GAUNTLET = (sys.executable, "-m", "gauntlet.harness")
 SHORT = {"faults": "none", "duration": 0.5, "rate": 200, "clients": 3, "toxiproxy": "embedded", "timeout": 10}
@@ -110,7 +110,7 @@ def test_every_workload(used, out):
     settings = Settings.of({**SHORT, "target": used.target, "seed": 1, "prefix": "/registry/", "timeout": 2})
     with ClusterUnderTest(settings, out) as cluster:
         for name in (kind.name() for kind in BUILT_IN):
-            if name in ("api", "auth", "membership"):
+            if name in ("api", "auth", "membership", "overload"):
                 with pytest.raises(NotPossible, match="--disposable"):
                     cluster.run(workload=name)
                 continue
@@ -220,7 +220,7 @@ def test_a_small_quota_slows_the_load_and_a_full_one_stops_it(tmp_path, out):
         settings = Settings(Plan(target=used.target, workload="register").changed(SHORT))
         assert 0 < run_once(settings, out).directory.read_members()["guard"]["budget"] < 200_000
         slowed = run_once(
-            Settings(settings.changed({"write_budget": 0.002, "duration": 2, "clients": 1})), out
+            Settings(settings.changed({"write_budget": 0.008, "duration": 2, "clients": 1})), out
         )
         slowed.check()
         assert slowed.directory.read_members()["guard"]["slowed"]

@@ -6,10 +6,10 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from bystander import PASSWORD, Bystander, leaks, real_etcd
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.tasks import ended
 from gauntlet.harness.testing import ClusterUnderTest, Settings, run_once
+from support.bystander import PASSWORD, Bystander, leaks, real_etcd
 
 AUTOMATIC = ("--auto-compaction-retention=1s",)
 SETTINGS = {"automatic": {"flags": AUTOMATIC}, "compactor": {"compacts": True}, "limited": {"auth": True}}

@@ -19,11 +19,8 @@ from gauntlet.harness.conformance.case import (
     Case,
     Registry,
     case,
-    parse_version,
-    show_version,
 )
 from gauntlet.harness.conformance.expect import Mismatch, expect, expect_error
-from gauntlet.harness.conformance.known import KNOWN, known
 from gauntlet.harness.conformance.normalise import Normaliser
 from gauntlet.harness.conformance.page import as_html
 from gauntlet.harness.conformance.random.paste import case_source, source
@@ -31,7 +28,10 @@ from gauntlet.harness.conformance.random.steps import NOW, Step, resolve
 from gauntlet.harness.conformance.report import as_json, as_text
 from gauntlet.harness.conformance.runner import Outcome, Result, Status, compare, difference, run_case
 from gauntlet.harness.conformance.talk import Exchange, Place, Talk
-from gauntlet.harness.http1 import HttpAnswer
+from gauntlet.harness.known_bugs.matching import failing
+from gauntlet.harness.known_bugs.table import KNOWN_BUGS
+from gauntlet.harness.spec import Version
+from gauntlet.harness.transport.http import HttpAnswer
 
 assert cases.__name__
 
@@ -74,29 +74,29 @@ def test_selection_by_area_and_name() -> None:
     ("text", "version"), [("3.7.1", (3, 7, 1)), ("3.6", (3, 6, 0)), ("3.7.0-rc.1", (3, 7, 0))]
 )
 def test_versions(text: str, version: tuple[int, int, int]) -> None:
-    assert parse_version(text) == version
+    assert Version.parse(text) == version
 
 
 def test_nonsense_is_no_version() -> None:
     with pytest.raises(ValueError, match="not a version"):
-        parse_version("three")
+        Version.parse("three")
 
 
 def test_a_case_is_offered_from_one_version_until_another() -> None:
     item = made(since="3.5", until="3.7")
-    assert [item.offered_by(parse_version(v)) for v in ("3.4.23", "3.5.0", "3.6.14", "3.7.0")] == [
+    assert [item.offered_by(Version.parse(v)) for v in ("3.4.23", "3.5.0", "3.6.14", "3.7.0")] == [
         *(False, True, True, False)
     ]
 
 
 def test_known_bugs_belong_to_cases_and_name_an_issue() -> None:
     names = {item.name for item in REGISTRY.all()}
-    for entry in KNOWN:
-        assert entry.case in names
-        assert entry.where.startswith("https://github.com/etcd-io/etcd/")
-        for first, until in entry.spans:
-            assert known(entry.case, first) is entry
-            assert known(entry.case, until) is None
+    for bug in KNOWN_BUGS:
+        for name in bug.cases:
+            assert name in names
+            assert bug.url
+            for first, fixed in (span.split("-") for span in bug.versions.split()):
+                assert (failing(name, [first]), failing(name, [fixed])) == (bug, None)
 
 
 # ---- expectations ----
@@ -259,10 +259,7 @@ def test_the_document_shows_the_known_bugs() -> None:
     document = (Path(__file__).parents[3] / "docs" / "conformance.md").read_text(encoding="utf-8")
     rows = [line.split(" | ") for line in document.splitlines() if line.count("](https://") == 1]
     shown = {row[0].removeprefix("| "): row[1] for row in rows if len(row) == 4}
-    assert shown == {
-        entry.case: ", ".join(f"{a[0]}.{a[1]} before {show_version(b)}" for a, b in entry.spans)
-        for entry in KNOWN
-    }
+    assert shown == {name: bug.versions for bug in KNOWN_BUGS for name in bug.cases}
     assert f"{len(REGISTRY.all())} named cases" in document
 
 
@@ -276,7 +273,13 @@ def test_a_store_may_say_at_any_step_that_it_has_no_such_call(
     monkeypatch.setattr(Talk, "revision", AsyncMock(return_value=1))
     place = AsyncMock(return_value=Place({"m1": "127.0.0.1:1"}, (3, 7, 4)))
     arena = Mock(
-        version=(3, 7, 4), whole=False, root="", place=place, after=AsyncMock(), crash=lambda _needs: ""
+        version=(3, 7, 4),
+        etcd_versions=[],
+        whole=False,
+        root="",
+        place=place,
+        after=AsyncMock(),
+        crash=lambda _needs: "",
     )
     ends = replace(made(), body=AsyncMock(side_effect=RpcError(Code.UNKNOWN, said)))
     assert asyncio.run(run_case(ends, arena, "1")).status is status

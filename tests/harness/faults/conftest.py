@@ -13,9 +13,9 @@ import grpc
 import pytest
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.client import EtcdClient
+from gauntlet.harness.engine.recorder import RunClock
 from gauntlet.harness.faults import FaultContext, FaultPlan, LeaderObserver, Schedule
 from gauntlet.harness.faults.fault import ROOT
-from gauntlet.harness.recorder import RunClock
 from gauntlet.harness.targets import Target
 from gauntlet.harness.tasks import ended
 from gauntlet.workloads.client import Client

@@ -195,7 +195,8 @@ def test_a_torn_file_is_no_excuse_for_a_member_that_has_served(
         await until_it_serves(member)
         return True
 
-    monkeypatch.setattr("gauntlet.harness.targets.cluster.cut_short", Mock())  # so that it starts
+    pretended = Mock(file=Path("db"))  # so that it starts
+    monkeypatch.setattr("gauntlet.harness.targets.cluster.cut_short", lambda *_: pretended)
     monkeypatch.setattr(TornFile, "seconds", (0.5, DEADLINE))
     monkeypatch.setattr(TornFile, "took_effect", crash)
     phases = written(tmp_path, [{"name": "torn-file", "file": "database", "seconds": 0.5}])

@@ -23,7 +23,7 @@ import support
 from gauntlet.api.errors import USER_EMPTY, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.faults import FaultPlan, Phase, PlannedFault, known_faults
-from gauntlet.harness.targets import Target, TargetOptions, create_target, http
+from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.base import FEW_FILES, Member
 from gauntlet.harness.targets.data import DATABASE, data_of
 from gauntlet.harness.targets.disk import can_trace
@@ -31,6 +31,7 @@ from gauntlet.harness.targets.links import PEER, Link
 from gauntlet.harness.targets.packets import can_lose_packets
 from gauntlet.harness.targets.unsynced import File
 from gauntlet.harness.tasks import ended
+from gauntlet.harness.transport import http
 from gauntlet.simulation.options import Options
 from gauntlet.simulation.target import SimulatedMember, SimulatedTarget
 from gauntlet.workloads.client import PATHS
@@ -85,10 +86,13 @@ RELEASES: dict[str, Case] = {
     "downgrade": ({"members": MEMBERS}, {"ended", "said goodbye", "went to an older release"}),
 }
 OF_PACKETS = ("packet-loss", "client-packet-loss")
+OF_A_COMMAND = ("app-pause", "app-kill", "app-cut")  # in tests/harness/application
 OF_LINKS = [
     name
     for name, fault in known_faults().items()
-    if fault.kind in ("network", "client") and fault.least_members <= len(MEMBERS) and name not in OF_PACKETS
+    if fault.kind in ("network", "client")
+    and fault.least_members <= len(MEMBERS)
+    and name not in OF_PACKETS + OF_A_COMMAND
 ]
 
 
@@ -99,8 +103,8 @@ def alone(name: str, told: Mapping[str, Any], seconds: float) -> FaultPlan:
 
 
 def test_every_fault_that_three_members_can_have_is_looked_at() -> None:
-    looked_at = {*OF_LINKS, *OF_PACKETS, *SIMULATED, *ADMIN, *REAL, *RELEASES}
-    assert known_faults().keys() - looked_at == {"split", "bridge"}
+    looked_at = {*OF_LINKS, *OF_PACKETS, *OF_A_COMMAND, *SIMULATED, *ADMIN, *REAL, *RELEASES}
+    assert known_faults().keys() - looked_at == {"split", "bridge", "restore", "force-new-cluster"}
     showing = defaultdict(set)
     for name, (_, signs) in (*SIMULATED.items(), *ADMIN.items(), *REAL.items(), *RELEASES.items()):
         showing[frozenset(signs)].add(name)
@@ -156,7 +160,8 @@ def test_faults_of_links(lines: Any, carried_out: Any) -> None:
                 doing[str(seen)].append(name)
 
     asyncio.run(main())
-    assert [names for names in doing.values() if len(names) > 1] == []
+    # These two cut the same links; `leaderless` differs in when it heals them.
+    assert [names for names in doing.values() if len(names) > 1] == [["isolate", "leaderless"]]
 
 
 SO_GET_FILTER, SO_MEMINFO = 26, 55
@@ -399,9 +404,8 @@ def test_slow_members_make_a_recovery_take_longer(lines: Any, carried_out: Any) 
 
 
 async def has_alarm(member: Member) -> bool:
-    host, _, port = member.direct.rpartition(":")
     with suppress(OSError):
-        return b"NOSPACE" in (await http.request(host, int(port), "/health", 0.2)).body
+        return b"NOSPACE" in (await http.request(member.direct, "GET", "/health", timeout=0.2)).body
     return False
 
 

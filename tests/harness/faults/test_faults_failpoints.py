@@ -11,15 +11,17 @@ from random import Random
 from typing import Any
 
 import pytest
+from gauntlet import checkers
 from gauntlet.api.errors import RpcError
+from gauntlet.harness.analysis.member_logs import FOLDER, check_logs
 from gauntlet.harness.faults import FaultPlan, Phase, PlannedFault, known_faults, make_plan, parse_faults
 from gauntlet.harness.hunt.draw import drawn
-from gauntlet.harness.member_logs import check_logs
 from gauntlet.harness.plan import Plan, PlanError
-from gauntlet.harness.targets import TargetOptions, create_target, http
+from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.harness.targets.base import MemberDied
 from gauntlet.harness.tools import cache
 from gauntlet.harness.tools.build import WITH_FAILPOINTS
+from gauntlet.harness.transport import http
 from porcupine.search import Verdict
 
 Run = Callable[[Coroutine[Any, Any, None]], None]
@@ -46,7 +48,7 @@ def test_the_interface_is_that_of_gofail(spec: str, run: Run, tmp_path: Path) ->
 
             async def ask(method: str, path: str, body: str = "") -> tuple[int, bytes]:
                 said = await http.request(
-                    points.host, points.port, path, 30.0, method=method, body=body.encode()
+                    f"{points.host}:{points.port}", method, path, body.encode(), timeout=30.0
                 )
                 return said.status, said.body if said.status == 200 else b""
 
@@ -75,7 +77,7 @@ def test_the_interface_is_that_of_gofail(spec: str, run: Run, tmp_path: Path) ->
             target.check()
 
     run(main())
-    assert check_logs(tmp_path).verdict is Verdict.VALID
+    assert check_logs(checkers.Run(notes={FOLDER: tmp_path})).verdict is Verdict.VALID
 
 
 def test_an_armed_member_that_ends_elsewhere_has_died(run: Run, tmp_path: Path) -> None:
@@ -139,7 +141,7 @@ def test_each_fault_takes_effect_and_is_healed(
     assert f"it ended at {asked[1][1]}" in recovered["proof"]
     assert f"did you mean {POINT}?" in misspelled["refused"]
     assert slept["took_effect"]
-    assert check_logs(tmp_path).verdict is Verdict.VALID
+    assert check_logs(checkers.Run(notes={FOLDER: tmp_path})).verdict is Verdict.VALID
 
 
 @pytest.mark.parametrize(

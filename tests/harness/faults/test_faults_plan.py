@@ -15,7 +15,7 @@ from gauntlet.harness.faults.fault import LEADER
 from gauntlet.harness.faults.registry import GROUPS
 from gauntlet.harness.targets import NETWORK
 from gauntlet.harness.targets.base import PACKETS, PEER_PACKETS
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 FAULTS = known_faults()
@@ -48,7 +48,7 @@ def names(text: str) -> list[str]:
 def test_names_and_groups() -> None:
     assert names("kill, cut,cut") == ["cut", "kill"]
     assert names("none") == []
-    assert names("all") == list(FAULTS)
+    assert names("all") + names("disaster,app") == [name for name in FAULTS if name != "leaderless"]
     assert {FAULTS[name].kind for name in names("process")} == {"process", "recovery"}
     assert names("network") == names("peer,client")
     assert not set(GROUPS) & set(FAULTS)
@@ -112,9 +112,15 @@ def test_the_same_seed_gives_the_same_plan() -> None:
     duration=st.floats(0.5, 120.0),
     chosen=st.sets(st.sampled_from(sorted(FAULTS)), min_size=1),
 )
+@example(seed=0, count=2, duration=1.0, chosen={"bridge", "cut"})
+@example(seed=0, count=3, duration=1.0, chosen={"bridge"})
 def test_every_plan_keeps_the_rules(seed: int, count: int, duration: float, chosen: set[str]) -> None:
     plan = make_plan(parse_faults(",".join(sorted(chosen))), members(count), str(seed), duration, ALL)
     usable = {name for name in chosen if count >= FAULTS[name].least_members}
+    if not usable:  # then these are allowed in clusters where they are the same as another fault
+        usable = chosen & {
+            name for name, least in (("cut", 2), ("split", 2), ("bridge", 3)) if count >= least
+        }
     assert plan.refused.keys() == chosen - usable
     assert bool(plan.faults) == bool(usable)
     assert len({fault.id for fault in plan.faults}) == len(plan.faults)

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 import support
+from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.targets import TargetOptions, create_target
 
 MUTANT = Path(__file__).resolve().parents[2] / "mutants" / "simulated.py"
@@ -38,6 +39,13 @@ def test_a_hunt_finds_a_mutant_reports_it_and_goes_on(tmp_path: Path) -> None:
     assert "report.md" in (out / "index.html").read_text()
 
     runs = (out / "runs.jsonl").read_text().splitlines()
+    kept = set(out.glob("runs/*"))
+    for end, encoding in (("\n", "utf-8"), ("\r", "utf-8-sig"), ("\r\n", "utf-16")):  # saved by an editor
+        (out / "runs.jsonl").write_bytes(end.join(runs).encode(encoding))
+        HuntDirectory(out).close()
+        assert (out / "runs.jsonl").read_text() == "\n".join([*runs, ""])
+        assert set(out.glob("runs/*")) == kept
+
     (out / "runs.jsonl").write_text("\n".join([*runs, runs[0][:50]]))  # killed in the middle of a line
     briefly = ["--for", "0.001", "--jobs", "1"]  # over before it has begun, and yet it makes a run
     assert run(*BROKEN, "hunt", "--out", out, *briefly).returncode == 1

@@ -5,10 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from gauntlet.harness.engine.prepare import prepare
 from gauntlet.harness.faults import Command, known_faults, parse_faults
 from gauntlet.harness.hunt.draw import SEVERE, drawn, settings_of
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.run import prepare
 from gauntlet.workloads.registry import MIXED, find, taken, workloads
 
 HELP_OF_3_7 = """
@@ -33,6 +33,8 @@ def test_members_are_told_what_their_version_knows() -> None:
         "--experimental-compaction-batch-limit=1",
     ]
     assert settings_of(HELP_OF_3_6) == newer  # a feature by two names is refused
+    both = "--feature-gates=CompactHashCheck=true,LeaseCheckpoint=true"
+    assert both in settings_of(f"{HELP_OF_3_7} LeaseCheckpoint")[-1]
 
 
 def test_a_seed_draws_the_same_run_each_time_and_another_seed_another() -> None:
@@ -47,7 +49,7 @@ def test_a_seed_draws_the_same_run_each_time_and_another_seed_another() -> None:
 
 
 def test_no_workload_waits_long_for_its_turn() -> None:
-    plans = [drawn(seed, "reference", {"faults": "none"}, []) for seed in range(1000, 1066)]
+    plans = [drawn(seed, "reference", {"faults": "none"}, []) for seed in range(1000, 1078)]
     assert {plan.workload for plan in plans} == {*workloads(), MIXED}
     for plan in plans:
         assert {*taken(plan.workload, plan.clients, plan.seed)} == {*find(plan.workload)}
@@ -56,9 +58,11 @@ def test_no_workload_waits_long_for_its_turn() -> None:
 def test_every_severe_fault_really_comes_within_thirteen_seeds() -> None:
     for first in (0, 13, 6500):
         plans = [drawn(seed, "reference", {}, []) for seed in range(first, first + 13)]
-        targets, schedules = zip(*(prepare(plan, Path()) for plan in plans), strict=True)
-        coming = {each.fault.name() for schedule in schedules for each in schedule.faults}
-        assert coming >= {name for name in SEVERE if known_faults()[name].needs in targets[0].capabilities}
+        runs = [prepare(plan, Path()) for plan in plans]
+        coming = {each.fault.name() for run in runs for each in run.faults.faults}
+        assert coming >= {
+            name for name in SEVERE if known_faults()[name].needs in runs[0].target.capabilities
+        }
         assert sum(plan.faults == "none" for plan in plans) == 5
 
 
@@ -81,6 +85,29 @@ def test_what_was_asked_for_is_not_drawn() -> None:
     assert (
         drawn(7, "simulated", {"workload": "kv"}, []).command().startswith("gauntlet simulate --workload kv")
     )
+
+
+def test_tls_and_assertions_are_drawn_where_members_can_have_them():
+    def draws(target, **given):
+        plans = [drawn(seed, target, {"faults": "none", **given}, []) for seed in range(30)]
+        return {plan.tls for plan in plans}, {plan.env for plan in plans}
+
+    assert draws("reference") == ({True, False}, {(), ("ETCD_VERIFY=all",)})
+    assert draws("reference", tls=True, env=("A=1",)) == ({True}, {("A=1",), ("ETCD_VERIFY=all", "A=1")})
+    assert draws("command:true {flags}")[0] == {False}
+    assert draws("endpoints:127.0.0.1:1") == ({False}, {()})
+
+
+def test_auto_compaction_is_drawn_unless_the_user_has_configured_it():
+    settings = settings_of("--auto-compaction-retention '0'")
+
+    def compacts(**given):
+        plans = (drawn(seed, "reference", {"faults": "none", **given}, settings) for seed in range(40))
+        return {plan.others_compact for plan in plans}
+
+    assert compacts() == {True, False}
+    assert compacts(flags=("--auto-compaction-mode=revision",)) == {False}
+    assert compacts(env=("ETCD_AUTO_COMPACTION_RETENTION=0",)) == {False}
 
 
 def test_the_command_of_a_drawn_run_says_all_of_it() -> None:

@@ -7,12 +7,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from gauntlet.checkers import CheckResult
+from gauntlet.checkers import Finding as Violation
+from gauntlet.checkers.codes import Code
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.findings import Findings
 from gauntlet.harness.hunt.search import Search
-from gauntlet.harness.hunt.symptoms import KNOWN, Symptom, evidence, symptoms
+from gauntlet.harness.hunt.symptoms import KNOWN, Symptom, symptoms
 from gauntlet.harness.hunt.workers import Workers
-from gauntlet.harness.judge import NOT_AGAIN
 from gauntlet.harness.plan import Plan
 from porcupine.search import Verdict
 
@@ -36,7 +38,7 @@ def run(*shown: Symptom, seed: int = 1) -> Outcome:
 
 def test_a_symptom_is_check_promise_label_and_kind_of_call_without_numbers() -> None:
     checks = [
-        check("hashes"),
+        check("hashes", findings=[found("hashes of 17", "")]),
         check(
             "etcd",
             findings=[found("late", "reads", 5, at_ns=9), found("stale answer", "real_time", 4, 3, at_ns=2)],
@@ -44,7 +46,7 @@ def test_a_symptom_is_check_promise_label_and_kind_of_call_without_numbers() -> 
         ),
         check("watch", "valid", findings=[]),
     ]
-    assert symptoms({"checks": checks}, {3: "KV/Range", 4: "KV/Put", 5: "KV/Txn"}) == (
+    assert symptoms([*map(CheckResult.from_json, checks)], {3: "KV/Range", 4: "KV/Put", 5: "KV/Txn"}) == (
         Symptom("hashes", "hashes of N"),
         STALE,
         HARMLESS,
@@ -52,24 +54,14 @@ def test_a_symptom_is_check_promise_label_and_kind_of_call_without_numbers() -> 
     )
 
 
-def test_a_member_that_ended_is_no_finding_beside_the_panic_in_its_log() -> None:
-    died = check("members", died=[{"error": "m1 ended"}])
-    assert [each.check for each in symptoms({"checks": [died]}, {})] == ["members"]
-    panic = check("logs", findings=[found("panic: boom", "logs")])
-    assert [each.check for each in symptoms({"checks": [panic, died]}, {})] == ["logs"]
-
-
 def test_members_that_do_not_serve_are_no_finding_beside_the_alarm_that_says_why() -> None:
-    ill = check("members", "unknown", unhealthy={"error": "m1 does not serve"})
-    assert [each.label for each in symptoms({"checks": [ill]}, {})] == [NOT_AGAIN]
-    alarm = {"hash without keys": {"first": found("member calls a store without keys corrupt")}}
-    told = symptoms({"checks": [check("cluster", "valid", known_bugs=alarm), ill]}, {})
+    ill = check("members", "unknown", findings=[Violation("", Code.MEMBER_NOT_RECOVERED, "").to_json()])
+    assert [each.label for each in symptoms([*map(CheckResult.from_json, [ill])], {})] == [
+        Code.MEMBER_NOT_RECOVERED
+    ]
+    alarm = {"hash without keys": {"first": Violation("", Code.CORRUPT_ALARM_WITHOUT_KEYS, "").to_json()}}
+    told = symptoms([*map(CheckResult.from_json, [check("cluster", "valid", known_bugs=alarm), ill])], {})
     assert [each.label for each in told] == ["hash without keys"]
-
-
-def test_a_member_that_held_up_the_schedule_broke_the_promise_of_members() -> None:
-    ((_, about),) = evidence({"checks": [check("faults", "unknown", not_serving="m1 does not serve")]})
-    assert about["check"] == "members"
 
 
 def test_equal_symptoms_are_one_finding_with_a_count() -> None:
@@ -126,7 +118,7 @@ def test_nothing_counts_after_a_known_bug_that_spoils_the_cluster() -> None:
 
 def test_a_member_that_came_back_late_counts_once_it_did_so_again() -> None:
     findings = Findings()
-    (finding,) = findings.add(run(Symptom("members", NOT_AGAIN)))
+    (finding,) = findings.add(run(Symptom("members", Code.MEMBER_NOT_RECOVERED)))
     assert (findings.new(), "unconfirmed" in finding.title) == ([], True)
     finding.showed = 1
     assert (findings.new(), "unconfirmed" in finding.title) == ([finding], False)

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import stat
+import subprocess
 import sys
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
-from distributed import LocalCluster
+from distributed import KilledWorker, LocalCluster
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.machines import Machines
+from gauntlet.harness.hunt.workers import WorkersLost
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.rundir import RunDirectory
+from gauntlet.harness.records.rundir import RunDirectory
 
 MUTANTS = Path(__file__).resolve().parents[2] / "mutants"
 
@@ -49,3 +52,28 @@ def test_what_another_machine_finds_comes_back_with_its_files(tmp_path: Path) ->
     assert outcome.symptoms, outcome
     assert outcome.directory == tmp_path / "run"
     assert RunDirectory.open(tmp_path / "run").read_results()["verdict"] == "invalid"
+
+
+@pytest.mark.filterwarnings("default")
+@pytest.mark.parametrize("lost", ["workers", "scheduler"])
+def test_an_error_costs_a_run_and_a_lost_cluster_ends_the_hunt(lost, monkeypatch):
+    monkeypatch.setattr("gauntlet.harness.hunt.machines.ABSENT_SECONDS", 1.0)
+    monkeypatch.setattr("gauntlet.harness.hunt.machines.CONNECT_SECONDS", 5)
+
+    async def main():
+        options = {"n_workers": 0, "host": "127.0.0.1", "dashboard_address": "127.0.0.1:0"}
+        async with (
+            LocalCluster(asynchronous=True, **options) as cluster,
+            Machines(cluster.scheduler_address) as machines,
+        ):
+            for error in (KilledWorker("run", Mock(), 3), subprocess.TimeoutExpired("run", 1), ImportError()):
+                with monkeypatch.context() as patch:
+                    patch.setattr(machines._client, "submit", Mock(side_effect=error))
+                    assert "dask worker" in (await machines.run(Plan())).failed
+            waiting = asyncio.create_task(machines.run(Plan()))
+            if lost == "scheduler":
+                await cluster.scheduler.close()
+            with pytest.raises(WorkersLost):
+                await asyncio.wait_for(waiting, 60)
+
+    asyncio.run(main())

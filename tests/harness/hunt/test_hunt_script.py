@@ -23,7 +23,7 @@ from gauntlet.harness.hunt.replay import Sent, Shown, fewest, requests
 from gauntlet.harness.hunt.script import script
 from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.rundir import RunDirectory
+from gauntlet.harness.records.rundir import RunDirectory
 
 PUT = Sent("KV/Put", pb.PutRequest(key=b"a\xff", value=b"1", lease=7))
 READ = Sent("KV/Range", pb.RangeRequest(key=b"a\xff", keys_only=True, limit=3))
@@ -45,6 +45,11 @@ def server(lease: int) -> Iterator[str]:
         )
         for name, said in answers.items()
     }
+    piece = pb.RangeStreamResponse(range_response=answer(lease))
+    piece.range_response.header.member_id = 99
+    handlers["RangeStream"] = grpc.stream_stream_rpc_method_handler(
+        lambda requests, _context: iter([piece.SerializeToString() for _ in requests])
+    )
     with ThreadPoolExecutor(2) as threads:
         served = grpc.server(threads)
         served.add_generic_rpc_handlers((grpc.method_handlers_generic_handler("etcdserverpb.KV", handlers),))
@@ -68,6 +73,19 @@ def test_a_script_tells_the_wrong_answer_from_the_right_one(lease: int, code: in
         done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     assert (done.returncode, done.stderr) == (code, ""), done.stdout
     assert ("The range said" in done.stdout) == bool(code)
+
+
+def test_a_script_shows_a_wrong_range_stream(tmp_path):
+    piece = plain(pb.RangeStreamResponse(range_response=answer(0)))
+    shown = Shown(
+        {"text": "Wrong."}, [{"rpc": "KV/RangeStream", "stream": 1, "response": piece}], ended=False
+    )
+    path = tmp_path / "show.py"
+    path.write_text("".join(script(FINDING, [Sent("KV/RangeStream", READ.request, 1)], shown)))
+    with server(0) as endpoint:
+        command = [sys.executable, "-I", str(path), endpoint]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    assert (done.returncode, done.stderr) == (1, ""), done.stdout
 
 
 def test_the_fewest_and_simplest_requests_are_left() -> None:

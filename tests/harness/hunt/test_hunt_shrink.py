@@ -45,8 +45,8 @@ def test_one_fault_and_two_kinds_of_requests_are_left() -> None:
 
 
 def test_what_needs_no_fault_is_shown_by_a_single_member() -> None:
-    left = small(Plan(target="etcd:3.7.4", faults="all", duration=10.0), lambda tried: True)
-    assert (left.faults, left.nodes, left.clients) == ("none", 1, 1)
+    left = small(Plan(target="etcd:3.7.4", duration=10.0, tls=True, env=("A=1",)), lambda tried: True)
+    assert (left.faults, left.nodes, left.clients, left.tls, left.env) == ("none", 1, 1, False, ())
 
 
 def test_on_a_real_cluster_a_lucky_run_is_not_enough() -> None:
@@ -55,3 +55,17 @@ def test_on_a_real_cluster_a_lucky_run_is_not_enough() -> None:
     plan = Plan(target="etcd:3.7.4", faults="kill", nodes=3, duration=10.0)
     left = small(plan, lambda tried: tried.faults != "none" or random.random() < 0.1)
     assert left.faults == "kill"
+
+
+def test_a_race_of_simulated_etcd_shrinks_to_its_lock_site() -> None:
+    sites = tuple(f"server/a.go:{line}" for line in range(1, 41))
+
+    async def run(plan: Plan) -> Outcome:
+        delayed = sites if "%" in plan.lock_delays else tuple(plan.lock_delays.split(","))
+        began = tuple((plan.only or "f1,f2,f3").split(",")) * (plan.faults != "none")
+        races = sites[26] in delayed and "f2" in began and Random(plan.command()).random() < 0.4
+        return Outcome(plan, symptoms=(BUG,) * races, faults=began, sites=delayed)
+
+    first = asyncio.run(run(Plan("simulated:etcd:3.5.2", clients=6, lock_delays="30%")))
+    left = asyncio.run(shrink(first, BUG, run, at_once=2)).plan
+    assert (left.lock_delays, left.only, left.clients) == (sites[26], "f2", 1)

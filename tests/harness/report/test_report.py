@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from gauntlet.harness.records.rundir import RunDirectoryError
 from gauntlet.harness.report import write_report
 from gauntlet.harness.report.data import load_run, points
 from gauntlet.harness.report.timeline import timeline
-from gauntlet.harness.rundir import RunDirectoryError
 
 Record = dict[str, Any]
 SECOND = 1_000_000_000

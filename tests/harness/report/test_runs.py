@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 from gauntlet.harness.cli import call
-from gauntlet.harness.runs import find_runs
+from gauntlet.harness.records.runs import find_runs
 
 Capture = pytest.CaptureFixture[str]
 

@@ -9,9 +9,9 @@ from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.findings import Finding
 from gauntlet.harness.hunt.report import REPORT, write_report
 from gauntlet.harness.hunt.symptoms import symptoms
-from gauntlet.harness.judge import judge
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.rundir import RunDirectory
+from gauntlet.harness.records.rundir import RunDirectory
+from gauntlet.harness.run import conclude
 
 
 def test_the_last_calls_before_a_panic_are_told(write_run: Any, operation: Any, tmp_path: Path) -> None:
@@ -25,7 +25,7 @@ def test_the_last_calls_before_a_panic_are_told(write_run: Any, operation: Any, 
     died = {"died": [{"error": "m1 ended by itself", "log": "", "at_ns": 200 * 10**6}]}
     path = write_run(history, died, versions={"members": {}})
     (path / "members" / "m1.log").write_text("panic: boom\n")
-    symptom = symptoms(judge(RunDirectory.open(path)), {})[0]
+    symptom = symptoms(conclude(RunDirectory(path)).record.checks, {})[0]
     write_report(Finding(symptom, Outcome(Plan(), directory=path)), tmp_path)
     report = (tmp_path / REPORT).read_text()
     assert report.startswith("# panic: boom: m1 said it\n")

@@ -6,7 +6,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from gauntlet.harness import cli, cli_run
+from gauntlet.harness import cli
+from gauntlet.harness.cli.commands import run as cli_run
 from gauntlet.harness.plan import Plan, PlanError
 
 PLANS = [
@@ -35,7 +36,7 @@ def test_the_command_repeats_the_plan(plan: Plan, monkeypatch: pytest.MonkeyPatc
         parsed.append(plan)
         return 0
 
-    monkeypatch.setattr(cli_run, "run", instead)
+    monkeypatch.setattr(cli_run, "execute", instead)
     words = shlex.split(plan.command())
     assert words[0] == "gauntlet"
     assert cli.call(words[1:]) == 0

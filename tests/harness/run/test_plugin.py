@@ -152,11 +152,13 @@ def test_runs_of_xdists_workers_are_summed_up(pytester: pytest.Pytester) -> None
                 request.node.user_properties += [
                     ("gauntlet_seed", number), ("gauntlet_directory", "/nowhere"),
                     ("gauntlet_verdict", verdict), ("gauntlet_command", f"gauntlet run --seed {number}"),
+                    ("gauntlet_suppressed", ""), ("gauntlet_faults_left_out", "power"),
                 ]
         """
     )
     result = pytester.runpytest_inprocess("-p", "no:cacheprovider", "-n", "2")
     result.assert_outcomes(passed=2)
+    result.stdout.fnmatch_lines(["*faults left out: power"])
     result.stdout.fnmatch_lines_random(
         [
             "VALID   *::test_it?1?, seed 1",
@@ -411,3 +413,46 @@ def test_sessions_without_a_cluster_load_nothing_else(pytester: pytest.Pytester)
     result = pytester.runpytest_subprocess("-p", "no:cacheprovider")
     result.assert_outcomes(passed=1, failed=1)
     result.stdout.no_fnmatch_line("*gauntlet runs*")
+
+
+OWN_CLASSES = """
+import pytest
+from gauntlet.checkers.check import Check
+from gauntlet.harness.faults import Fault
+from gauntlet.workloads.register import Register
+
+class Mine(Register):
+    "Registers."
+
+class Idle(Fault):
+    "Does nothing."
+    kind, needs, seconds = "network", "network", (0.2, 0.4)
+    async def start(self): await super().start()
+    async def took_effect(self): return True
+    async def heal(self): pass
+    def words(self): return "idle"
+
+class Sees(Check):
+    "Accepts everything."
+    promises = ("seen",)
+    def judge(self, run, tally): tally.saw("seen")
+
+@pytest.mark.gauntlet(target="simulated", seed=1, rate=20, clients=3)
+@pytest.mark.parametrize("_", [
+    pytest.param(1, marks=pytest.mark.gauntlet(workload=Mine, faults=Idle, checks=Sees)),
+    pytest.param(2, marks=pytest.mark.gauntlet(workload=[Mine], faults=[Idle, "pause"], checks=[Sees])),
+])
+def test_it(gauntlet_run, record_property, _):
+    record_property("gauntlet_seed", "a property of the user's")
+    gauntlet_run.check()
+    assert all(f":{name}" in gauntlet_run.command for name in ("Mine", "Idle", "Sees"))
+    assert gauntlet_run.directory.read_plan()["duration"] == 6
+"""
+
+
+@pytest.mark.parametrize("option", ["--gauntlet-duration=6000ms", "--override-ini=gauntlet_duration=0.1m"])
+def test_classes_units_and_properties_of_the_user(pytester, option):
+    pytester.makepyfile(OWN_CLASSES)
+    result = pytester.runpytest_subprocess(*OPTIONS, option)
+    result.assert_outcomes(passed=2)
+    assert result.ret == 0

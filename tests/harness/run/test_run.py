@@ -10,19 +10,18 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from gauntlet.harness.engine.observer import Observer, Stop, Stopped, View
+from gauntlet.harness.engine.prepare import prepare
 from gauntlet.harness.errors import RunFailed
-from gauntlet.harness.observer import Observer, Stop, Stopped, View
 from gauntlet.harness.plan import Plan, PlanError
+from gauntlet.harness.records.rundir import INTERRUPTED, RunDirectory, RunDirectoryError, read_lines
 from gauntlet.harness.run import (
     RUNS,
     conclude,
     default_directory,
-    prepare,
     record,
     run,
-    target_options,
 )
-from gauntlet.harness.rundir import INTERRUPTED, RunDirectory, RunDirectoryError, read_lines
 from gauntlet.harness.targets import Target, TargetError, TargetSpecError
 from gauntlet.harness.tools.cache import ToolError
 from porcupine.search import Verdict
@@ -143,7 +142,7 @@ def test_a_stale_member_is_found(fakes: list[Any], tmp_path: Path) -> None:
 def test_different_hashes_are_found(
     fakes: list[Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("gauntlet.harness.play.HASH_SECONDS", 0.3)
+    monkeypatch.setattr("gauntlet.harness.engine.phases.HASH_SECONDS", 0.3)
     result = asyncio.run(run(dataclasses.replace(QUICK, target="fake:differs"), tmp_path / "run"))
     assert result.exit_code == 1
     assert "members differ" in " ".join(result.reasons)
@@ -185,7 +184,7 @@ def test_the_load_lasts_as_long_as_asked_however_long_it_takes_to_connect(
     async def ready(_clients: object, _seconds: float) -> None:
         pass_time(15.0)
 
-    monkeypatch.setattr("gauntlet.harness.client_pool.ClientPool.ready", ready)
+    monkeypatch.setattr("gauntlet.harness.engine.clients.ClientPool.ready", ready)
     result = run_with_clock(run(QUICK, tmp_path / "run"))
     puts = [line for line in read_lines(result.directory.history_file) if line["rpc"] == "KV/Put"]
     assert puts
@@ -267,7 +266,7 @@ def test_a_failed_run_with_a_history_stays_and_is_not_judged(
         (tmp_path / "run" / "history.jsonl").touch()
         raise ToolError("the disk is full")
 
-    monkeypatch.setattr("gauntlet.harness.run.play", fail)
+    monkeypatch.setattr("gauntlet.harness.run.Play.run", fail)
     with pytest.raises(ToolError):
         asyncio.run(record(QUICK, tmp_path / "run"))
     plan = json.loads((tmp_path / "run" / "plan.json").read_text())
@@ -303,8 +302,8 @@ def test_a_fault_s_unknown_check_is_refused(tmp_path: Path, monkeypatch: pytest.
 
 def test_same_seed_same_faults(tmp_path: Path) -> None:
     plan = Plan(target="reference", seed=9, duration=20.0)
-    (_, first), (_, second) = prepare(plan, tmp_path / "a"), prepare(plan, tmp_path / "b")
-    _, other = prepare(dataclasses.replace(plan, seed=10), tmp_path / "c")
+    first, second = prepare(plan, tmp_path / "a").faults, prepare(plan, tmp_path / "b").faults
+    other = prepare(dataclasses.replace(plan, seed=10), tmp_path / "c").faults
     assert first == second
     assert first.faults != other.faults
     assert len(first.faults) >= 5
@@ -312,7 +311,7 @@ def test_same_seed_same_faults(tmp_path: Path) -> None:
 
 def test_flags_and_environment_reach_the_members(tmp_path: Path) -> None:
     plan = Plan(workload="kv", flags=("--a", "m2:--b=1", "m2:--c"), env=("X=1=2", "m3:Y="))
-    options = target_options(plan, tmp_path)
+    options = prepare(plan, tmp_path).target.options
     assert options.flags == ("--a",)
     assert options.member_flags == {"m2": ("--b=1", "--c")}
     assert options.env == {"X": "1=2"}
@@ -362,5 +361,5 @@ def test_work_that_is_done_wins() -> None:
 def test_a_command_gets_the_workloads_flags_if_it_takes_those_of_etcd(
     command: str, given: bool, tmp_path: Path
 ) -> None:
-    options = target_options(Plan(target=f"command:{command}", workload="auth"), tmp_path)
+    options = prepare(Plan(target=f"command:{command}", workload="auth"), tmp_path).target.options
     assert ("--bcrypt-cost=4" in options.flags) == given

@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 import support
-from docker_daemon import docker_daemon
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.targets import (
@@ -24,6 +23,7 @@ from gauntlet.harness.targets import (
     create_target,
 )
 from gauntlet.harness.targets.links import PEER
+from support.docker_daemon import docker_daemon
 
 Run = Callable[[Coroutine[Any, Any, None]], None]
 

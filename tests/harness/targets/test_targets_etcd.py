@@ -316,7 +316,7 @@ def test_other_versions(spec: str, options: TargetOptions, run: Run, monkeypatch
     try:
         with monkeypatch.context() as patched:
             patched.setattr("gauntlet.harness.tools.build.find_go", _no_go)
-            version = find_etcd(spec, print).version
+            version = find_etcd(spec.removeprefix("etcd:"), print).version
     except ToolError as error:
         pytest.skip(str(error))
 

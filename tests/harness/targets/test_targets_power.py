@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import subprocess
 import time
 from collections.abc import Callable, Coroutine
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
+from random import Random
 from typing import Any
 
 import pytest
@@ -86,3 +88,21 @@ def test_a_write_that_strace_tells_again_as_the_process_dies_is_not_done_twice()
     write = r'write(3<\x2f\x66>, "\x61\x62", 2'
     files.follow(f"11 {write}) = 2\n12 {write} <unfinished ...>\n13 {write}) = ?\n")
     assert files.files[Path("/f")].read() == b"ab"
+
+
+@pytest.mark.parametrize("replacements", range(4))
+def test_a_replaced_file_does_not_get_the_old_ones_content(tmp_path, replacements):
+    """File systems use inode numbers again."""
+    database, new = tmp_path / "db", tmp_path / "new"
+    database.write_bytes(b"old")
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as process:
+        process.stdin.write(b".")
+        process.stdout.read(1)  # it has started, and opens nothing more
+        files = Files.of(process.pid, [database])
+    with closing(files):
+        for _ in range(replacements):
+            new.write_bytes(b"new")
+            new.replace(database)
+        name = "".join(f"\\x{byte:02x}" for byte in bytes(database))
+        fates = files.lose_power(rf'1 pwrite64(3<{name}>, "\x61", 1, 3) = 1', Random(1))
+    assert (database.read_bytes()[:3], fates.total()) == ((b"new", 0) if replacements else (b"old", 1))

@@ -11,12 +11,12 @@ import pytest
 import support
 from gauntlet.api.errors import RpcError
 from gauntlet.harness import cli
+from gauntlet.harness.engine.prepare import prepare
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.run import on_keys_of_its_own
 from gauntlet.harness.targets import TargetOptions, TargetSpecError, create_target
 from gauntlet.harness.targets.certificates import make_certificates
-from proxy_stage import Stage
-from v2_servers import witness
+from support.proxy_stage import Stage
+from support.v2_servers import witness
 
 
 @pytest.mark.parametrize(
@@ -35,7 +35,7 @@ def test_what_cannot_be_wrapped(spec: str, complaint: str, tmp_path: Path) -> No
 
 
 def test_a_cluster_behind_a_proxy_is_still_somebodys() -> None:
-    assert on_keys_of_its_own(Plan(target="proxy:gateway:endpoints:a:1")).prefix != Plan().prefix
+    assert prepare(Plan(target="proxy:gateway:endpoints:a:1"), Path()).plan.prefix != Plan().prefix
 
 
 @pytest.mark.chaos

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from gauntlet.harness.credentials import Credentials, CredentialsError
+from gauntlet.harness.spec import TargetSpec
 from gauntlet.harness.targets import (
     NETWORK,
     PEER_NETWORK,
@@ -17,7 +17,6 @@ from gauntlet.harness.targets import (
     create_target,
 )
 from gauntlet.harness.targets.base import COMMANDS, PACKETS
-from gauntlet.harness.targets.endpoints import parse_endpoints
 
 
 @pytest.fixture
@@ -38,7 +37,7 @@ def test_capabilities(anywhere: TargetOptions) -> None:
 @pytest.mark.parametrize(
     "spec",
     [
-        *("", "etcd", "etcd:", "etcd:latest", "etcd:3.7", "zookeeper:3", "reference:1", "endpoints"),
+        *("", "etcd", "etcd:", "etcd:latest", "etcd:3.99", "zookeeper:3", "reference:1", "endpoints"),
         *("endpoints:", "docker:", "command:", "command:x", "command:x {port} {prot}", "command:x '{port}"),
     ],
 )
@@ -82,42 +81,18 @@ def test_who_knows_no_others_is_alone(tmp_path: Path) -> None:
 )
 def test_bad_endpoints(text: str) -> None:
     with pytest.raises(TargetSpecError):
-        parse_endpoints(text)
+        create_target(f"endpoints:{text}", TargetOptions(Path()))
 
 
 def test_good_endpoints() -> None:
-    assert parse_endpoints("a:1, [::1]:2379") == ["a:1", "[::1]:2379"]
-    assert parse_endpoints("http://a:1/,httpd:2\n https://[::1]:3\n") == ["a:1", "httpd:2", "[::1]:3"]
+    assert [*TargetSpec.parse("endpoints:a:1, [::1]:2379").endpoints] == ["a:1", "[::1]:2379"]
+    assert [*TargetSpec.parse("endpoints:http://a:1/,httpd:2\n http://[::1]:3\n").endpoints] == [
+        "a:1",
+        "httpd:2",
+        "[::1]:3",
+    ]
 
 
 def test_no_members(tmp_path: Path) -> None:
     with pytest.raises(TargetError, match="at least one member"):
         create_target("reference", TargetOptions(directory=tmp_path, nodes=0))
-
-
-def test_credentials(tmp_path: Path) -> None:
-    """A file comes before the environment; nothing shows the password."""
-    (tmp_path / "ca").write_text("PEM")
-    environment = {"ETCDCTL_USER": "alice:secret", "ETCDCTL_CACERT": str(tmp_path / "ca")}
-    found = Credentials.read("", environment)
-    assert (found.user, found.password) == ("alice", "secret")
-    assert found.tls is not None
-    assert found.tls.ca == b"PEM"
-    file = tmp_path / "credentials.toml"
-    file.write_text('user = "bob"\npassword = "hidden"\n')
-    found = Credentials.read(str(file), environment)
-    assert (found.user, found.password) == ("bob", "hidden")
-    assert "hidden" not in repr(found)
-
-
-@pytest.mark.parametrize("text", ["password: hidden", 'pasword = "hidden"', "password = 7", 'cert = "x"'])
-def test_bad_credentials_are_not_repeated(tmp_path: Path, text: str) -> None:
-    file = tmp_path / "credentials.toml"
-    file.write_text(text)
-    with pytest.raises(CredentialsError) as caught:
-        Credentials.read(str(file), {})
-    assert "hidden" not in str(caught.value)
-
-
-def test_no_credentials() -> None:
-    assert Credentials.read("", {}) == Credentials()

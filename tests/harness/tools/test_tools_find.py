@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from gauntlet.harness.tools import build, cache
 from gauntlet.harness.tools.cache import ToolError
-from gauntlet.harness.tools.find import find_etcd, find_etcdctl, find_toxiproxy, known_programs
+from gauntlet.harness.tools.find import find_etcd, find_toxiproxy, known_programs
 
 Script = Callable[[Path, str], Path]
 
@@ -30,31 +30,28 @@ def said(version: str) -> str:
 
 def test_path_counts_when_its_version_is_the_one(bare: Path, script: Script) -> None:
     script(bare / "etcd", said("3.5.7"))
-    assert find_etcd("etcd:3.5.7", print).path == bare / "etcd"
+    assert find_etcd("3.5.7", print).path == bare / "etcd"
     assert find_etcd("v3.5.7", print).origin == "PATH"
     with pytest.raises(ToolError, match=r"there is no etcd 3\.5\.8 on this machine; install Go"):
-        find_etcd("etcd:3.5.8", print)
+        find_etcd("3.5.8", print)
 
 
 def test_the_cache_comes_first(bare: Path, script: Script) -> None:
     script(bare / "etcd", said("3.5.7"))
     mine = script(cache.cache_folder() / "etcd" / "3.5.7" / "etcd", said("3.5.7"))
     assert find_etcd("3.5.7", print).path == mine
-    assert find_etcdctl(find_etcd("3.5.7", print)) is None
-    ctl = script(mine.with_name("etcdctl"), "true")
-    assert find_etcdctl(find_etcd("3.5.7", print)) == ctl
 
 
 def test_a_path_is_asked_for_its_version(bare: Path, script: Script, tmp_path: Path) -> None:
     good = script(tmp_path / "my etcd", said("3.6.0"))
-    assert find_etcd(f"etcd:{good}", print).version == "3.6.0"
+    assert find_etcd(f"{good}", print).version == "3.6.0"
     with pytest.raises(ToolError, match="does not exist"):
-        find_etcd(f"etcd:{tmp_path}/none", print)
+        find_etcd(f"{tmp_path}/none", print)
     (tmp_path / "text").write_text("x")
     with pytest.raises(ToolError, match="not an executable"):
-        find_etcd(f"etcd:{tmp_path}/text", print)
+        find_etcd(f"{tmp_path}/text", print)
     with pytest.raises(ToolError, match="is no etcd"):
-        find_etcd(f"etcd:{script(tmp_path / 'other', 'echo hello')}", print)
+        find_etcd(f"{script(tmp_path / 'other', 'echo hello')}", print)
 
 
 @pytest.mark.parametrize("spec", ["", "etcd:", "etcd:three", "etcd:3.7", "etcd:3.7.1;rm"])
@@ -144,9 +141,11 @@ def test_toxiproxy_on_path_and_in_the_cache(bare: Path, script: Script) -> None:
     assert found is not None
     assert found.origin == "cache"
     script(bare / "toxiproxy-server", "echo toxiproxy-server version 2.5.0")
+    assert find_toxiproxy() == found, "the one on PATH is too old"
+    script(bare / "toxiproxy-server", "echo toxiproxy-server version 2.11.0")
     found = find_toxiproxy()
     assert found is not None
-    assert (found.origin, found.version) == ("PATH", "2.5.0")
+    assert (found.origin, found.version) == ("PATH", "2.11.0")
 
 
 def test_what_is_known(bare: Path, script: Script) -> None:

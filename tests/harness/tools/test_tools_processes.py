@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shlex
+import shutil
 import signal
 import socket
 import subprocess
@@ -11,6 +13,8 @@ import sys
 from pathlib import Path
 
 import pytest
+from gauntlet.harness.targets.disk import can_trace
+from gauntlet.harness.tools import launcher
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.spawn import spawn, tail
 from support import until, wait_until
@@ -157,3 +161,53 @@ def test_ports_keep_out_of_the_range_for_outgoing_connections(tmp_path: Path) ->
     lowest = int(Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split()[0])
     assert lowest < 14_000 or all(pool.take() < lowest for _ in range(50))
     pool.close()
+
+
+def wrapped(setup="pass"):
+    """A program that prints its pid, behind a script without exec."""
+    code = f"import os, signal; {setup}; print(os.getpid(), flush=True); signal.pause()"
+    return ["/bin/sh", "-c", f"{shlex.join([sys.executable, '-c', code])}; true"]
+
+
+def test_sigkill_leaves_neither_a_wrapped_program_nor_scratch(tmp_path):
+    log = tmp_path / "log"
+    program = (HARNESS % wrapped()).replace(
+        "asyncio.run", "from gauntlet.harness.tools.watchdog import scratch\nwith scratch(): asyncio.run"
+    )
+    environment = {**os.environ, "TMPDIR": str(tmp_path)}
+    with subprocess.Popen([sys.executable, "-c", program, log], env=environment) as harness:
+        wait_until(lambda: tail(log))
+        (scratch,) = tmp_path.glob("gauntlet-*")
+        harness.kill()
+    wait_until(lambda: not alive(int(tail(log)[0])) and not scratch.exists())
+
+
+def test_stop_ends_a_wrapped_program_that_ignores_sigterm(tmp_path):
+    async def main():
+        child = spawn(wrapped("signal.signal(signal.SIGTERM, signal.SIG_IGN)"), tmp_path / "log")
+        await output(tmp_path / "log")
+        await child.stop(grace=0.2)
+        await until(lambda: not alive(int(tail(tmp_path / "log")[0])))
+
+    asyncio.run(main())
+
+
+def test_without_pidfd_an_exit_is_seen_after_all_tasks_were_cancelled(tmp_path, monkeypatch):
+    monkeypatch.delattr(os, "pidfd_open", raising=False)
+
+    async def main():
+        child = spawn(SLEEPER, tmp_path / "log")
+        for task in asyncio.all_tasks() - {asyncio.current_task()}:
+            task.cancel()
+        await child.stop(grace=0)
+        assert child.ended.result() == -signal.SIGKILL
+
+    asyncio.run(main())
+
+
+@pytest.mark.skipif(not can_trace(), reason="needs strace")
+def test_a_child_names_the_harness_as_its_tracer():
+    launch = f"exec {sys.executable} -I {launcher.__file__} $PPID 0 /bin/true"
+    command = [shutil.which("strace"), "-e", "trace=prctl", "sh", "-c", launch]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as parent:
+        assert f"PR_SET_PTRACER, {parent.pid}" in parent.stderr.read()

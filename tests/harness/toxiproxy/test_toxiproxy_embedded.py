@@ -64,7 +64,10 @@ def test_garbage_is_refused_and_survived(embedded: tuple[str, int], garbage: byt
         answer = b""
         while data := connection.recv(65536):
             answer += data
-    assert answer == b"" or answer.startswith((b"HTTP/1.1 400", b"HTTP/1.1 404"))
+    if b"HTTP/2.0" in garbage:
+        assert answer.startswith(b"HTTP/1.1 505")
+    else:
+        assert answer == b"" or answer.startswith((b"HTTP/1.1 400", b"HTTP/1.1 404"))
     assert requests.get(f"http://{embedded[0]}:{embedded[1]}/version", timeout=5).ok
 
 

@@ -15,7 +15,6 @@ from types import SimpleNamespace
 from typing import Any, Protocol
 
 import pytest
-from bolt_files import new_file
 from gauntlet.reference.backend import KEY, Changes, MemoryBackend
 from gauntlet.reference.mvcc.store import Store
 from gauntlet.reference.ports import DatabaseCopy, Disk, DiskFailedError, Recovered, Write
@@ -28,8 +27,9 @@ from gauntlet.reference.server.system import SystemFiles, Thread
 from gauntlet.simulation.files import FileSystem, ProcessFiles
 from gauntlet.simulation.process import DiskSpeed, Worker
 from gauntlet.simulation.world import World
-from memory_disk import MemoryDisk, read
 from support import until
+from support.bolt_files import new_file
+from support.memory_disk import MemoryDisk, read
 
 SEGMENT = 4096
 OWN = ConfState([1])

@@ -6,7 +6,6 @@ import random
 from copy import deepcopy
 
 import pytest
-from bolt_files import Changes, Contents, MemoryFile, after_a_crash, contents, new_file
 from gauntlet.reference.formats.bolt.database import Database, Write, empty_file
 from gauntlet.reference.formats.bolt.pages import (
     BRANCH,
@@ -17,6 +16,7 @@ from gauntlet.reference.formats.bolt.pages import (
     sealed,
 )
 from gauntlet.reference.formats.bolt.reader import Reader, read_metas
+from support.bolt_files import Changes, Contents, MemoryFile, after_a_crash, contents, new_file
 
 
 @pytest.mark.parametrize("page_bytes", [1024, 4096, 16384])

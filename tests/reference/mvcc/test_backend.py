@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from bolt_files import new_file
 from gauntlet.reference.backend import (
     BUCKETS,
     KEY,
@@ -15,6 +14,7 @@ from gauntlet.reference.backend import (
 from gauntlet.reference.formats.bolt.reader import Reader
 from hypothesis import given
 from hypothesis import strategies as st
+from support.bolt_files import new_file
 
 
 def filled(pairs: dict[bytes, bytes]) -> MemoryBackend:

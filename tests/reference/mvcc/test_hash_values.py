@@ -79,9 +79,24 @@ def test_our_hashes(steps: str) -> None:
     hashes = HISTORIES[steps]
     if steps.endswith("#0"):  # etcd then takes the hash of revision 0 for the present one
         hashes = hashes | {0: hashes[store.current_revision]}
+    if "#2, #4" in steps:  # etcd has two hashes of revision 4
+        assert store.hashes.find(4) is None
+        hashes = {revision: each for revision, each in hashes.items() if revision != 4}
     for revision, expected in hashes.items():
         result = finished(store.hash_kv(revision))
         assert (result.hash, result.compact_revision) == expected, revision
+
+
+@pytest.mark.parametrize("at", [4, 5, 6])
+def test_a_revision_without_keys_has_one_hash_for_each_compaction(at):
+    store = ours("a 1, #2, a 2, b 1, -a, -b")
+    seen = {finished(store.hash_kv(6))}
+    job = store.compact(at)
+    while not job.done:
+        seen.add(finished(store.hash_kv(6)))
+        job.step(1)
+    seen.add(finished(store.hash_kv(6)))
+    assert sorted(each.compact_revision for each in seen) == [2, at]
 
 
 @pytest.mark.upstream

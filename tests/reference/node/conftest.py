@@ -20,8 +20,8 @@ from gauntlet.reference.raft.rawnode import RawNode
 from gauntlet.reference.raft.types import Entry, EntryType, HardState, Message, MessageType
 from gauntlet.reference.server.bootstrap import raft_storage
 from gauntlet.reference.server.ids import request_ids
-from memory_disk import MemoryDisk
-from memory_network import Mail, MemoryNetwork
+from support.memory_disk import MemoryDisk
+from support.memory_network import Mail, MemoryNetwork
 
 TICK = 0.1
 

@@ -248,6 +248,7 @@ def test_a_stream_that_asks_for_a_leader_ends_without_one(served: Served) -> Non
     assert served.watchers() == 2
     node.leadership.follow(0, node.now())
     election = node.config.election_timeout
+    node.leadership.follow(0, node.now() + 2 * election)  # becoming a candidate does not restart the wait
     node.leadership.tick(node.now() + 2.9 * election, election)
     assert open_.finished == []
     node.leadership.tick(node.now() + 3 * election, election)

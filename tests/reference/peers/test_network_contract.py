@@ -16,9 +16,9 @@ from gauntlet.reference.cluster import Cluster
 from gauntlet.reference.raft.types import ConfState, Message, MessageType, Snapshot
 from gauntlet.reference.server.host import Clock
 from gauntlet.reference.server.peers.transport import PeerTransport
-from memory_disk import Image
-from memory_network import Mail, MemoryNetwork
 from support import until
+from support.memory_disk import Image
+from support.memory_network import Mail, MemoryNetwork
 
 A, B = 0xA1, 0xB2
 

@@ -19,7 +19,7 @@ from gauntlet.reference.request import encode_request
 from gauntlet.reference.server.member import Member
 from gauntlet.reference.server.peers.codec import snapshot_head
 from gauntlet.reference.steps import finished
-from one_member import alone, run_member
+from support.one_member import alone, run_member
 
 PUT = encode_request("put", pb.PutRequest(key=b"k"), 1)
 REQUESTS = 1500

@@ -4,10 +4,7 @@ from __future__ import annotations
 
 import importlib.util
 import inspect
-import json
 import random
-import shutil
-import subprocess
 import sys
 import textwrap
 from collections.abc import Callable
@@ -16,8 +13,7 @@ from types import FunctionType, ModuleType
 from typing import Any
 
 import pytest
-
-RAFT_MODULE = "go.etcd.io/raft/v3@v3.7.0"
+import support
 
 
 def load(name: str) -> ModuleType:
@@ -37,22 +33,9 @@ traces = load("raft_traces")
 
 
 @pytest.fixture(scope="session")
-def upstream_raft(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The folder of etcd's raft module, in Go's module cache."""
-    go = shutil.which("go")
-    if go is None:
-        pytest.skip("Go is not installed: no transcripts of etcd's raft module")
-    done = subprocess.run(
-        [go, "mod", "download", "-json", RAFT_MODULE],
-        cwd=tmp_path_factory.mktemp("go"),
-        capture_output=True,
-        text=True,
-        timeout=120,
-        check=False,
-    )
-    if done.returncode:
-        pytest.skip(f"go mod download {RAFT_MODULE}: {done.stderr.strip() or done.stdout.strip()}")
-    return Path(json.loads(done.stdout)["Dir"])
+def upstream_raft() -> Path:
+    """The testdata folders of etcd's raft module, v3.7.0."""
+    return support.public("raft")
 
 
 @pytest.fixture(params=["shortest", "longest", "seeded"])

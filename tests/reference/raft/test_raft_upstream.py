@@ -1,4 +1,4 @@
-"""etcd's own raft transcripts, read from Go's module cache and compared letter for letter."""
+"""etcd's own raft transcripts, read from ../shared/public/raft and compared letter for letter."""
 
 from __future__ import annotations
 
@@ -13,8 +13,6 @@ from gauntlet.reference.raft.errors import ConfChangeRefused
 from gauntlet.reference.raft.quorum import INFINITE_INDEX, Joint, Majority
 from gauntlet.reference.raft.raft import LeaderState
 from gauntlet.reference.raft.storage import MemoryStorage
-
-pytestmark = pytest.mark.upstream
 
 # File -> number of cases. A file of the module that is in none of these tables fails the test below.
 INTERACTION = {

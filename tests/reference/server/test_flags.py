@@ -96,7 +96,7 @@ def test_every_flag_of_upstream_is_known_in_its_group(upstream_folder: Path) -> 
 
 @pytest.mark.parametrize("name", sorted(set(FLAGS) - {"version", "help", "config-file"}))
 def test_default_and_another_value(name: str) -> None:
-    """The default is always taken; another value is taken and changes the settings, or is refused."""
+    """The default is always taken; another value is taken and changes the settings, if supported."""
     flag = FLAGS[name]
     more = TOGETHER.get(name, ())
     standard = build(parse([*more[:0]], {}))
@@ -107,10 +107,8 @@ def test_default_and_another_value(name: str) -> None:
     value = other_value(name)
     if value is None:
         return
-    if flag.refused:
-        with pytest.raises(UsageError, match=f"--{name}: this node accepts only the default") as caught:
-            parse([f"--{name}={value}"], {})
-        assert str(caught.value).count("\n") == 0
+    if flag.unsupported:
+        assert build(parse([f"--{name}={value}"], {})) == standard
         return
     without = standard
     if name.startswith("discovery-") and name not in NO_SETTING:
@@ -145,7 +143,6 @@ NO_SETTING = {
         (["name"], "'name' is not a valid flag"),
         (["--max-txn-ops=many"], "invalid value 'many' for flag --max-txn-ops: not a whole number"),
         (["--corrupt-check-time=5"], "not a duration"),
-        (["--metrics=all"], "--metrics: 'all' is none of basic, extensive"),
         (["--auto-compaction-retention=x"], "error parsing CompactionRetention"),
         (["--feature-gates=Nobody=true"], "unrecognized feature gate: Nobody"),
         (["--feature-gates=PriorityRequest"], "missing bool value for PriorityRequest"),
@@ -156,7 +153,6 @@ NO_SETTING = {
         (["--discovery=https://a/b", "--discovery-proxy=c:1"], "only with an http URL"),
         (["--enable-log-rotation"], "log rotation requires exactly one file"),
         (["--compact-hash-check-time=0s"], "--compact-hash-check-time must be >0"),
-        (["--enable-pprof"], "pprof profiles Go programs"),
         (["--listen-peer-urls=https://127.0.0.1:1"], "needs --peer-cert-file"),
     ],
 )
@@ -255,7 +251,6 @@ def test_the_configuration_file(tmp_path: Path) -> None:
         ("- a", "a map of settings is expected"),
         ("heartbeat-interval: x", "invalid value 'x' for heartbeat-interval in config file"),
         ("peer-transport-security: yes", "invalid peer-transport-security"),
-        ("enable-pprof: true", "pprof profiles Go programs"),
     ],
 )
 def test_files_that_are_refused(tmp_path: Path, text: str, words: str) -> None:

@@ -13,12 +13,12 @@ import pytest
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
+from gauntlet.api.wire.json_values import MARKS, JsonValues
 from gauntlet.reference.server.gateway.decode import JsonError, read_message
 from gauntlet.reference.server.gateway.encode import error_body, message_text, result_line, to_json
 from gauntlet.reference.server.gateway.metadata import call_metadata, timeout
 from gauntlet.reference.server.gateway.paths import PATHS
 from gauntlet.reference.server.gateway.sockets import SocketCall
-from gauntlet.reference.server.gateway.values import MARKS, JsonValues
 from gauntlet.reference.steps import finished
 from google.protobuf import json_format
 from hypothesis import given

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 import support
-from ctl_runs import Run, printed
-from proxy_stage import Stage
+from support.ctl_runs import Run, printed
+from support.proxy_stage import Stage
 
 
 @pytest.mark.slow

@@ -325,6 +325,9 @@ def test_types_and_labels_are_upstreams(
         fetch(endpoint, "/v3/kv/put", "POST", '{"key":"YQ=="}')
         fetch(endpoint, "/v3/kv/range", "POST", '{"key":"YQ=="}')
         fetch(endpoint, "/readyz")
+        wait_until(
+            lambda at=endpoint: "etcd_cluster_version" in fetch(at, "/metrics")[1], "the cluster version"
+        )
         pages.append(fetch(endpoint, "/metrics")[1])
 
     def shapes(page: str) -> dict[str, tuple[str, frozenset[str]]]:
@@ -342,3 +345,28 @@ def test_types_and_labels_are_upstreams(
     assert len(common) > 60, len(common)
     assert {name: ours[name] for name in common} == {name: theirs[name] for name in common}
     assert ours.keys() <= theirs.keys()
+    left_out = DOCUMENT.read_text(encoding="utf-8").partition("## Left out")[2].partition("\n## ")[0]
+    assert theirs.keys() - ours.keys() == set(re.findall(r"`(etcd_\w+)`", left_out))
+
+
+@pytest.mark.parametrize("kind", ["reference", pytest.param("upstream", marks=pytest.mark.upstream)])
+def test_read_only_txns_revokes_and_commits_count_as_in_etcd(start_cluster, ports, kind):
+    endpoint = start_cluster(kind, ports(2)).endpoints[0]
+    fetch(endpoint, "/v3/lease/grant", "POST", '{"ID":5,"TTL":500}')
+    for key in ("YQ==", "Yg==", "Yw=="):
+        fetch(endpoint, "/v3/kv/put", "POST", json.dumps({"key": key, "lease": 5}))
+    before = numbers(endpoint)
+    fetch(endpoint, "/v3/kv/txn", "POST", json.dumps({"success": 2 * [{"request_range": {"key": "YQ=="}}]}))
+    fetch(endpoint, "/v3/lease/revoke", "POST", '{"ID":5}')
+    fetch(endpoint, "/v3/maintenance/snapshot", "POST", "{}")  # forces a commit
+    after = numbers(endpoint)
+    expected = {"etcd_mvcc_range_total": 2, "etcd_mvcc_delete_total": 3, "etcd_mvcc_txn_total": 2}
+    assert {name: count(after, name) - count(before, name) for name in expected} == expected
+    assert count(after, "etcd_server_request_duration_seconds_count", type="ReadonlyTxn", success="true") == 1
+    for phase in ("spill", "write"):
+        seconds = count(after, f"etcd_debugging_disk_backend_commit_{phase}_duration_seconds_sum")
+        assert 0 < seconds < count(after, "etcd_disk_backend_commit_duration_seconds_sum")
+    if kind == "reference":
+        wait_until(
+            lambda: numbers(endpoint)["etcd_mvcc_db_open_read_transactions", ()] == 0, "the reader's end"
+        )

@@ -15,8 +15,8 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness import cli
 from gauntlet.reference.server.log import Logger
 from gauntlet.reference.server.settings import LogRotation
-from released_etcd import Member
 from support import DEADLINE, REFERENCE, free_port, wait_until
+from support.released_etcd import Member
 
 RECOVERY = Path(__file__).parents[3] / "docs" / "recovery.md"
 

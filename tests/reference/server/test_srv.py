@@ -9,10 +9,10 @@ from pathlib import Path
 import dns.name
 import dns.resolver
 import pytest
-from dns_server import resolver_of
 from gauntlet.reference.server.config import build
 from gauntlet.reference.server.flags import UsageError
 from gauntlet.reference.server.srv import with_srv
+from support.dns_server import resolver_of
 
 Table = dict[str, list[str]]
 

@@ -71,7 +71,7 @@ def test_help_says_what_each_flag_does(flag: str, capsys: pytest.CaptureFixture[
     for number in at.values():
         assert lines[number + 1].startswith("    ")
         assert lines[number + 1].endswith(".")
-    assert lines[at["--enable-pprof"] + 2] == "    Only the default: pprof profiles Go programs."
+    assert lines[at["--enable-pprof"] + 2] == "    Ignored with a warning: pprof profiles Go programs."
     groups = [line for line in lines if line.endswith(":") and not line.startswith(" ")]
     assert groups[:4] == ["General:", "Member:", "Clustering:", "Security:"]
 

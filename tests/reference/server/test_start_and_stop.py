@@ -13,7 +13,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from bolt_files import new_file
 from gauntlet.api import errors
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.reference.apply import Applied
@@ -28,8 +27,9 @@ from gauntlet.reference.server.flags import parse
 from gauntlet.reference.server.log import Logger
 from gauntlet.reference.server.member import Member, local_host
 from gauntlet.reference.server.system import real_host
-from one_member import alone, run_member
 from support import until, wait_until
+from support.bolt_files import new_file
+from support.one_member import alone, run_member
 
 DEADLINE = 30.0
 

@@ -9,9 +9,9 @@ from typing import Any
 import dns.resolver
 import pytest
 import support
-from ctl_runs import Result, Run, member
-from dns_server import resolver_of
-from v2_servers import Server, witness
+from support.ctl_runs import Result, Run, member
+from support.dns_server import resolver_of
+from support.v2_servers import Server, witness
 
 PROXY = "--proxy=on", "--proxy-dial-timeout=60000"  # a busy machine takes its time for a handshake
 

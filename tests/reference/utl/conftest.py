@@ -6,8 +6,8 @@ from collections.abc import Callable
 from dataclasses import replace
 
 import pytest
-from released_etcd import Etcd, built, fill
 from support import free_port
+from support.released_etcd import Etcd, built, fill
 
 VERSIONS = ("3.7.4", "3.6.17", "3.5.36")
 

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness import cli
-from released_etcd import Etcd, Member, fill, sound
 from support import DEADLINE, wait_until
+from support.released_etcd import Etcd, Member, fill, sound
 
 pytestmark = [pytest.mark.upstream, pytest.mark.slow]
 

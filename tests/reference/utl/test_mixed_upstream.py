@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness import cli
-from released_etcd import Etcd, Member
 from support import REFERENCE, free_port, wait_until
+from support.released_etcd import Etcd, Member
 
 pytestmark = [pytest.mark.upstream, pytest.mark.slow]
 

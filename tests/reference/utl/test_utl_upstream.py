@@ -12,7 +12,7 @@ import pytest
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness import cli
 from gauntlet.reference.formats.bolt.reader import Reader
-from released_etcd import Etcd, sound, upstream
+from support.released_etcd import Etcd, sound, upstream
 
 pytestmark = [pytest.mark.upstream, pytest.mark.slow]
 

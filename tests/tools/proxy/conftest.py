@@ -7,7 +7,7 @@ from contextlib import closing
 
 import pytest
 import support
-from proxy_stage import Stage
+from support.proxy_stage import Stage
 
 
 @pytest.fixture(scope="module", params=["ours", pytest.param("etcd", marks=pytest.mark.upstream)])

@@ -19,8 +19,8 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.wire.http2_client import Http2Channel
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.targets.certificates import make_certificates
-from gauntlet.harness.tls import Tls
-from proxy_stage import Running, Stage, case
+from gauntlet.harness.transport.tls import Tls
+from support.proxy_stage import Running, Stage, case
 
 pytestmark = pytest.mark.xdist_group("proxy cases")
 

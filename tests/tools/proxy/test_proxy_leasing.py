@@ -16,8 +16,8 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
 from gauntlet.proxy import leasing, server
 from gauntlet.proxy.cluster import RANGE, Cluster
-from proxy_stage import QUIET, Stage, case, flags
-from v2_servers import witness
+from support.proxy_stage import QUIET, Stage, case, flags
+from support.v2_servers import witness
 
 pytestmark = pytest.mark.xdist_group("proxy leasing")
 OPTIONS = "--namespace=app/", "--experimental-leasing-prefix=owners/"

@@ -25,7 +25,6 @@ import dns.resolver
 import pytest
 import support
 from cryptography import x509
-from dns_server import resolver_of
 from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
@@ -36,8 +35,6 @@ from gauntlet.api.wire.http2_client import Http2Channel
 from gauntlet.api.wire.server import Limits, Server
 from gauntlet.api.wire.types import Method
 from gauntlet.harness.client import EtcdClient
-from gauntlet.harness.known import known_to
-from gauntlet.harness.plan import Plan
 from gauntlet.harness.targets import certificates
 from gauntlet.proxy import cache, calls, endpoints, namespace, server, tls
 from gauntlet.proxy.cluster import MEMBER_LIST, RANGE, WATCH
@@ -49,8 +46,9 @@ from gauntlet.reference.server.log import Logger
 from gauntlet.reference.server.main import main
 from google.protobuf.empty_pb2 import Empty
 from google.protobuf.unknown_fields import UnknownFieldSet
-from proxy_stage import QUIET, flags
-from silent_peer import HELLO, PING, silent_peer
+from support.dns_server import resolver_of
+from support.proxy_stage import QUIET, flags
+from support.silent_peer import HELLO, PING, silent_peer
 
 PUT = "/etcdserverpb.KV/Put"
 
@@ -539,11 +537,6 @@ def test_the_flags_are_etcds(command: str) -> None:
     for name, flag in COMMANDS[command].items():
         default = re.search(r"\(default (\S+)\)$", theirs[name])
         assert flag.default in ([default[1].strip('"[]')] if default else ["", "0", "0s", "false"]), name
-
-
-def test_known_bugs_are_those_of_the_members() -> None:
-    assert known_to(Plan(target="proxy:gateway:etcd:3.7.4"), {})
-    assert not known_to(Plan(target="proxy:grpc@/bin/etcd:reference"), {"m1": "3.7.4"})
 
 
 def test_the_page_is_current() -> None:

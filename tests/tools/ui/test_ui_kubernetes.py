@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import json
-import runpy
-import shutil
-from pathlib import Path
 
 import pytest
+import support
 import yaml
 from gauntlet.reference.formats import varint
 from gauntlet.ui.kubernetes import MAGIC, as_yaml
@@ -86,11 +84,10 @@ def test_no_value_raises(fields):
 
 
 @pytest.mark.upstream
-@pytest.mark.skipif(shutil.which("go") is None, reason="needs Go to download k8s.io/api")
 def test_every_stable_kind_equals_the_json_of_kubernetes():
-    script = runpy.run_path(str(Path(__file__).parents[3] / "scripts/generate_kubernetes.py"))
+    """The files are testdata/HEAD of the Go module k8s.io/api."""
     compared = 0
-    for sample in (script["download"]("api") / "testdata/HEAD").glob("*.v[0-9].*.pb"):
+    for sample in support.public("kubernetes").glob("*.v[0-9].*.pb"):
         expected = json.loads(sample.with_suffix(".json").read_bytes())
         if "name" in expected.get("metadata", {}):  # the others are options and answers, and never stored
             assert yaml.safe_load(as_yaml(sample.read_bytes())) == expected, sample.name

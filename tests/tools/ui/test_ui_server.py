@@ -10,7 +10,8 @@ from collections import Counter
 import pytest
 import requests
 import support
-from gauntlet.harness import cli, cli_ui
+from gauntlet.harness import cli
+from gauntlet.harness.cli.terminal.serving import serving
 from gauntlet.harness.targets.certificates import make_certificates
 from gauntlet.ui import kv, leases, tree
 from gauntlet.ui.client import Client
@@ -128,7 +129,7 @@ def test_deeply_nested_json_is_a_bad_request(serve, opening):
 def test_the_names_of_the_page(stack, monkeypatch):
     resolve = socket.getaddrinfo
     monkeypatch.setattr(socket, "getaddrinfo", lambda _, *rest, **more: resolve("127.0.0.1", *rest, **more))
-    url = stack.enter_context(cli_ui.serving("page.example:0")).url
+    url = stack.enter_context(serving("page.example:0")).url
     for host, status in {"page.example": 200, "localhost:1": 200, "other.example": 403}.items():
         assert call(url, "about", {}, {**OURS, "Host": host}).status_code == status
 
@@ -144,7 +145,7 @@ def test_the_page_may_load_nothing_from_other_hosts(serve):
 
 def test_the_default_address_is_on_loopback(monkeypatch):
     given = {}
-    monkeypatch.setattr(cli_ui, "ui", lambda **options: given.update(options) or 0)
+    monkeypatch.setattr(cli.main.commands["ui"], "callback", lambda **options: given.update(options) or 0)
     assert cli.call(["ui"]) == 0
     assert given["listen"] == "127.0.0.1:8379"
 

@@ -209,7 +209,7 @@ class Api(Workload):
         return self.one_in(self.world.written[changes])
 
     async def examine(self, etcd: Client, revision: int) -> None:
-        """Makes the revision the oldest one, and asks for it in every way. Of all that a store has kept,
+        """Makes the revision the oldest one, and hashes and reads it. Of all that a store has kept,
         it is the one that a compaction has to take apart."""
         begin, end = self.world.begin, self.world.end
         with contextlib.suppress(RpcError):  # somebody else may have compacted
@@ -217,9 +217,6 @@ class Api(Workload):
             self.world.compacted = max(self.world.compacted, revision)
             await etcd.call("Maintenance/HashKV", pb.HashKVRequest(revision=revision))
             await etcd.range(begin, end, revision=revision)
-            if (stream := self.room_for_a_watch()) is not None:
-                watch = pb.WatchCreateRequest(key=begin, range_end=end, start_revision=revision)
-                await stream.send(pb.WatchRequest(create_request=watch))
 
     async def lower(self, etcd: Client, rpc: str, request: Any) -> None:
         """While an alarm is on, and it may be, writes are refused, and the member calls itself ill."""

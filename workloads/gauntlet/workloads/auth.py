@@ -247,7 +247,16 @@ class Auth(Workload):
             lease = self.leases.pop(0)
             await self.etcd.revoke(lease)
         else:
-            await self.etcd.time_to_live(self.pick(*self.leases), keys=True)
+            lease = self.pick(*self.leases)
+            with suppress(RpcError):
+                await self.etcd.time_to_live(lease, keys=True)
+            if self.swarm.share("list leases", (0.0, 1.0)):
+                await self.etcd.call("Lease/LeaseLeases", pb.LeaseLeasesRequest())
+                return
+            try:
+                await self.etcd.renew(lease)
+            finally:
+                await self.etcd.close()  # a stream keeps the login that opened it
 
     @step(1)
     async def delete(self) -> None:

@@ -59,6 +59,7 @@ class Connection(Protocol):
     """To one member; one attempt per call, RpcError for whatever goes wrong. timeout: seconds."""
 
     token: str | None
+    requires_leader: bool
 
     async def call(self, path: str, request: Any, *, timeout: float | None = None) -> Any: ...
     async def stream(self, path: str, *requests: Any, timeout: float | None = None) -> RawStream: ...
@@ -107,6 +108,7 @@ class Client:
         self.member = member
         self.timeout = timeout
         self.by_gateway = False  # does the connection send unary calls as JSON?
+        self.requires_leader = False
         self.answered = 0  # calls without an error, and messages of streams
         self.user = ""  # who it is logged in as
         self.only: frozenset[str] = frozenset()  # the kinds of calls that it may make; empty: all
@@ -120,6 +122,12 @@ class Client:
         self._screen = screen
         self._renewals: Stream | None = None
         self._changed = 0  # calls that changed something, or may have
+
+    def require_leader(self) -> None:
+        """From now on, a member without a leader is to refuse this client's calls and end its new streams."""
+        if self.by_gateway:
+            raise ValueError("require_leader is for gRPC clients, not for those of the JSON gateway")
+        self.requires_leader = self._connection.requires_leader = True
 
     # ---- what all calls go through ----
 
@@ -144,6 +152,8 @@ class Client:
             line["user"], line["token"] = self.user, self._token_id
         if self.by_gateway:
             line["gateway"] = True
+        if self.requires_leader:
+            line["require_leader"] = True
         if timeout is not None and timeout < HURRY:
             line["hurried"] = True
         try:
@@ -455,6 +465,7 @@ class Stream:
             "member": client.member,
             "rpc": rpc,
             **({"user": client.user} if client.user else {}),
+            **({"require_leader": True} if client.requires_leader else {}),
         }
 
     async def start(self, connection: Connection, requests: Sequence[Message], timeout: float | None) -> None:
@@ -480,6 +491,12 @@ class Stream:
         except RpcError as error:
             self._broken = error  # not its end yet: what has arrived can still be received
             raise
+
+    async def half_close(self) -> None:
+        """Tells the server that no more requests follow. The stream's later lines have `half_closed`."""
+        assert self._raw is not None
+        self._about["half_closed"] = True
+        await self._raw.half_close()
 
     async def receive(self, timeout: float | None = None) -> Any:
         """The next message; None when the server ended the call. timeout: seconds, then TimeoutError."""

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import asyncio
 
+from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.workloads.client import Client, compare, delete, get, put
+from gauntlet.workloads.watch_group import watching
 from gauntlet.workloads.workload import Workload, beside, step
 
 PAGE = 3  # objects of a list at a time
+FULL_OBJECTS = 30  # written by a run before most are short, which keeps its history small
 
 
 class Kubernetes(Workload):
@@ -17,13 +20,22 @@ class Kubernetes(Workload):
 
     async def begin(self) -> None:
         self.known: dict[str, int] = {}  # object -> the revision that this server has of it
+        self.lease = 0  # of the latest object that expires
+        if self.one_in(2):
+            self.etcd.require_leader()
+
+    def an_object(self) -> bytes:
+        written = self.place.shared["objects"] = self.place.shared.get("objects", 0) + 1
+        full = self.one_in(written / FULL_OBJECTS)
+        return b"k8s\0" + self.fresh_bytes(self.pick(1100, 2200, 4400) if full else 0)
 
     @step(3)
     async def create(self) -> None:
         key = self.a_key()
-        lease = await self.etcd.grant(60) if self.often("events") else 0
+        lease = self.lease = await self.etcd.grant(60) if self.often("events") else 0
         absent = compare(key, "mod", "=", 0)
-        answer = await self.etcd.txn([absent], [put(key, self.fresh(), lease=lease)], [get(key)])
+        failure = [get(key)] if self.one_in(3) else []  # an update of a missing object has one
+        answer = await self.etcd.txn([absent], [put(key, self.an_object(), lease=lease)], failure)
         if answer.succeeded:
             self.known[key] = answer.header.revision
 
@@ -31,7 +43,7 @@ class Kubernetes(Workload):
     async def update(self) -> None:
         key = self.pick(*self.known)
         unchanged = compare(key, "mod", "=", self.known[key])
-        answer = await self.etcd.txn([unchanged], [put(key, self.fresh())], [get(key)])
+        answer = await self.etcd.txn([unchanged], [put(key, self.an_object(), lease=self.lease)], [get(key)])
         self.learn(key, answer.succeeded, answer)
 
     @step(2)
@@ -53,7 +65,15 @@ class Kubernetes(Workload):
 
     @step(4)
     async def read(self) -> None:
-        await self.etcd.range(self.a_key())
+        await self.etcd.range(self.a_key(), limit=self.pick(0, 1))
+
+    @step(0.5)
+    async def list_at_once(self) -> None:
+        await self.etcd.range(f"{self.prefix}/", f"{self.prefix}0", keys_only=self.one_in(2))
+
+    @step(0.3)
+    async def status(self) -> None:
+        await self.etcd.call("Maintenance/Status", pb.StatusRequest())
 
     @step(1)
     async def count(self) -> None:
@@ -73,7 +93,7 @@ class Kubernetes(Workload):
     async def look_on(self, etcd: Client) -> None:
         """List, then watch from there: the reflector of every controller."""
         revision = await self.pages(etcd)
-        watching = etcd.watch(
+        reflector = etcd.watch(
             f"{self.prefix}/",
             f"{self.prefix}0",
             start_revision=revision + 1,
@@ -82,9 +102,21 @@ class Kubernetes(Workload):
         )
         try:
             async with asyncio.timeout(self.pick(1.0, 5.0, 60.0)):
-                await watching
+                await reflector
         except TimeoutError:
             return
+
+    @beside
+    async def serve_from_cache(self, etcd: Client) -> None:
+        """A consistent read from the watch cache: get the current revision, then ask for progress."""
+        await asyncio.sleep(self.pick(0.2, 1.0, 3.0))
+        key, end = self.pick((self.a_key(), ""), (f"{self.prefix}/", f"{self.prefix}0"))
+        start = (await etcd.range(key, limit=1)).header.revision + 1
+        async with watching(etcd) as group:
+            await group.add(key, end, start_revision=start, prev_kv=True, progress_notify=self.one_in(2))
+            for _ in range(2):
+                await group.request_progress()
+                await asyncio.sleep(0.1)
 
     @beside
     async def compact(self, etcd: Client) -> None:

@@ -9,6 +9,9 @@ from importlib.metadata import entry_points
 
 from gauntlet.workloads.api import Api
 from gauntlet.workloads.auth import Auth
+from gauntlet.workloads.bulk import Bulk
+from gauntlet.workloads.contention import Contention
+from gauntlet.workloads.edges import Edges
 from gauntlet.workloads.elections import Election
 from gauntlet.workloads.kubernetes import Kubernetes
 from gauntlet.workloads.kv import KV
@@ -17,8 +20,10 @@ from gauntlet.workloads.lists import WR, Append
 from gauntlet.workloads.locks import Lock
 from gauntlet.workloads.membership import Membership
 from gauntlet.workloads.objects import Counter, Queue, Set
+from gauntlet.workloads.overload import Overload
 from gauntlet.workloads.register import Register
 from gauntlet.workloads.txn import Txn
+from gauntlet.workloads.watchers import Watchers
 from gauntlet.workloads.watches import Watch
 from gauntlet.workloads.workload import Workload
 from porcupine.names import imported, unknown
@@ -27,6 +32,7 @@ GROUP = "gauntlet.workloads"  # of entry points
 BUILT_IN: tuple[type[Workload], ...] = (
     *(KV, Txn, Watch, Lease, Lock, Election, Kubernetes),
     *(Register, Append, WR, Set, Counter, Queue, Auth, Membership, Api),
+    *(Edges, Bulk, Watchers, Overload, Contention),
 )
 MIXED = "mixed"
 
@@ -46,10 +52,15 @@ def workloads() -> dict[str, type[Workload]]:
 
 def find(name: str) -> Sequence[type[Workload]]:
     """What the clients of a run are, in turn: one class, or several for a mixed run. `module:Class` names
-    any."""
+    any, and commas name several."""
     known = workloads()
+    if "," in name:
+        kinds = [*dict.fromkeys(kind for each in name.split(",") for kind in find(each.strip()))]
+        if len(kinds) > 1 and (alone := [kind.name() for kind in kinds if not kind.mixes]):
+            raise UnknownWorkload(f"the workload {alone[0]} cannot run beside others")
+        return kinds
     if name == MIXED:
-        return [each for each in BUILT_IN if each.mixes]
+        return [each for each in BUILT_IN if each.mixes and not each.stress]
     if name in known:
         return [known[name]]
     if ":" in name:

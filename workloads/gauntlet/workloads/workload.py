@@ -113,6 +113,17 @@ class Place:
     whole: bool = True
     new_lease: Callable[[], int] | None = None
     addresses: Callable[[int], Sequence[str]] = lambda _count: ()
+    connect_probe: Callable[[str], Client] | None = None
+
+    @property
+    def confined(self) -> bool:
+        """Do others use the cluster, so that the run has a write budget and must keep its load small?"""
+        return self.new_lease is not None
+
+    def probe(self, member: str) -> Client:
+        """A client whose calls are expected to fail, or that reads slowly on purpose. Its responses are
+        checked, but it says nothing about availability. Made by `connect_probe`, or else by `connect`."""
+        return (self.connect_probe or self.connect)(member)
 
 
 class Swarm:
@@ -138,6 +149,8 @@ class Workload:
     """The names of the checks that judge a run. The first must find something to judge."""
     mixes: ClassVar[bool] = True
     """Can it run beside others on one store? Not when it touches keys that are not its own, or all users."""
+    stress: ClassVar[bool] = False
+    """Is it too heavy or disruptive for `mixed`, and for the workloads that simulated seeds draw?"""
 
     spares: ClassVar[int] = 0
     """Members to stand by: so many, or enough for a cluster of five. None where it is somebody else's."""
@@ -184,6 +197,8 @@ class Workload:
             return "it has no method that is marked with @step(WEIGHT)"
         if isinstance(cast(object, cls.checks), str):
             return f'checks is a text; write ("{cls.checks}",)'
+        if not inspect.isroutine(cls.name):
+            return "name must be a class method; without it, the name is that of the class"
         wanted = [
             *((method, ("self",)) for method in (*steps, cls.begin)),
             *((method, ("self", "etcd")) for method in (*_marked(cls, "beside"), cls.finish)),
@@ -241,6 +256,11 @@ class Workload:
         """A value that nobody else writes in this run."""
         self._written += 1
         return f"{self.place.number}.{self._written}"
+
+    def fresh_bytes(self, size: int = 0) -> bytes:
+        """Like `fresh`, but with a NUL, not UTF-8, and padded with random bytes to `size`."""
+        head = self.fresh().encode() + b"\0\xff"
+        return head + self.random.randbytes(max(0, size - len(head)))
 
     def fresh_lease(self) -> int:
         """An ID for a lease that this client is about to grant."""

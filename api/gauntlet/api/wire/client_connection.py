@@ -52,14 +52,14 @@ _DATA_HEAD = Struct(">IBIBI")  # of a frame, and of the one message in it
 _TRAILERS = END_HEADERS | END_STREAM  # their usual flags
 _LAST_STREAM = frames.STREAM_MASK - 1
 # "gRPC over HTTP2", the table of HTTP/2 error codes; what is not in it is INTERNAL.
-_RESET_CODES: dict[int, Code] = {
+RESET_CODES: dict[int, Code] = {
     ErrorCode.REFUSED_STREAM: Code.UNAVAILABLE,
     ErrorCode.CANCEL: Code.CANCELLED,
     ErrorCode.ENHANCE_YOUR_CALM: Code.RESOURCE_EXHAUSTED,
     ErrorCode.INADEQUATE_SECURITY: Code.PERMISSION_DENIED,
 }
 # "HTTP to gRPC Status Code Mapping"; what is not in it is UNKNOWN.
-_HTTP_CODES = {
+HTTP_CODES = {
     b"400": Code.INTERNAL,
     b"401": Code.UNAUTHENTICATED,
     b"403": Code.PERMISSION_DENIED,
@@ -212,7 +212,7 @@ class _Call:
     def headers_received(self, fields: dict[bytes, bytes], ended: bool) -> None:
         status = fields.get(b":status", b"200")
         if status != b"200" and b"grpc-status" not in fields:
-            code = _HTTP_CODES.get(status, Code.UNKNOWN)
+            code = HTTP_CODES.get(status, Code.UNKNOWN)
             text = f"unexpected HTTP status {status.decode('latin-1')}"
             if not ended:
                 self._connection.forget(self, ErrorCode.CANCEL)
@@ -758,7 +758,7 @@ class ClientConnection:
         stream = self._streams.get(stream_id)
         if stream is not None:
             self._drop(stream)
-            status = _RESET_CODES.get(code, Code.INTERNAL)
+            status = RESET_CODES.get(code, Code.INTERNAL)
             # A refused stream was not looked at (RFC 9113, 8.7).
             untouched = code == ErrorCode.REFUSED_STREAM
             stream.end(RpcError(status, f"the server reset the call with HTTP/2's code {code}", untouched))

@@ -53,9 +53,10 @@ class ListTooLarge(Exception):
 class HpackDecoder:
     """`changed` says whether the last block changed the dynamic table."""
 
-    __slots__ = ("_entries", "_limit", "_room", "_size", "changed")
+    __slots__ = ("_entries", "_largest", "_limit", "_room", "_size", "changed")
 
-    def __init__(self, header_list_bytes: int) -> None:
+    def __init__(self, header_list_bytes: int, table_bytes: int = TABLE_BYTES) -> None:
+        self._largest = table_bytes
         self._limit = header_list_bytes
         self._entries: deque[Field] = deque()
         self._size = 0
@@ -128,7 +129,7 @@ class HpackDecoder:
             self._evict()
 
     def _resize(self, size: int) -> None:
-        if size > TABLE_BYTES:
+        if size > self._largest:
             raise HpackFault("resize above the limit")
         self.changed = True
         self._room = size

@@ -60,7 +60,11 @@ def lines(results: Iterable[CheckResult], run: Run | None = None) -> Iterator[Li
 
 def _told(result: CheckResult) -> Line:
     told = result.explanation or {}
-    return {"label": told.get("label"), "operations": list(told.get("operations") or ())}
+    return {
+        "label": told.get("label"),
+        "code": told.get("code"),
+        "operations": list(told.get("operations") or ()),
+    }
 
 
 def recheck(given: Iterable[Mapping[str, Any]], run: Run, names: Iterable[str]) -> list[Rechecked]:
@@ -140,6 +144,7 @@ def _again(name: str, verdict: Verdict, head: Line, run: Run) -> str:
         return "every rule held when they were judged again"
     told = _told(result)
     label = _LABELS.get(str(head.get("label")), head.get("label"))
-    if (label, head.get("operations")) != (told["label"], told["operations"]):
+    same = head["code"] == told["code"] if head.get("code") else label == told["label"]  # old ones have none
+    if not same or head.get("operations") != told["operations"]:
         raise CertificateError(f"judged again, the broken rule is {told['label']} of {told['operations']}")
     return f"{told['label']} of {len(told['operations'])} operations was found again"

@@ -22,6 +22,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from gauntlet.checkers.check import checker
+from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd.expected import agrees
 from gauntlet.checkers.etcd.known import Known
 from gauntlet.checkers.guarantees import Tally
@@ -43,18 +45,6 @@ from porcupine.history import Operation
 
 NAME = "election"
 NO_LEADER, NOT_LEADER = "election: no leader", "election: not leader"
-GUARANTEES = (
-    "granted",
-    "one_leader",
-    "leader",
-    "order",
-    "observe",
-    "proclaim",
-    "resign",
-    "exclusion",
-    "kept",
-    "fencing",
-)
 
 
 @dataclass(slots=True)
@@ -67,9 +57,9 @@ class _Observation:
     high: int
 
 
-def judge_elections(calls: Sequence[Operation], context: Context) -> CheckResult:
+def judge_elections(calls: Sequence[Operation], context: Context, tally: Tally | None = None) -> CheckResult:
     """calls: of `lock.records`."""
-    tally = Tally(GUARANTEES)
+    tally = tally or Tally(GUARANTEES)
     kinds = (Campaign, Proclaim, Resign, Leader, Observe)
     ours = [each for each in calls if isinstance(each.call, kinds)]
     holders, _ = Holders.judged(ours, tally, context)
@@ -134,7 +124,7 @@ class _Election:
                     f"At revision {observation.low} there were two leaders, by {words(other.operation)} "
                     f"and by {words(observation.operation)}."
                 )
-                fail(self.tally, "one_leader", "two leaders", text, other.operation, observation.operation)
+                fail(self.tally, "one_leader", Code.TWO_LEADERS, text, other.operation, observation.operation)
 
     def _order(self) -> None:
         for observation in self.observations:
@@ -149,7 +139,7 @@ class _Election:
                 fail(
                     self.tally,
                     "order",
-                    "an older key led later",
+                    Code.OLDER_KEY_LED_LATER,
                     text,
                     other.operation,
                     observation.operation,
@@ -165,7 +155,7 @@ class _Election:
             last[operation.call.observer] = operation
             if before is not None and _place(operation) <= _place(before):
                 text = f"{words(before)} was followed by {words(operation)}, which is no newer."
-                fail(self.tally, "observe", "observation went back", text, before, operation)
+                fail(self.tally, "observe", Code.OBSERVATION_WENT_BACK, text, before, operation)
 
     def _resign(self) -> None:
         gone: dict[int, Operation] = {}
@@ -182,13 +172,13 @@ class _Election:
                 text = (
                     f"{words(observation.operation)} showed a leader that had resigned by {words(resigned)}."
                 )
-                fail(self.tally, "resign", "led after resigning", text, resigned, observation.operation)
+                fail(self.tally, "resign", Code.LED_AFTER_RESIGNING, text, resigned, observation.operation)
         for operation in self.group:
             call = operation.call
             resigned = gone.get(call.token or 0) if isinstance(call, Proclaim) else None
             if resigned is not None and operation.call_time_ns > (resigned.return_time_ns or 1 << 62):
                 text = f"{words(operation)} was accepted after {words(resigned)}."
-                fail(self.tally, "proclaim", "proclaimed after resigning", text, resigned, operation)
+                fail(self.tally, "proclaim", Code.PROCLAIMED_AFTER_RESIGNING, text, resigned, operation)
 
     def _proclaim(self) -> None:
         for operation in self.group:
@@ -203,7 +193,7 @@ class _Election:
                     f"{other.high}, by {words(other.operation)}."
                 )
                 fail(
-                    self.tally, "proclaim", "proclaimed by a former leader", text, other.operation, operation
+                    self.tally, "proclaim", Code.PROCLAIMED_BY_FORMER_LEADER, text, other.operation, operation
                 )
 
 
@@ -222,10 +212,10 @@ def _leader(operation: Operation, known: Known, tally: Tally) -> None:
     due = known.store.get(kv.key, made)
     if due is None or not agrees(kv, due):
         text = f"{words(operation)}, with a value that it did not have at revision {made}."
-        fail(tally, "leader", "leader with another value", text, operation)
+        fail(tally, "leader", Code.WRONG_LEADER_VALUE, text, operation)
     elif not any(leader is not None and leader.key == kv.key for leader in leaders):
         text = f"{words(operation)}, which did not lead at revision {answer.revision}."
-        fail(tally, "leader", "shown who did not lead", text, operation)
+        fail(tally, "leader", Code.WRONG_LEADER, text, operation)
 
 
 def _refusal(operation: Operation, known: Known, tally: Tally) -> None:
@@ -246,7 +236,7 @@ def _refusal(operation: Operation, known: Known, tally: Tally) -> None:
     led = keys.pop() if len(keys) == 1 else None
     if led is not None and (isinstance(call, Leader) or led == (call.key, call.token)):
         text = f"{words(operation)}, refused with {said!r}; the key created at {led[1]} led all the time."
-        fail(tally, "leader", "leader denied", text, operation)
+        fail(tally, "leader", Code.LEADER_DENIED, text, operation)
 
 
 def _observation(operation: Operation) -> _Observation | None:
@@ -267,6 +257,24 @@ def _revision(operation: Operation) -> int:
     return answer.revision or 0 if isinstance(answer, Done) else 0
 
 
-def check_elections(run: Run) -> CheckResult:
+@checker(
+    NAME,
+    "There is one leader at a time, and observers never see an older one.",
+    granted="a leader has a key of its own",
+    one_leader="there is one leader at a revision",
+    leader='who asks for the leader, or observes, is shown who led, with the value of then; "no leader" '
+    "only where nobody led",
+    order="no older key is left when a leader is elected",
+    observe="an observer is never shown an older leader again",
+    proclaim="only the leader proclaims",
+    resign="a leader that has resigned leads no more",
+    exclusion="two do not hold while the leases of both live",
+    kept="the key stays while its lease lives, so that a write guarded by it succeeds",
+    fencing="guarded writes come in the order of the holders; none lands after its release",
+)
+def check_elections(run: Run, tally: Tally) -> CheckResult:
     """The run's elections."""
-    return judge_elections(*recipes_in_context(run))
+    return judge_elections(*recipes_in_context(run), tally)
+
+
+GUARANTEES = tuple(check_elections.guarantees)

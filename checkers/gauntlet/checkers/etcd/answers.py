@@ -24,19 +24,18 @@ from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Container, Iterable, Mapping, Sequence
 from functools import cached_property
-from typing import Any, Final, cast
+from typing import Any, cast
 
+from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.compactions import unrecorded
-from gauntlet.checkers.etcd.expected import Difference, agrees, carry_out, check
+from gauntlet.checkers.etcd.expected import Difference, agrees, carry_out, check, sorted_by_piece
 from gauntlet.checkers.etcd.observations import deletes, puts
 from gauntlet.checkers.etcd.shown import Shown
 from gauntlet.checkers.etcd.versions import Change, Store, View, within
-from gauntlet.checkers.etcd.words import STALE_ANSWER, TAKEN_TWICE, TWO_WRITES, gap, operation_words, text
+from gauntlet.checkers.etcd.words import gap, operation_words, text
 from gauntlet.checkers.guarantees import Finding, Tally, seconds
 from porcupine.history import Operation
-
-GUARANTEES: Final = ("reads", "writes", "real_time", "once", "refusals")
 
 
 def _ever_further(operations: Sequence[Operation]) -> list[tuple[int, int, Operation]]:
@@ -121,7 +120,7 @@ class Answers:
         if place and self._compacted[place - 1][1] > revision:
             _, at, by = self._compacted[place - 1]
             why = f"{_who(operation)} was answered after {_who(by)} had compacted the store at {at}"
-            self._fail("refusals", "answered from a compacted revision", why, by, operation)
+            self._fail("refusals", Code.READ_OF_COMPACTED_REVISION, why, by, operation)
 
     def _place(self, operation: Operation, call: c.Request, answer: Any) -> bool:
         """Finds the answer right or wrong; True when the call took its revision for itself.
@@ -142,12 +141,12 @@ class Answers:
                 self._own(operation, revision)
                 if len({change.key for change in there}) < len(there):
                     why = f"{_who(operation)} was accepted, although it changes a key more than once"
-                    self._fail("writes", "txn changed a key twice", why, operation)
+                    self._fail("writes", Code.TXN_CHANGED_KEY_TWICE, why, operation)
                 return True
             if wrong is None and before.changes and _values(before.changes) == _values(there):
                 due, got = (changes_words(each, numbers=True) for each in (before.changes, there))
                 why = f"{_who(operation)} did this: {got}; it should have been {due}"
-                self._fail("writes", "write left wrong numbers", why, operation, due=(due, got))
+                self._fail("writes", Code.WRITE_WRONG_METADATA, why, operation, due=(due, got))
                 self._own(operation, revision)
                 return True
             if not isinstance(call, c.Txn):
@@ -156,6 +155,9 @@ class Answers:
         view = View(self.store, revision)
         wrong = check(view, call, answer)
         if wrong is not None:
+            sizes: Any = operation.tags.get("pieces")
+            if sizes and not wrong.code and sorted_by_piece(view, cast(c.Range, call), answer, sizes):
+                wrong = wrong._replace(code=Code.RANGE_SORTED_AFTER_LIMIT.id)
             self._wrong(guarantee, operation, wrong)
         elif view.changes:
             self._not_there(operation, view, there)
@@ -174,13 +176,13 @@ class Answers:
             self._own(operation, revision)
             return
         why = f"{_who(operation)} was answered at revision {revision}, but that revision did this: {got}"
-        self._fail("writes", "answered write is not there", why, operation, due=(due, got))
+        self._fail("writes", Code.ACKNOWLEDGED_WRITE_MISSING, why, operation, due=(due, got))
 
     def _own(self, operation: Operation, revision: int) -> None:
         other = self.owners.setdefault(revision, operation)
         if other is not operation:
             why = f"{_who(other)} and {_who(operation)} were both given revision {revision}"
-            self._fail("writes", TWO_WRITES, why, other, operation)
+            self._fail("writes", Code.TWO_WRITES_WITH_ONE_REVISION, why, other, operation)
 
     def _wrong(self, guarantee: str, operation: Operation, found: Difference) -> None:
         revision = getattr(operation.response, "revision", None)
@@ -189,7 +191,7 @@ class Answers:
         written = self.store.changed(call.key, revision or 0) if isinstance(call, c.Range) else None
         writer = self.owners.get(written or 0)  # of what a read of one key should have shown
         named = (operation,) if writer is None or call.end else (writer, operation)
-        self._fail(guarantee, found.label, why, *named, due=(found.expected, found.got))
+        self._fail(guarantee, found.label, why, *named, due=(found.expected, found.got), code=found.code)
 
     # ---- real time ----
 
@@ -209,10 +211,12 @@ class Answers:
             named = (*(missed or proof), operation)
             member = operation.tags.get("member") or "the store"
             brief = "" if proof else f"{member} answered from revision {revision}, {late}"
-            self._fail("real_time", STALE_ANSWER, why, *named, revision=revision, late_ns=since, brief=brief)
+            self._fail(
+                "real_time", Code.STALE_RESPONSE, why, *named, revision=revision, late_ns=since, brief=brief
+            )
         elif wrote:
             why = f"{_who(operation)} was given revision {revision}, which {who} had shown before the call"
-            self._fail("real_time", TAKEN_TWICE, why, *proof, operation, revision=revision)
+            self._fail("real_time", Code.REVISION_REUSED, why, *proof, operation, revision=revision)
 
     def _missed(self, operation: Operation, revision: int, newest: int) -> Sequence[Operation]:
         """The answered write that a read of one key did not show though it was over, behind that of what it
@@ -243,19 +247,19 @@ class Answers:
         if refused == c.FUTURE_REVISION and isinstance(call, c.Range) and not call.serializable:
             if call.revision <= low:
                 why = f"{_who(operation)} was told that revision {call.revision} is still to come"
-                self._fail("refusals", "a known revision is refused as a future one", why, operation)
+                self._fail("refusals", Code.FALSE_FUTURE_REVISION, why, operation)
         elif refused == c.COMPACTED and isinstance(call, c.Range) and call.revision > 0:
             if not any(at <= returned and revision > call.revision for at, revision in self._compactions):
                 why = (
                     f"{_who(operation)} was told that revision {call.revision} is compacted; nobody did that"
                 )
-                self._fail("refusals", "refused as compacted without a compaction", why, operation)
+                self._fail("refusals", Code.FALSE_COMPACTED, why, operation)
         elif refused == c.KEY_NOT_FOUND and isinstance(call, (c.Put, c.Txn)):
             high = self._last(call, self.shown.after(returned))
             watched = self.store.first <= low and high <= self.store.last
             if watched and not any(self._keeps_nothing(call, each) for each in range(low, high + 1)):
                 why = f"{_who(operation)} was told that the key is not there; it was, all the time"
-                self._fail("refusals", "a key that is there is not found", why, operation)
+                self._fail("refusals", Code.FALSE_KEY_NOT_FOUND, why, operation)
 
     def _keeps_nothing(self, call: c.Request, revision: int) -> bool:
         """Would it put a key that is not there, and leave its value or lease as it is?"""
@@ -284,11 +288,12 @@ class Answers:
         revision: int | None = None,
         late_ns: int = 0,
         brief: str = "",
+        code: str = "",
     ) -> None:
         at_ns = max((each.return_time_ns or each.call_time_ns for each in operations), default=0)
         ids = [each.id for each in operations]
         self.tally.fail(
-            Finding(guarantee, label, f"{why}.", (), ids, at_ns, None, revision, due, late_ns, brief),
+            Finding(guarantee, label, f"{why}.", (), ids, at_ns, None, revision, due, late_ns, brief, code),
             *operations,
         )
 
@@ -393,13 +398,13 @@ class Owners:
         refused = list(filter(_refused, doers))
         if refused:
             label, why = (
-                "refused write was carried out",
+                Code.REFUSED_WRITE_APPLIED,
                 f"{_who(refused[0])} was refused for certain, and {did}",
             )
         elif doers:
-            label, why = "write carried out twice", f"{_who(doers[0])} was asked once, and again {did}"
+            label, why = Code.WRITE_APPLIED_TWICE, f"{_who(doers[0])} was asked once, and again {did}"
         else:
-            label, why = "write that nobody asked for", f"{did}, and nobody had asked for it"
+            label, why = Code.UNREQUESTED_WRITE, f"{did}, and nobody had asked for it"
         operations = refused[:1] or doers[:1] or self._written_before(revision, changes)
         shown = self.answers.first_shown(revision)
         at_ns = max([shown, *(each.return_time_ns or each.call_time_ns for each in operations)])

@@ -6,13 +6,16 @@ whole store were told, or, in a history that nobody watched, as all answers toge
 
 from __future__ import annotations
 
-from gauntlet.checkers.etcd.answers import GUARANTEES, Answers
+from gauntlet.checkers.check import checker
+from gauntlet.checkers.codes import Code
+from gauntlet.checkers.etcd.answers import Answers
 from gauntlet.checkers.etcd.calls import Other
 from gauntlet.checkers.etcd.inferred import Inference
 from gauntlet.checkers.etcd.known import EVERYTHING, Known
 from gauntlet.checkers.etcd.words import operation_words
-from gauntlet.checkers.guarantees import Finding, Tally
+from gauntlet.checkers.guarantees import Finding, Guarantee, Tally
 from gauntlet.checkers.history import Run
+from gauntlet.checkers.lease.rules import strangers
 from gauntlet.checkers.stats import SEEN
 from gauntlet.checkers.verdict import CheckResult
 from porcupine.gc_paused import gc_paused
@@ -27,7 +30,7 @@ def known_store(run: Run) -> Known:
     found = run.notes.get("store")
     if not isinstance(found, Known):
         with gc_paused():
-            found = run.notes["store"] = Known(run.history, run.watches, run.own_prefix)
+            found = run.notes["store"] = Known(run.history, run.watches, run.own_prefix, run.processes)
     return found
 
 
@@ -43,38 +46,78 @@ class _Provable(Tally):
     inference: Inference
 
     def fail(self, finding: Finding, *operations: Operation) -> None:
-        if self.inference.proves(finding, operations):
+        beyond = finding.has(Code.REVISION_WITHOUT_WRITE) and (finding.revision or 0) > self.inference.last
+        if (
+            beyond
+            or finding.has(Code.LEASE_NEVER_GRANTED, Code.TXN_CHANGED_KEY_TWICE)
+            or self.inference.proves(finding, operations)
+        ):
             super().fail(finding, *operations)
         else:
             why = "nobody knows which writes without an answer happened, and so whether this is right"
             self.doubt(finding.guarantee, f"{why}: {finding.text}")
 
 
-def check_etcd(run: Run) -> CheckResult:
+@checker(
+    NAME,
+    "Every answer is what the store held at its revision, none is stale, and each write happened once.",
+    reads=Guarantee(
+        "a read shows what the store held at the revision of its answer, no more and no less",
+        "KV Service operations are atomic and occur in a total order",
+    ),
+    writes=Guarantee(
+        "an answered write stands at its revision, whole and alone",
+        "an operation either completes entirely or not at all",
+    ),
+    real_time=Guarantee(
+        "no answer is older than what anybody had been shown before the call, except for reads that ask for"
+        " no more (serializable)",
+        "a total order, consistent with real-time order of those operations",
+    ),
+    once=Guarantee(
+        "each change was asked for by somebody, and done once, or is the end of a lease; what was refused "
+        "for certain did not happen",
+        "an operation either completes entirely or not at all",
+    ),
+    refusals="an error about the store's content was true at some moment of the call, and a read of a "
+    "revision that had been compacted is refused",
+)
+def check_etcd(run: Run, tally: Tally) -> CheckResult:
     """Valid, invalid or unknown for the whole store."""
     operations = [each for each in run.history if not isinstance(each.call, Other)]
     if not any(operation.is_ok for operation in operations):
         why = "no operation was answered: there is nothing to check"
         return CheckResult(NAME, Verdict.UNKNOWN, why, exercised=False)
     known = known_store(run)
-    tally = _Provable(GUARANTEES, run.known)
+    tally = _Provable(tally.names, tally.known)
     tally.inference = inference = known.inference
     with gc_paused():
         answers = Answers(run.history, known.store, tally, known.shown, run.others_compact, run.own_prefix)
         answers.judge(known.outvoted)
     if known.watched:
         run.notes[SEEN] = answers.unanswered
+    elif run.alone:  # a grant takes no revision, so another store may hold leases at revision 1
+        strangers(run.history, tally, "writes")
+    if known.jump is not None:
+        low, high = known.jump
+        jumped = f"the revision jumps from {low} to {high}"
+        tally.doubt("once", f"{jumped}, and what follows is not checked")
+        if not known.shared:
+            text = f"{jumped}, further than all requests together can have taken it."
+            tally.fail(Finding("once", Code.REVISION_WITHOUT_WRITE, text, revision=high))
     for gap in inference.nobodys:
         nobody = f"nobody can have done what took revision {gap}"
         if inference.certainly_nobodys(gap):
-            tally.fail(Finding("once", "revision that nobody took", f"{nobody}.", revision=gap))
+            tally.fail(Finding("once", Code.REVISION_WITHOUT_WRITE, f"{nobody}.", revision=gap))
         for guarantee in ("reads", "writes", "once"):
             tally.doubt(guarantee, f"{nobody}, as far as was found out")
     for operation, certain in inference.undone():
         text = f"{operation_words(operation)} stands in the log of a server, and what it does was never seen"
         if certain:
             at_ns = operation.return_time_ns or 0
-            tally.fail(Finding("writes", "logged write has no effect", f"{text}.", (), [operation.id], at_ns))
+            tally.fail(
+                Finding("writes", Code.LOGGED_WRITE_HAS_NO_EFFECT, f"{text}.", (), [operation.id], at_ns)
+            )
         else:
             tally.doubt("writes", text)
     details = {

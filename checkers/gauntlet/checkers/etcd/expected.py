@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
+from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.versions import View
 from gauntlet.checkers.etcd.words import pairs, text
@@ -20,6 +21,13 @@ class Difference(NamedTuple):
     label: str
     expected: str
     got: str
+    code: str = ""  # where the label is no `Code`
+
+
+def _plain(found: Difference | None) -> bool:
+    """Is it wrong in another way than the two in which released etcd is? Those must hide nothing else."""
+    exact = Code.RANGE_KEYS_ONLY_WRONG_LEASE.id, Code.RANGE_SORTED_AFTER_LIMIT.id
+    return found is not None and found.code not in exact
 
 
 def _differ(label: str, expected: object, got: object) -> Difference:
@@ -43,8 +51,8 @@ def check(view: View, call: c.Request, answer: Any) -> Difference | None:
     if isinstance(call, c.Put):
         before = _put(view, call)
         if before is None and (call.ignore_value or call.ignore_lease):
-            return Difference("put kept what was not there", "a refusal", "no error")
-        return _previous("put", call.prev_kv, [answer.prev_kv], [before])
+            return Difference(Code.PUT_IGNORED_MISSING_KEY, "a refusal", "no error")
+        return _previous(Code.PUT_WRONG_PREV_KV, call.prev_kv, [answer.prev_kv], [before])
     if isinstance(call, c.Delete):
         return _delete(view, call, answer)
     return _txn(view, call, answer, _path(view, call))
@@ -97,11 +105,11 @@ def _txn(view: View, txn: c.Txn, answer: Any, path: _Path) -> Difference | None:
     found = None
     requests = txn.success if path[0] else txn.failure
     if answer.succeeded is not None and answer.succeeded != path[0]:
-        found = _differ("txn took the wrong branch", _way(path[0]), _way(answer.succeeded))
+        found = _differ(Code.TXN_WRONG_BRANCH, _way(path[0]), _way(answer.succeeded))
     elif answer.misfit is not None:
-        found = _differ("txn answered another kind of operation", *answer.misfit)
+        found = _differ(Code.TXN_WRONG_RESPONSE_KIND, *answer.misfit)
     elif answer.answers is not None and len(answer.answers) != len(requests):
-        found = _differ("txn answered another number of operations", len(requests), len(answer.answers))
+        found = _differ(Code.TXN_WRONG_RESPONSE_COUNT, len(requests), len(answer.answers))
     if found is not None or answer.answers is None:
         _branch(view, txn, path)
         return found
@@ -111,7 +119,7 @@ def _txn(view: View, txn: c.Txn, answer: Any, path: _Path) -> Difference | None:
             wrong = _txn(view, request, given, next(inner))
         else:
             wrong = check(view, request, given)
-        found = found or wrong
+        found = found if _plain(found) else wrong or found
     return found
 
 
@@ -142,19 +150,19 @@ def _delete(view: View, call: c.Delete, answer: c.DeleteAnswer) -> Difference | 
     for kv in gone:
         view.set(kv.key, None)
     if answer.deleted is not None and answer.deleted != len(gone):
-        return _differ("delete counted wrong", f"{len(gone)} deleted", f"{answer.deleted} deleted")
+        return _differ(Code.DELETE_WRONG_COUNT, f"{len(gone)} deleted", f"{answer.deleted} deleted")
     if answer.prev_kvs is None:
         return None
-    return _previous("delete", call.prev_kv, answer.prev_kvs, gone)
+    return _previous(Code.DELETE_WRONG_PREV_KV, call.prev_kv, answer.prev_kvs, gone)
 
 
 def _previous(
-    what: str, asked: bool, got: Sequence[c.KV | None], due: Sequence[c.KV | None]
+    code: Code, asked: bool, got: Sequence[c.KV | None], due: Sequence[c.KV | None]
 ) -> Difference | None:
     given = [kv for kv in got if kv is not None]
     wanted = [kv for kv in due if kv is not None] if asked else []
     if len(given) != len(wanted) or not all(map(agrees, given, wanted)):
-        return _differ(f"{what} with a wrong previous value", wanted, given)
+        return _differ(code, wanted, given)
     return None
 
 
@@ -170,18 +178,18 @@ def agrees(got: c.KV, due: c.KV) -> bool:
 
 def _range(view: View, call: c.Range, answer: c.RangeAnswer) -> Difference | None:
     if answer.revision is not None and call.revision > answer.revision:
-        return _differ("range of a revision still to come", "a refusal", f"revision {answer.revision}")
+        return _differ(Code.RANGE_OF_FUTURE_REVISION, "a refusal", f"revision {answer.revision}")
     if 0 < call.revision < view.store.first:
         return None  # of a time before all that is known
     there = view.at(call.revision).range(call.key, call.end)
     if answer.count is not None and answer.count != len(there):
-        return _differ("range counted wrong", f"{len(there)} keys", f"{answer.count} keys")
+        return _differ(Code.RANGE_WRONG_COUNT, f"{len(there)} keys", f"{answer.count} keys")
     if answer.kvs is None:
         return None
     if call.count_only:
         if answer.kvs:
-            return _differ("range gave keys where a count was asked for", "no keys", answer.kvs)
-        return None
+            return _differ(Code.RANGE_IGNORED_COUNT_ONLY, "no keys", answer.kvs)
+        return _differ(Code.RANGE_WRONG_MORE, False, True) if answer.more else None
     passing = [kv for kv in there if _passes(call, kv)] if call.filters else there
     target = call.sort_target
     due = passing
@@ -191,15 +199,16 @@ def _range(view: View, call: c.Range, answer: c.RangeAnswer) -> Difference | Non
     if more:
         due = due[: call.limit]
     if answer.more is not None and answer.more != more:
-        return _differ("range told wrongly whether there is more", more, answer.more)
+        return _differ(Code.RANGE_WRONG_MORE, more, answer.more)
     got = answer.kvs
     if tuple(due) == got:
         return None
     known = {kv.key: kv for kv in passing}
+    no_lease = None
     for kv in got:
         right = known.get(kv.key)
         if right is None:
-            return _differ("range gave a key that was not there", due, got)
+            return _differ(Code.RANGE_EXTRA_KEY, due, got)
         if call.keys_only:
             right = right._replace(value=b"")
         if not agrees(kv, right):
@@ -211,16 +220,45 @@ def _range(view: View, call: c.Range, answer: c.RangeAnswer) -> Difference | Non
                 f"{text(kv.key)} with {', '.join(f'{each[0]} {_words(each[side])}' for each in wrong)}"
                 for side in (2, 1)
             )
-            return Difference(label, meant, told_so)
+            only_lease = call.keys_only and agrees(kv._replace(lease=right.lease), right)
+            if not only_lease or target == "value" or any(each.lease for each in (() if no_lease else got)):
+                return Difference(label, meant, told_so, Code.RANGE_WRONG_FIELD.id)
+            no_lease = no_lease or Difference(label, meant, told_so, Code.RANGE_KEYS_ONLY_WRONG_LEASE.id)
     if len({kv.key for kv in got}) != len(got):
-        return _differ("range gave a key twice", due, got)
+        return _differ(Code.RANGE_DUPLICATE_KEY, due, got)
     elements = [element(known[kv.key], target) for kv in got]
     wanted = [element(kv, target) for kv in due]
     if elements != wanted:
         same = sorted(elements) == sorted(wanted)
-        label = "range in the wrong order" if same else "range left out keys"
-        return _differ(label, due, got)
-    return None
+        label = Code.RANGE_WRONG_ORDER if same else Code.RANGE_MISSING_KEYS
+        read = there[: call.limit + 1]
+        cut_first = (
+            more
+            and _sorts_without_order(call)
+            and all(kv.key <= read[-1].key for kv in got)
+            and elements == sorted(element(kv, target) for kv in read)[:-1]
+        )
+        return _differ(label, due, got)._replace(code=Code.RANGE_SORTED_AFTER_LIMIT.id if cut_first else "")
+    return no_lease
+
+
+def _sorts_without_order(call: c.Range) -> bool:
+    return call.sort_target != "key" and call.sort_order == "none" and not (call.filters or call.count_only)
+
+
+def sorted_by_piece(view: View, call: c.Range, answer: c.RangeAnswer, sizes: Sequence[int]) -> bool:
+    """Is it the stream that results if each piece is cut before it is sorted, and the next begins behind its
+    last key?"""
+    kvs, start, sent, more = answer.kvs or (), call.key, 0, True
+    for size in sizes:
+        piece, asked = kvs[sent : sent + size], call._replace(key=start, limit=size)
+        if not more or _plain(_range(view, asked, c.RangeAnswer(answer.revision, piece))):
+            return False
+        more = len(view.at(call.revision).range(start, call.end)) > size
+        start, sent = piece[-1].key + b"\0" if piece else start, sent + size
+    rest = len(view.at(call.revision).range(start, call.end)) if more else 0
+    ended = (answer.count, answer.more) == (sent + rest, more) and (not more or sent == call.limit)
+    return ended and _sorts_without_order(call)
 
 
 def _passes(call: c.Range, kv: c.KV) -> bool:

@@ -28,6 +28,7 @@ from operator import attrgetter, itemgetter
 from types import MappingProxyType
 from typing import Any, Final
 
+from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.answers import covered, recipe
 from gauntlet.checkers.etcd.expected import agrees, carry_out, check
@@ -43,7 +44,6 @@ from gauntlet.checkers.etcd.observations import (
 from gauntlet.checkers.etcd.possible import Done, Possible, Write, after, anything
 from gauntlet.checkers.etcd.shown import Shown
 from gauntlet.checkers.etcd.versions import Change, Store, View
-from gauntlet.checkers.etcd.words import TWO_WRITES
 from gauntlet.checkers.guarantees import Finding
 from porcupine.history import Operation
 
@@ -460,7 +460,7 @@ class Inference:
         """Is it so whichever of these writes happened, and when?"""
         if self._refuted or self._sure:
             return True
-        if finding.guarantee == "real_time" or finding.label == TWO_WRITES:
+        if finding.guarantee == "real_time" or finding.has(Code.TWO_WRITES_WITH_ONE_REVISION):
             return True
         if self._recipes or (
             self._open_to_others and not all(covered(self._own, each.call) for each in operations)

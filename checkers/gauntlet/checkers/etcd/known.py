@@ -6,9 +6,11 @@ In this order: who watched the whole store, an answered write, and what all answ
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Iterator, Sequence
+from itertools import pairwise
 from typing import Any, Final
 
 from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.etcd.answers import recipe
 from gauntlet.checkers.etcd.inferred import Inference
 from gauntlet.checkers.etcd.shown import Seen, Shown
 from gauntlet.checkers.etcd.versions import Change, Store
@@ -20,6 +22,9 @@ Scope = tuple[bytes, bytes]
 
 EVERYTHING: Final[Scope] = (b"\0", c.FROM_KEY)
 NEVER: Final = 1 << 62
+SLACK: Final = 200  # revisions in a row that are inferred although the history has no writer for them
+BY_OTHERS: Final = 500_000  # the same where other clients write
+_WRITTEN: Final = (c.PutAnswer, c.DeleteAnswer, c.TxnAnswer)
 
 
 class Known:
@@ -32,9 +37,10 @@ class Known:
         operations: Sequence[Operation],
         watchers: Sequence[Watcher] = (),
         own_prefix: bytes | None = None,
+        applications: Container[object] = (),
     ) -> None:
-        """own_prefix: as in `Run`."""
-        begun = _beginning(operations, watchers)
+        """own_prefix: as in `Run`. applications: clients whose watches may start before the history does."""
+        begun = _beginning(operations, [each for each in watchers if each.client not in applications])
         self.watched = begun is not None
         scope, self.store = begun or (EVERYTHING, _first_shown(operations))
         told: dict[int, Sequence[Change]] = {}
@@ -63,17 +69,51 @@ class Known:
         newest = self.shown.before(NEVER)
         if newest is not None and not self.watched:
             last = max(last, newest[1])
+        self.shared = own_prefix is not None or scope != EVERYTHING
+        self.jump = self._jump(operations, {*told, *answered, last})
+        if self.jump is not None:
+            last = self.jump[0]
+        whole = [watcher for watcher in watchers if _scope(watcher) == scope]
         if scope != EVERYTHING:  # who is told nothing of a revision knows that it changed other keys
-            passed = _passed(watcher for watcher in watchers if _scope(watcher) == scope)
-            told = {at: () for at in passed if at not in answered and self.store.last < at <= last} | told
+            passed = _passed(whole, self.store.last, last)
+            told = {at: () for at in passed if at not in answered} | told
         glimpses = _glimpses(watchers, told)
         self.inference = Inference(operations, self.store, told, answered, self.shown, last, glimpses)
         if own_prefix is not None and self.inference.gaps:
-            passed = _passed(watcher for watcher in watchers if _scope(watcher) == scope)
+            passed = _passed(whole, self.store.last, last)
             self.inference.allow_others(set(self.inference.gaps).difference(passed), own_prefix)
         self.inference.run()
         unsure = [*self.inference.gaps[:1], *self.disputed[:1]]
         self._until = min(unsure, default=NEVER) if self.watched else 0
+
+    def _jump(self, operations: Sequence[Operation], revisions: set[int]) -> tuple[int, int] | None:
+        """The first two revisions with more between them than anybody can have written. Knowledge ends
+        there: inference takes time and memory for every revision."""
+        # A call of the lock service can take three: for its key, to delete that, and by its lease.
+        most = SLACK + 3 * sum(
+            each.is_unknown
+            or isinstance(each.call, (c.Grant, c.Revoke, c.Expire))
+            or recipe(each.call) is not None
+            or (
+                isinstance(each.response, _WRITTEN)
+                and (c.untold(each.response) or not each.response.revision)
+            )
+            for each in operations
+        )
+        first = self.store.last
+        for low, high in pairwise([first, *sorted(each for each in revisions if each > first)]):
+            if high - low > most and (
+                not self.shared or high - low > BY_OTHERS or self._went_back(operations, high)
+            ):
+                return low, high
+        return None
+
+    def _went_back(self, operations: Sequence[Operation], revision: int) -> bool:
+        """Did the last write get a lower revision, after this one had been shown?"""
+        last = next((each for each in reversed(operations) if c.effective(c.answer_of(each))), None)
+        if last is None or (shown := self.shown.before(last.call_time_ns)) is None:
+            return False
+        return (c.answer_of(last).revision or NEVER) < revision <= shown[1]
 
     def tells(self, revision: int, key: bytes = b"") -> bool:
         """Is it certain what the store held then (below that key)? Behind a revision of which nobody tells it
@@ -82,11 +122,10 @@ class Known:
         return known and (not key or self.store.covers(key + b"/", key + b"0"))
 
 
-def _passed(watchers: Iterable[Watcher]) -> Iterator[int]:
-    """The revisions that at least one of them has passed, each once."""
-    reached = 0
+def _passed(watchers: Iterable[Watcher], reached: int, last: int) -> Iterator[int]:
+    """The revisions after `reached`, up to `last`, that at least one of them has passed, each once."""
     for start, end in sorted(found for each in watchers if (found := span(each)) is not None):
-        yield from range(max(start, reached + 1), end + 1)
+        yield from range(max(start, reached + 1), min(end, last) + 1)
         reached = max(reached, end)
 
 

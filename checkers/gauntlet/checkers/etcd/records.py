@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Hashable, Iterable
-from dataclasses import replace
 from typing import Any
 
 from gauntlet.checkers.etcd import calls as c
@@ -98,13 +97,3 @@ def thaw(value: Any) -> Any:
     if value and pairs:
         return {name: thaw(each) for name, each in value}
     return [thaw(each) for each in value]
-
-
-def of_frozen(operation: Operation) -> Operation:
-    """An operation that the common reader left as (op, key, args). ValueError for another vocabulary."""
-    frozen: Any = operation.call
-    op, key, args = frozen
-    call = decode_call({"op": op, "key": thaw(key), "args": thaw(args) or {}})
-    response = thaw(operation.response)
-    answer = None if response is None or not operation.is_ok else decode_answer(call, response or {})
-    return replace(operation, call=call, response=answer)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
 
 from gauntlet.checkers.etcd.calls import (
     FROM_KEY,
@@ -35,9 +34,6 @@ from gauntlet.checkers.etcd.calls import (
 from porcupine.history import Operation
 
 # Labels of findings for which `headline` has a sentence.
-STALE_ANSWER: Final = "stale answer"
-TAKEN_TWICE: Final = "revision taken twice"
-TWO_WRITES: Final = "two writes with one revision"
 
 SHOWN = 3  # pairs of a range, operations of a txn
 LONG = 60  # characters of a key or value

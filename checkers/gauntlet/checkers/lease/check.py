@@ -6,15 +6,16 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
+from gauntlet.checkers.check import checker
 from gauntlet.checkers.etcd.calls import Other
 from gauntlet.checkers.etcd.check import watched_store
 from gauntlet.checkers.etcd.known import Known
-from gauntlet.checkers.guarantees import Known as BugOf
-from gauntlet.checkers.guarantees import Tally
+from gauntlet.checkers.guarantees import Guarantee, Tally
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.lease.ends import Ends
 from gauntlet.checkers.lease.evidence import Bounds, Evidence, gather
-from gauntlet.checkers.lease.rules import GUARANTEES, Keys, Timeline, credible, judge_lease, strangers
+from gauntlet.checkers.lease.listings import Listings
+from gauntlet.checkers.lease.rules import Keys, Timeline, credible, judge_lease, strangers
 from gauntlet.checkers.stats import Windows
 from gauntlet.checkers.verdict import CheckResult
 from porcupine.history import Operation
@@ -29,14 +30,15 @@ def judge_leases(
     leader_changes: Sequence[int] | None = None,
     bounds: Bounds | None = None,
     store: Known | None = None,
-    known: BugOf | None = None,
+    tally: Tally | None = None,
+    run: Run | None = None,
 ) -> CheckResult:
     """operations: of a run's history. leader_changes: when new leaders were seen,
     ns; None when nobody wrote that down, and then one change that nobody saw is allowed for. store: what it
-    held, where somebody watched it."""
+    held, where somebody watched it. run: for the rules that need to know its members."""
     bounds = bounds or Bounds()
     evidence, lines = timelines(operations, faults, leader_changes, bounds)
-    tally = Tally(GUARANTEES, known)
+    tally = tally or Tally(GUARANTEES)
     if store is not None:
         ends = Ends(store, evidence, operations)
         ends.add()
@@ -45,10 +47,11 @@ def judge_leases(
     for line in lines.values():
         judge_lease(line, tally)
     Keys(evidence, lines, tally).judge()
-    strangers(operations, tally)
-    expired = sum(
-        1 for line in lines.values() if line.lease.grants and line.lease.gone and not line.lease.revokes
-    )
+    if run is None or run.alone:  # a grant takes no revision, so another store may hold leases at revision 1
+        strangers(operations, tally)
+    if run is not None:
+        Listings(run, lines, tally).judge()
+    expired = sum(line.seen_to_expire() for line in lines.values())
     details = {
         "leases": len(lines),
         "expired": expired,
@@ -125,7 +128,23 @@ def _leap(clock: Mapping[str, Any]) -> tuple[int, int, int]:
     return start, end, int(max(0, 1 - clock["params"]["rate"]) * (end - start))
 
 
-def check_leases(run: Run) -> CheckResult:
+@checker(
+    NAME,
+    "A lease lives as long as it is kept alive, ends when it is not, and its keys go with it.",
+    lives="a lease does not expire before its time",
+    ends=Guarantee("it expires soon after its time", "will be expired by the wall clock time to live (TTL)"),
+    final="a lease that has ended stays gone",
+    unique="an ID in use is not granted again",
+    ttl="the time to live, granted and left, and the keys listed, are as they can be",
+    keys_go="its keys are deleted with it",
+    keys_stay="its keys are not deleted before it ends",
+    listed="the list of leases and the keys of a lease are exact, as far as the member has applied the log",
+    granted="nobody is shown a lease that nobody was granted",
+)
+def check_leases(run: Run, tally: Tally) -> CheckResult:
     """The run's leases."""
     store = watched_store(run)
-    return judge_leases(run.history, run.faults, run.leader_changes, store=store, known=run.known)
+    return judge_leases(run.history, run.faults, run.leader_changes, store=store, tally=tally, run=run)
+
+
+GUARANTEES = tuple(check_leases.guarantees)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.answers import lies_below, recipe
 from gauntlet.checkers.etcd.known import Known
@@ -74,4 +75,4 @@ class Ends:
                     if kv is not None and kv.lease == lease.id:
                         told.add(key)
                         text = f"{over}, but its key {key!r} was still there at revision {revision}."
-                        tally.accuse("keys_go", "key outlived its lease", text, gone.operation)
+                        tally.accuse("keys_go", Code.KEY_OUTLIVED_LEASE, text, gone.operation)

@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 from typing import Any, cast
 
 from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.etcd.observations import puts
 from gauntlet.checkers.guarantees import seconds
 from gauntlet.checkers.stats import Windows
 from porcupine.history import Operation
@@ -225,8 +226,10 @@ def _key_calls(operation: Operation, evidence: Evidence, bounds: Bounds) -> None
     answer: Any = operation.response if operation.is_ok else None
     begin, back = operation.call_time_ns, back_of(operation, bounds)
     if isinstance(answer, c.Refused):
-        if answer == c.LEASE_NOT_FOUND and isinstance(call, c.Put) and call.lease:
-            evidence.of(call.lease).gone.append(Observation(operation, begin, back, True, call.key))
+        leased = {put.lease: put.key for put in puts(call) if put.lease}
+        if answer == c.LEASE_NOT_FOUND and len(leased) == 1:
+            number, key = leased.popitem()
+            evidence.of(number).gone.append(Observation(operation, begin, back, True, key))
         return
     if isinstance(call, c.Range):
         if isinstance(answer, c.RangeAnswer) and answer.kvs is not None and _leaves_nothing_out(call):
@@ -285,6 +288,8 @@ def words(operation: Operation) -> str:
             what = f"revocation of lease {call.id:x}"
         case c.TimeToLive():
             what = f"time-to-live of lease {call.id:x}"
+        case c.Leases():
+            what = "list of leases"
         case c.Put():
             what = f"put of {call.key!r} with lease {call.lease:x}"
         case c.Range():

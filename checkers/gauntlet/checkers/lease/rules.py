@@ -14,7 +14,7 @@ Source: etcd's lease package (release 3.7). With `r` a renewal (a grant or an an
    renewals allow; keys listed are keys that were attached.
 6. keys_go: the keys are gone when the lease is.
 7. keys_stay: they do not go without it, as long as nobody deletes or overwrites them.
-8. granted: in a store that was new, nobody is shown a lease that was not granted to anybody before.
+8. granted: in a new store that only the run uses, nobody is shown a lease that was not granted before.
 """
 
 from __future__ import annotations
@@ -23,9 +23,11 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from itertools import accumulate, pairwise
-from typing import TypeVar, cast
+from typing import Any, TypeVar, cast
 
+from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.etcd.observations import as_answered, puts
 from gauntlet.checkers.etcd.versions import within
 from gauntlet.checkers.guarantees import Tally
 from gauntlet.checkers.lease.evidence import (
@@ -41,9 +43,9 @@ from gauntlet.checkers.lease.evidence import (
 from gauntlet.checkers.stats import Windows
 from porcupine.history import Operation
 
-GUARANTEES = ("lives", "ends", "final", "unique", "ttl", "keys_go", "keys_stay", "granted")
 SECOND = 1_000_000_000
-ID_USED_AGAIN = " as the last with its ID ran out"
+EXTENSION = 300  # s that a new leader adds at most: an election time-out, and a delay to spread expiries
+NO_EXPIRY = 9_223_372_036  # the TTL that a leader reports while it takes over or steps down
 SESSIONS = ("Lock/Lock", "Election/Campaign", "Election/Proclaim", "Election/Resign")
 Timed = TypeVar("Timed", Observation, Touch)
 
@@ -151,13 +153,13 @@ class Timeline:
             end += self.bounds.settle + longest
         return end + self.bounds.late
 
-    def too_soon(self, label: str, call: int, back: int) -> str:
+    def too_soon(self, label: Code, call: int, back: int) -> Code:
         """The label of a lease that was gone by then; another where the end may have been meant otherwise."""
         settle = self.bounds.settle
         woke = any(first - SECOND < back and call < last + settle for first, last in self.bounds.woken)
         if woke:
-            return f"{label} after a leader's pause"
-        return label + ID_USED_AGAIN if self._granted_at_an_end(call, back) else label
+            return label.variant("AFTER_PAUSE")
+        return label.variant("WITH_REUSED_ID") if self._granted_at_an_end(call, back) else label
 
     def _granted_at_an_end(self, call: int, back: int) -> bool:
         """Did a client revoke an earlier lease with its id about when that ran out, and grant this one? And
@@ -178,12 +180,12 @@ class Timeline:
             for end in ends
         )
 
-    def too_long(self, label: str, until: int) -> str:
+    def too_long(self, label: Code, until: int) -> Code:
         """What to call a life that is longer than the renewals give it. A change of members renews nothing;
         where one came in time, that may be the bug."""
         longest = int((self.ttl or 0) * SECOND * (1 + self.bounds.drift))
         changed = self.members.touches(until - longest - self.bounds.late - self.bounds.settle, until)
-        return f"{label} after a change of members" if changed else label
+        return label.variant("AFTER_MEMBER_CHANGE") if changed else label
 
     def undisturbed(self, until: int) -> bool:
         """No fault from the grant on, so that no leader extended anything."""
@@ -191,6 +193,15 @@ class Timeline:
 
     def may_be_granted(self, after: int, before: int) -> bool:
         return any(grant.back >= after and grant.call <= before for grant in self.grants)
+
+    def seen_to_expire(self) -> bool:
+        """Was it gone after its grant without a revocation? A keep-alive does not show that: it is refused
+        once the time is up, whether or not the lease is ever removed."""
+        return any(
+            self.is_ours(each.call) and not self.may_be_revoked(0, each.back)
+            for each in self.lease.gone
+            if not isinstance(each.operation.call, c.KeepAlive)
+        )
 
     def is_ours(self, call: int) -> bool:
         """Until a grant is answered, its id may be that of a lease from before the history began."""
@@ -248,7 +259,9 @@ def _lives(line: Timeline, observations: Iterable[Observation], tally: Tally) ->
     wrong = []
     for gone, renewal in _renewed(line, observations):
         if gone.back < line.earliest_end(renewal):
-            _too_early(line, renewal, gone, line.too_soon("lease ended early", gone.call, gone.back), tally)
+            _too_early(
+                line, renewal, gone, line.too_soon(Code.LEASE_ENDED_EARLY, gone.call, gone.back), tally
+            )
             wrong.append(gone)
     return wrong
 
@@ -260,7 +273,7 @@ def _overslept(line: Timeline, tally: Tally) -> None:
         for gone in line.lease.gone:
             early = gone.firm and renewal.back <= gone.call and gone.back < line.earliest_end(renewal)
             if early and not line.may_be_revoked(renewal.call, gone.back):
-                _too_early(line, renewal, gone, "lease renewed in vain after a pause", tally)
+                _too_early(line, renewal, gone, Code.RENEWAL_LOST_AFTER_PAUSE, tally)
                 return
 
 
@@ -284,7 +297,7 @@ def _ends(line: Timeline, alive: Observation, tally: Tally) -> None:
         f"Lease {line.lease.id:x} was still there for {words(alive.operation)}; the last that could renew it "
         f"was {words(last.operation)}, so that it should have been gone by {end / SECOND:.3f} s."
     )
-    label = line.too_long("lease outlived its TTL", alive.call)
+    label = line.too_long(Code.LEASE_OUTLIVED_TTL, alive.call)
     tally.accuse("ends", label, text, last.operation, alive.operation)
 
 
@@ -305,7 +318,7 @@ def _final(line: Timeline, observations: Iterable[Observation], tally: Tally) ->
         if alive.firm:
             text = f"Lease {line.lease.id:x} was gone by {words(gone.operation)}, and there again for "
             text += f"{words(alive.operation)}."
-            tally.accuse("final", "lease came back", text, gone.operation, alive.operation)
+            tally.accuse("final", Code.LEASE_CAME_BACK, text, gone.operation, alive.operation)
     return wrong
 
 
@@ -317,18 +330,18 @@ def _unique(line: Timeline, tally: Tally) -> None:
         chosen = not getattr(second.call, "id", 0)
         if chosen:
             text = f"The id {line.lease.id:x} was given by {words(first)} and again by {words(second)}."
-            tally.accuse("unique", "lease id given twice", text, first, second)
+            tally.accuse("unique", Code.LEASE_ID_GIVEN_TWICE, text, first, second)
             continue
         back = max(one.back, other.back)  # either may have come first
         short = other.back < line.earliest_end(one) and one.back < line.earliest_end(other)
         if short and not line.may_be_revoked(one.call, back):
             text = f"Lease {line.lease.id:x} was granted by {words(second)} while it lived by {words(first)}."
-            tally.accuse("unique", "lease granted twice", text, first, second)
+            tally.accuse("unique", Code.LEASE_GRANTED_TWICE, text, first, second)
     for grant in grants:
         asked = getattr(grant.operation.call, "id", 0)
         if asked and asked != line.lease.id:
             text = f"{words(grant.operation)} asked for the id {asked:x} and got {line.lease.id:x}."
-            tally.accuse("unique", "another lease id", text, grant.operation)
+            tally.accuse("unique", Code.WRONG_LEASE_ID, text, grant.operation)
 
 
 def _as_granted(line: Timeline, operation: Operation, told: int | None, tally: Tally) -> bool:
@@ -347,7 +360,7 @@ def _as_granted(line: Timeline, operation: Operation, told: int | None, tally: T
         f"Lease {line.lease.id:x}: {words(operation)} tells of {told} s, but {words(grant.operation)} "
         f"gave it {grant.ttl} s."
     )
-    tally.accuse("ttl", "wrong granted TTL", text, grant.operation, operation)
+    tally.accuse("ttl", Code.WRONG_GRANTED_TTL, text, grant.operation, operation)
     return False
 
 
@@ -366,9 +379,17 @@ def _answer(line: Timeline, operation: Operation, tally: Tally) -> None:
         least = (line.earliest_end(kept) - back) // SECOND
         if answer.ttl < least:
             text = f"{about} leaves it less than {least} s, which {words(kept.operation)} gave it."
-            who = " by a member that stood still" if operation.id in line.lease.overslept else ""
-            tally.accuse("ttl", f"TTL too short{who}", text, kept.operation, operation)
+            paused = operation.id in line.lease.overslept
+            label = Code.TTL_TOO_SHORT_AFTER_PAUSE if paused else Code.TTL_TOO_SHORT
+            tally.accuse("ttl", label, text, kept.operation, operation)
+    for key in answer.keys or () if ours else ():
+        if key not in line.lease.keys:
+            text = f"{about} lists the key {key!r}, which nobody attached to it."
+            tally.accuse("ttl", Code.KEY_NEVER_ATTACHED, text, operation)
     if not line.undisturbed(back) or not grants:
+        if granted and granted + EXTENSION < answer.ttl < NO_EXPIRY and not line.bounds.leaps:
+            text = f"{about} leaves it more than any change of the leader adds."
+            tally.accuse("ttl", Code.TTL_TOO_LONG, text, operation)
         return
     longest = granted if granted is not None and right else max(grants)
     most: float = longest
@@ -380,12 +401,8 @@ def _answer(line: Timeline, operation: Operation, tally: Tally) -> None:
         most = min(most, (end - operation.call_time_ns) / SECOND)
     if answer.ttl > int(most):  # whole seconds, cut off towards zero, as etcd does
         text = f"{about} leaves it more than the {most:.3f} s that the last renewal allows."
-        label = line.too_long("TTL too long", operation.call_time_ns)
+        label = line.too_long(Code.TTL_TOO_LONG, operation.call_time_ns)
         tally.accuse("ttl", label, text, *([grants[longest]] if longest in grants else []), operation)
-    for key in answer.keys or () if ours else ():
-        if key not in line.lease.keys:
-            text = f"{about} lists the key {key!r}, which nobody attached to it."
-            tally.accuse("ttl", "key that was never attached", text, operation)
 
 
 class Keys:
@@ -427,7 +444,7 @@ class Keys:
                 f"Lease {number:x} was gone by {words(gone.operation)}, but its key {kv.key!r} was still "
                 f"there for {words(read)}."
             )
-            self.tally.accuse("keys_go", "key outlived its lease", text, gone.operation, read)
+            self.tally.accuse("keys_go", Code.KEY_OUTLIVED_LEASE, text, gone.operation, read)
         else:
             _ends(
                 line,
@@ -462,7 +479,7 @@ class Keys:
             f"The key {key!r} was gone for {words(operation)}, although nobody had deleted or "
             f"overwritten it since {words(put.operation)} and lease {put.lease:x} lived, by {words(proof)}."
         )
-        label = line.too_soon("key gone before its lease", call, back)
+        label = line.too_soon(Code.KEY_GONE_BEFORE_LEASE, call, back)
         self.tally.accuse("keys_stay", label, text, put.operation, operation, proof)
 
 
@@ -504,28 +521,36 @@ def _grants(call: c.Other) -> bool:
     return call.rpc.startswith(SESSIONS) and not call.request.get("leader", call.request).get("lease", 0)
 
 
-def strangers(operations: Sequence[Operation], tally: Tally) -> None:
+def strangers(operations: Sequence[Operation], tally: Tally, guarantee: str = "granted") -> None:
     """Rule 8."""
     answered = [each for each in operations if each.is_ok and not isinstance(each.call, c.Other)]
-    if any(isinstance(each.call, c.Other) and _grants(each.call) for each in operations):
-        return
-    if not any(c.shown_revision(c.call_of(each), c.answer_of(each)) == 1 for each in answered):
+    pairs = ((c.call_of(each), c.answer_of(each)) for each in answered)
+    if not any(c.shown_revision(call, answer) == 1 + c.effective(answer) for call, answer in pairs):
         return  # it was not new
-    granted: dict[int, int] = {}  # when it was first asked for
+    granted: dict[int, int] = {}  # when it was first asked for; 0: any whose ID no response tells
     for operation in operations:
         call, answer = operation.call, operation.response
         if isinstance(call, c.Grant) and (operation.is_unknown or isinstance(answer, c.GrantAnswer)):
             number = answer.id if isinstance(answer, c.GrantAnswer) else call.id
-            if not number:
-                return  # nobody knows which one the server chose
-            granted[number] = min(operation.call_time_ns, granted.get(number, NEVER))
+        elif isinstance(call, c.Other) and _grants(call):
+            number = 0
+        else:
+            continue
+        granted[number] = min(operation.call_time_ns, granted.get(number, NEVER))
     for operation in answered:
-        answer = operation.response
-        shown: Sequence[int] = answer.ids if isinstance(answer, c.LeasesAnswer) else ()
-        if isinstance(answer, (c.KeepAliveAnswer, c.TimeToLiveAnswer)) and answer.ttl > 0:
-            shown = (answer.id,)
-        tally.saw("granted", len(shown))
-        for number in shown:
-            if granted.get(number, NEVER) > (operation.return_time_ns or 0):
+        for number in _shown(operation.call, operation.response):
+            tally.saw(guarantee)
+            if min(granted.get(number, NEVER), granted.get(0, NEVER)) > (operation.return_time_ns or 0):
                 text = f"{words(operation)} shows lease {number:x}, which nobody had been granted."
-                tally.accuse("granted", "lease that nobody was granted", text, operation)
+                tally.accuse(guarantee, Code.LEASE_NEVER_GRANTED, text, operation)
+
+
+def _shown(call: Any, answer: Any) -> Iterable[int]:
+    """The leases that existed, by this response."""
+    if isinstance(answer, c.LeasesAnswer):
+        return answer.ids
+    if isinstance(answer, (c.KeepAliveAnswer, c.TimeToLiveAnswer)):
+        return (call.id,) if answer.ttl > 0 else ()
+    if isinstance(call, (c.Grant, c.Revoke)):
+        return (call.id,) if isinstance(answer, c.RevokeAnswer) or answer == c.LEASE_EXISTS else ()
+    return {put.lease for put in puts(as_answered(call, answer)) if put.lease} if c.effective(answer) else ()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from gauntlet.checkers.check import checker
 from gauntlet.checkers.guarantees import Tally
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.lock.holds import Context, Holders, recipes_in_context
@@ -12,12 +13,11 @@ from gauntlet.checkers.verdict import CheckResult
 from porcupine.history import Operation
 
 NAME = "lock"
-GUARANTEES = ("granted", "order", "exclusion", "kept", "fencing")
 
 
-def judge_locks(calls: Sequence[Operation], context: Context) -> CheckResult:
+def judge_locks(calls: Sequence[Operation], context: Context, tally: Tally | None = None) -> CheckResult:
     """calls: of `lock.records`."""
-    tally = Tally(GUARANTEES)
+    tally = tally or Tally(GUARANTEES)
     ours = [each for each in calls if isinstance(each.call, (Lock, Unlock))]
     holders, writes = Holders.judged(ours, tally, context)
     holders.order()
@@ -35,6 +35,18 @@ def judge_locks(calls: Sequence[Operation], context: Context) -> CheckResult:
     return tally.result(NAME, f"{len(held)} locks", details, context.faults, nothing)
 
 
-def check_locks(run: Run) -> CheckResult:
+@checker(
+    NAME,
+    "A lock is granted in the order of the requests, to one living lease at a time.",
+    granted="a holder has a key of its own",
+    order="no older key is left when a lock is granted",
+    exclusion="two do not hold while the leases of both live",
+    kept="the key stays while its lease lives, so that a write guarded by it succeeds",
+    fencing="guarded writes come in the order of the holders; none lands after its release",
+)
+def check_locks(run: Run, tally: Tally) -> CheckResult:
     """The run's locks."""
-    return judge_locks(*recipes_in_context(run))
+    return judge_locks(*recipes_in_context(run), tally)
+
+
+GUARANTEES = tuple(check_locks.guarantees)

@@ -27,6 +27,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any
 
+from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.check import watched_store
 from gauntlet.checkers.etcd.known import Known
@@ -74,13 +75,7 @@ class Guarded:
 
 
 def fail(tally: Tally, guarantee: str, label: str, text: str, *operations: Operation | None) -> None:
-    tally.fail(_finding(guarantee, label, text, operations))
-
-
-def _finding(guarantee: str, label: str, text: str, operations: Iterable[Operation | None]) -> Finding:
-    known = [each for each in operations if each is not None]
-    at_ns = max((each.return_time_ns or each.call_time_ns for each in known), default=0)
-    return Finding(guarantee, label, text, (), [each.id for each in known], at_ns)
+    tally.accuse(guarantee, label, text, *filter(None, operations))
 
 
 def holds(operations: Sequence[Operation], others: Sequence[Operation]) -> list[Hold]:
@@ -249,7 +244,7 @@ class Holders:
             why = self._wrong_key(hold) or self._not_there(hold)
             if why is not None:
                 text = f"{words(hold.operation)}: {why}."
-                fail(self.tally, "granted", "granted without its key", text, hold.operation)
+                fail(self.tally, "granted", Code.GRANTED_WITHOUT_KEY, text, hold.operation)
             elif self.known is not None:
                 self._in_its_turn(hold, self.known)
 
@@ -285,7 +280,7 @@ class Holders:
                 f"{words(hold.operation)} had its turn by revision {revision}, although the older key "
                 f"{text_of(first.key)!r}, created at {first.create_revision}, was still there."
             )
-            fail(self.tally, "order", "granted out of order", text, hold.operation)
+            fail(self.tally, "order", Code.GRANTED_OUT_OF_ORDER, text, hold.operation)
 
     # ---- order ----
 
@@ -316,7 +311,7 @@ class Holders:
                     f"older key of {words(other.operation)} was still there at revision {other.present}."
                 )
                 evidence = dict.fromkeys((other.operation, other.present_by, hold.operation))
-                fail(self.tally, "order", "granted out of order", text, *evidence)
+                fail(self.tally, "order", Code.GRANTED_OUT_OF_ORDER, text, *evidence)
 
     # ---- exclusion ----
 
@@ -346,7 +341,7 @@ class Holders:
             self.tally.doubt("exclusion", why)
         elif self.certainly_there(first, second.start) and self.certainly_there(second, second.start):
             text = f"{both}, although the leases of both were alive and neither had let go."
-            found = _finding("exclusion", "two holders at once", text, operations)
+            found = Finding.of("exclusion", Code.TWO_HOLDERS_AT_ONCE, text, *filter(None, operations))
             found.brief = (
                 f"client {second.operation.client} was granted {second.name.decode(errors='replace')!r} "
                 f"while client {first.operation.client} held it"
@@ -358,7 +353,9 @@ class Holders:
                 f"{both}: a lease may have run out. As documented: etcd promises no exclusion to a holder "
                 "whose lease has ended; only writes guarded by its key's create revision are safe."
             )
-            self.tally.remark(_finding("exclusion", "overlap as documented", text, operations))
+            self.tally.remark(
+                Finding.of("exclusion", Code.OVERLAP_AS_DOCUMENTED, text, *filter(None, operations))
+            )
 
     def lost_updates(self, operations: Iterable[Operation]) -> int:
         """How often a holder read a key, and then overwrote, unfenced, what it had not read."""
@@ -379,7 +376,9 @@ class Holders:
                     f"An update was lost: after {words(hold.operation)}, {operation_words(write)} overwrote"
                     " what its holder had not read. As documented: without fencing a lock protects nothing."
                 )
-                self.tally.remark(_finding("fencing", "lost update", text, (hold.operation, before, write)))
+                self.tally.remark(
+                    Finding.of("fencing", Code.LOST_UPDATE, text, hold.operation, before, write)
+                )
         return lost
 
     # ---- fencing and kept ----
@@ -421,7 +420,12 @@ class Holders:
                     f"holder (key created at {newest.token}) had landed at revision {newest.revision}."
                 )
                 fail(
-                    self.tally, "fencing", "write of a former holder", text, newest.operation, write.operation
+                    self.tally,
+                    "fencing",
+                    Code.WRITE_OF_FORMER_HOLDER,
+                    text,
+                    newest.operation,
+                    write.operation,
                 )
             elif write.token > newest.token:
                 newest = write
@@ -432,7 +436,7 @@ class Holders:
             return
         if write.operation.call_time_ns > (release.return_time_ns or NEVER):
             text = f"{words(write.operation)} landed under a key that {words(release)} had removed."
-            fail(self.tally, "fencing", "write after the release", text, release, write.operation)
+            fail(self.tally, "fencing", Code.WRITE_AFTER_RELEASE, text, release, write.operation)
 
     def _refused(self, write: Guarded, hold: Hold) -> None:
         operation = write.operation
@@ -444,7 +448,7 @@ class Holders:
             f"{words(operation)} was refused, although {words(hold.operation)} held, its lease was alive "
             "and nobody had removed its key."
         )
-        fail(self.tally, "kept", "holder lost its key", text, hold.operation, operation)
+        fail(self.tally, "kept", Code.HOLDER_LOST_KEY, text, hold.operation, operation)
 
     def kept(self, writes: Sequence[Guarded]) -> None:
         """Each guarded write that succeeded showed that the key was kept."""

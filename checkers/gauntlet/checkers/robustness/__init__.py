@@ -8,9 +8,17 @@ always; here they do everywhere, in one form (`shown`).
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 HASHED_FROM: Final = 20  # bytes
+
+
+def int64(value: Any) -> int:
+    """A time or revision of a report. ValueError for one that Go cannot have written."""
+    number = int(value)
+    if abs(number) >= 1 << 63:
+        raise ValueError("a number does not fit in 64 bits")
+    return number
 
 
 def shown(value: bytes) -> bytes:

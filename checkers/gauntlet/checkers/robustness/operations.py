@@ -17,25 +17,24 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.robustness import hash_text, shown
-from gauntlet.checkers.robustness.stream import JsonStream
+from gauntlet.checkers.robustness import hash_text, int64, shown
 from porcupine.history import HistoryError, Operation, Outcome
+from porcupine.json_stream import JsonStream
 
 
 def read(lines: Iterable[str]) -> list[Operation]:
     """The operations of one file, or of several one after the other. HistoryError names a broken line."""
     operations = []
     stream = JsonStream(lines)
-    while found := stream.next():
-        number = stream.line
-        if found != "{":
+    for number in stream.objects():
+        if stream.next() != "{":
             raise HistoryError("an operation is no object", number)
         record = stream.value()
         try:
             operation = _operation(record)
         except KeyError as error:
             raise HistoryError(f"the field {error.args[0]!r} is missing", number) from error
-        except (TypeError, ValueError, AttributeError) as error:
+        except (TypeError, ValueError, AttributeError, OverflowError) as error:
             raise HistoryError(str(error), number) from error
         if operation is not None:
             operations.append(operation)
@@ -48,7 +47,7 @@ def read(lines: Iterable[str]) -> list[Operation]:
 def _operation(record: Mapping[str, Any]) -> Operation | None:
     given, output = record["Input"], record["Output"]
     client = record["ClientId"] if "ClientId" in record else record["ClientID"]
-    called, returned = int(record["Call"]), int(record["Return"])
+    called, returned = int64(record["Call"]), int64(record["Return"])
     call = _call(given)
     if call is None:
         return None
@@ -77,7 +76,7 @@ def _outcome(
     if output.get("ClientError"):
         return Outcome.OK, c.Refused(f"etcdserver: {output['ClientError']}")
     if output.get("Persisted"):
-        return Outcome.OK, _persisted(call, int(output.get("PersistedRevision") or 0) or None)
+        return Outcome.OK, _persisted(call, int64(output.get("PersistedRevision") or 0) or None)
     return Outcome.OK, _answer(call, given, output)
 
 
@@ -123,8 +122,8 @@ def _range(options: Mapping[str, Any]) -> c.Range:
     return c.Range(
         options["Start"].encode(),
         (options.get("End") or "").encode(),
-        limit=int(options.get("Limit") or 0),
-        revision=int(options.get("Revision") or 0),
+        limit=int64(options.get("Limit") or 0),
+        revision=int64(options.get("Revision") or 0),
         keys_only=bool(options.get("KeysOnly")),
     )
 
@@ -138,10 +137,10 @@ def _txn(txn: Mapping[str, Any]) -> c.Txn:
 
 
 def _condition(condition: Mapping[str, Any]) -> c.Compare:
-    key, version = condition["Key"].encode(), int(condition.get("ExpectedVersion") or 0)
+    key, version = condition["Key"].encode(), int64(condition.get("ExpectedVersion") or 0)
     if version > 0:
         return c.Compare(key, "version", "=", version)
-    return c.Compare(key, "mod", "=", int(condition.get("ExpectedRevision") or 0))
+    return c.Compare(key, "mod", "=", int64(condition.get("ExpectedRevision") or 0))
 
 
 def _request(operation: Mapping[str, Any]) -> c.Request:
@@ -151,14 +150,14 @@ def _request(operation: Mapping[str, Any]) -> c.Request:
             return _range(operation["Range"])
         case "put-operation":
             put = operation["Put"]
-            return c.Put(put["Key"].encode(), _value(put["Value"]), int(put.get("LeaseID") or 0))
+            return c.Put(put["Key"].encode(), _value(put["Value"]), int64(put.get("LeaseID") or 0))
         case "delete-operation":
             return c.Delete(operation["Delete"]["Key"].encode())
     raise ValueError(f"the operation is of type {kind!r}, which is none of a txn's")
 
 
 def _answer(call: c.Call, given: Mapping[str, Any], output: Mapping[str, Any]) -> c.Answer:
-    revision = int(output.get("Revision") or 0) or None
+    revision = int64(output.get("Revision") or 0) or None
     match call:
         case c.Range():
             return _seen(output["Range"], revision)
@@ -185,7 +184,7 @@ def _result(call: c.Call, result: Mapping[str, Any], revision: int | None) -> c.
     if isinstance(call, c.Put):
         return c.PutAnswer(revision)
     if isinstance(call, c.Delete):
-        return c.DeleteAnswer(revision, int(result.get("Deleted") or 0))
+        return c.DeleteAnswer(revision, int64(result.get("Deleted") or 0))
     return _seen(result, revision)
 
 
@@ -195,13 +194,13 @@ def _seen(result: Mapping[str, Any], revision: int | None) -> c.RangeAnswer:
             kv["Key"].encode(),
             _value(kv.get("Value") or {}),
             None,
-            int(kv.get("ModRevision") or 0),
-            int(kv.get("Version") or 0),
+            int64(kv.get("ModRevision") or 0),
+            int64(kv.get("Version") or 0),
             None,
         )
         for kv in result.get("KVs") or ()
     )
-    return c.RangeAnswer(revision, kvs, None, int(result.get("Count") or 0))
+    return c.RangeAnswer(revision, kvs, None, int64(result.get("Count") or 0))
 
 
 def _value(value: Mapping[str, Any]) -> bytes:

@@ -17,10 +17,10 @@ from collections.abc import Hashable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
 
-from gauntlet.checkers.robustness import hash_text
-from gauntlet.checkers.robustness.stream import JsonStream
+from gauntlet.checkers.robustness import hash_text, int64
 from gauntlet.checkers.watch.records import ALL_FROM, Delivery, Event, KeyValue, Request, Watcher
 from porcupine.history import HistoryError
+from porcupine.json_stream import JsonStream
 
 
 def read(lines: Iterable[str], client: Hashable) -> list[Watcher]:
@@ -28,9 +28,8 @@ def read(lines: Iterable[str], client: Hashable) -> list[Watcher]:
     names the line, and the watch and response, where something is broken."""
     stream = JsonStream(lines)
     watchers: list[Watcher] = []
-    while found := stream.next():
-        number, line = len(watchers) + 1, stream.line
-        if found != "{":
+    for number, line in enumerate(stream.objects(), start=1):
+        if stream.next() != "{":
             raise HistoryError(f"watch {number} is no object", line)
         with _named(f"watch {number}", line):
             watchers.append(_watcher(stream, client, number, line))
@@ -45,7 +44,7 @@ def _named(what: str, line: int) -> Iterator[None]:
         raise
     except KeyError as error:
         raise HistoryError(f"{what}: the field {error.args[0]!r} is missing", line) from error
-    except (AttributeError, TypeError, ValueError) as error:
+    except (AttributeError, TypeError, ValueError, OverflowError) as error:
         raise HistoryError(f"{what}: {error}", line) from error
 
 
@@ -61,8 +60,8 @@ def _watcher(stream: JsonStream, client: Hashable, number: int, line: int) -> Wa
                 at = stream.line
                 with _named(f"watch {number}: response {len(deliveries) + 1}", at):
                     deliveries.append(_delivery(stream.value(), at))
-        else:
-            stream.value()
+        elif stream.value() is not None and name == "Responses":
+            raise ValueError("Responses is not a list")
     if asked is None:
         raise KeyError("Request")
     called = deliveries[0].at_ns if deliveries else 0
@@ -71,12 +70,14 @@ def _watcher(stream: JsonStream, client: Hashable, number: int, line: int) -> Wa
 
 def _request(asked: Mapping[str, Any]) -> Request:
     key, end = asked["Key"], ""
+    if not isinstance(key, str):
+        raise ValueError(f"Key is {key!r}, not a string")
     if asked.get("WithPrefix"):
         end = _after(key)
     return Request(
         key or "\0",
         end,
-        int(asked.get("Revision") or 0),
+        int64(asked.get("Revision") or 0),
         prev_kv=bool(asked.get("WithPrevKV")),
         progress_notify=bool(asked.get("WithProgressNotify")),
     )
@@ -89,7 +90,7 @@ def _after(prefix: str) -> str:
 
 
 def _delivery(response: Mapping[str, Any], line: int) -> Delivery:
-    at_ns, revision = int(response.get("Time") or 0), int(response.get("Revision") or 0)
+    at_ns, revision = int64(response.get("Time") or 0), int64(response.get("Revision") or 0)
     if response.get("Error"):
         return Delivery("error", at_ns, line, revision, reason=str(response["Error"]))
     if response.get("IsProgressNotify"):
@@ -103,7 +104,7 @@ def _delivery(response: Mapping[str, Any], line: int) -> Delivery:
 
 
 def _event(item: Mapping[str, Any]) -> Event:
-    revision, key = int(item["Revision"]), str(item["Key"])
+    revision, key = int64(item["Revision"]), str(item["Key"])
     match item["Type"]:
         case "delete-operation":
             return Event(revision, key, None, False, 0, 0, 0)
@@ -116,7 +117,7 @@ def _event(item: Mapping[str, Any]) -> Event:
 
 def _previous(before: Mapping[str, Any]) -> KeyValue:
     revision, version = before.get("ModRevision"), before.get("Version")
-    return KeyValue(_value(before.get("Value") or {}), int(revision or 0), None, version, None)
+    return KeyValue(_value(before.get("Value") or {}), int64(revision or 0), None, version, None)
 
 
 def _value(value: Mapping[str, Any]) -> str:

@@ -9,9 +9,11 @@ is at fault.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
+from gauntlet.checkers.check import STRICT, checker
+from gauntlet.checkers.guarantees import Finding, Tally
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.txn.anomalies import (
     NO_ORDER,
@@ -32,7 +34,7 @@ from gauntlet.checkers.txn.readings import Reading, read
 from gauntlet.checkers.txn.records import Txn, Txns, Unsuitable, is_txn, read_txns
 from gauntlet.checkers.txn.stories import tell
 from gauntlet.checkers.txn.words import full
-from gauntlet.checkers.verdict import CheckResult
+from gauntlet.checkers.verdict import CheckResult, Explanation
 from porcupine.gc_paused import gc_paused
 from porcupine.search import Verdict
 
@@ -61,7 +63,12 @@ def check_transactions(run: Run, model: str | None = None) -> CheckResult:
     none: see the modules' rules for what is inferred. ValueError for what are no transactions, and for a
     model that is not in `anomalies.MODELS`.
     """
-    asked = model or model_of(run)
+    return check_txn(replace(run, notes={**run.notes, MODEL_NOTE: model}) if model else run)
+
+
+@checker(NAME, "Transactions took effect one after the other, as strict serializability demands.", STRICT)
+def check_txn(run: Run, tally: Tally) -> CheckResult:
+    asked = model_of(run)
     against = forbidden(asked)
     with gc_paused():
         txns = read_txns(filter(is_txn, run.objects))
@@ -71,15 +78,15 @@ def check_transactions(run: Run, model: str | None = None) -> CheckResult:
     try:
         with gc_paused():
             found = read(txns)
-            passes = {name: _finish(each, txns.real) for name, each in found.items()}
+            passes = {name: _finish(each, txns.real, tally) for name, each in found.items()}
     except Unsuitable as error:
         return CheckResult(NAME, Verdict.UNKNOWN, str(error))
     result, worst = _result(asked, against, txns, passes)
     with gc_paused():
-        if worst is None:
-            _prove_order(result, find_order(found, txns, asked, run.clock, run.seconds), asked, txns)
-        else:
+        if worst is not None:
             _prove_anomaly(result, worst, passes, txns)
+        elif not tally.known_bugs:  # after one of those there is no order
+            _prove_order(result, find_order(found, txns, asked, run.clock, run.seconds), asked, txns, tally)
     return result
 
 
@@ -88,7 +95,9 @@ def model_of(run: Run) -> str:
     return str(run.notes.get(MODEL_NOTE, STRICT_SERIALIZABLE))
 
 
-def _prove_order(result: CheckResult, order: Order | NoOrder | None, asked: str, txns: Txns) -> None:
+def _prove_order(
+    result: CheckResult, order: Order | NoOrder | None, asked: str, txns: Txns, tally: Tally
+) -> None:
     """What no rule contradicts is valid only with an order, where the model promises one."""
     if isinstance(order, Order):
         count = len(order.txns)
@@ -99,10 +108,10 @@ def _prove_order(result: CheckResult, order: Order | NoOrder | None, asked: str,
         result.details["certificate"] = {"kind": "rules", "text": text}
     else:
         assert order is not None, "cycles are anomalies of these models"
-        _without_order(result, order, asked, txns)
+        _without_order(result, order, asked, txns, tally)
 
 
-def _without_order(result: CheckResult, order: NoOrder, asked: str, txns: Txns) -> None:
+def _without_order(result: CheckResult, order: NoOrder, asked: str, txns: Txns, tally: Tally) -> None:
     if not order.refuted:
         result.verdict = Verdict.UNKNOWN
         result.summary = f"no anomaly was found, but not proven: {order.why}"
@@ -111,6 +120,8 @@ def _without_order(result: CheckResult, order: NoOrder, asked: str, txns: Txns) 
     named = [txn for txn in txns.real if txn.operation.id in ids]
     told = " ".join(f"{full(txn)}." for txn in named)
     text = f"No order of these transactions explains what they read: {told}"
+    if tally.excuses(_finding(Anomaly(NO_ORDER, text, named))):
+        return
     result.verdict = Verdict.INVALID
     result.summary = f"{NO_ORDER}: not {asked}"
     result.details["certificate"] = {"kind": "contradiction", "operations": len(named), "text": order.why}
@@ -128,7 +139,7 @@ def _prove_anomaly(result: CheckResult, worst: Anomaly, passes: dict[str, Pass],
     result.details["certificate"] = {"kind": "contradiction", "operations": len(part) or None, "text": text}
 
 
-def _finish(reading: Reading, txns: Sequence[Txn]) -> Pass:
+def _finish(reading: Reading, txns: Sequence[Txn], tally: Tally) -> Pass:
     cycles = find_cycles(reading.graph)
     anomalies: dict[str, list[Anomaly]] = {}
     counts: dict[str, int] = {}
@@ -140,7 +151,10 @@ def _finish(reading: Reading, txns: Sequence[Txn]) -> Pass:
     for name, found in cycles.kept.items():
         anomalies[name] = [tell(name, cycle, txns, reading.sources) for cycle in found]
         counts[name] = cycles.counts[name]
-    return Pass(anomalies, counts, cycles, reading.graph.edges())
+    left = {
+        name: [each for each in kept if not tally.excuses(_finding(each))] for name, kept in anomalies.items()
+    }
+    return Pass({name: kept for name, kept in left.items() if kept}, counts, cycles, reading.graph.edges())
 
 
 def _result(
@@ -176,7 +190,7 @@ def _result(
             if name in bad
             for found in kept
         ),
-        key=lambda anomaly: (_rank(anomaly), len(anomaly.txns), _at(anomaly)),
+        key=lambda anomaly: (_rank(anomaly), len(anomaly.txns), _finding(anomaly).at_ns),
     )
     not_kept = ", ".join(weakest(broken)) or "etcd's promise of revisions"
     summary = f"{', '.join(sorted(bad))}: not {not_kept}" + (f"; {disagreement}" if disagreement else "")
@@ -216,8 +230,9 @@ def _rank(anomaly: Anomaly) -> int:
     return 4 * alone + 2 * cycle + anomaly.name.endswith(("-process", "-realtime"))
 
 
-def _at(anomaly: Anomaly) -> int:
-    return max(txn.operation.return_time_ns or txn.operation.call_time_ns for txn in anomaly.txns)
+def _finding(anomaly: Anomaly) -> Finding:
+    label, operations = f"{anomaly.name} ({title(anomaly.name)})", (txn.operation for txn in anomaly.txns)
+    return Finding.of("", label, anomaly.text, *operations, code=anomaly.name)
 
 
 def _expectations(anomaly: Anomaly) -> list[dict[str, Any]]:
@@ -235,15 +250,10 @@ def _expectations(anomaly: Anomaly) -> list[dict[str, Any]]:
     ]
 
 
-def _explanation(anomaly: Anomaly, disagreement: str) -> dict[str, Any]:
-    operations = [txn.operation.id for txn in anomaly.txns]
-    return {
-        "label": f"{anomaly.name} ({title(anomaly.name)})",
-        "text": anomaly.text,
-        "operations": operations,
+def _explanation(anomaly: Anomaly, disagreement: str) -> Explanation:
+    found = _finding(anomaly).to_json()
+    return found | {
         "expectations": _expectations(anomaly),
-        "shrunk": operations,
-        "part": None,
         "steps": anomaly.steps,
         "disagreement": disagreement,
     }

@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from gauntlet.checkers.txn.records import READ, Key, Micro, Txn
+from porcupine.escape import printable
 from porcupine.history import Operation
-from porcupine.labels import seconds
+from porcupine.labels import moment
 
 LONGEST = 8
 
@@ -15,14 +16,14 @@ def value_text(value: object) -> str:
     """A value; of a long list its end, where what is new stands."""
     if isinstance(value, tuple):
         if len(value) > LONGEST:
-            return f"[... {' '.join(map(str, value[-LONGEST:]))}] ({len(value)} elements)"
-        return f"[{' '.join(map(str, value))}]"
-    return "nothing" if value is None else str(value)
+            return printable(f"[... {' '.join(map(str, value[-LONGEST:]))}] ({len(value)} elements)")
+        return printable(f"[{' '.join(map(str, value))}]")
+    return "nothing" if value is None else printable(str(value))
 
 
 def micro_text(micro: Micro) -> str:
     f, key, value = micro
-    return f"{f} {key} {value_text(value) if f == READ else value}"
+    return printable(f"{f} {key} {value_text(value) if f == READ else value}")
 
 
 def operation_text(operation: Operation) -> str:
@@ -43,12 +44,12 @@ def full(txn: Txn) -> str:
     member = operation.tags.get("member")
     where = f" on {member}" if member else ""
     if txn.ok and operation.return_time_ns is not None:
-        when = f"{seconds(operation.call_time_ns)} to {seconds(operation.return_time_ns)}"
+        when = f"{moment(operation, operation.call_time_ns)} to {moment(operation, operation.return_time_ns)}"
     else:
-        when = f"called at {seconds(operation.call_time_ns)}, {operation.outcome.value}"
+        when = f"called at {moment(operation, operation.call_time_ns)}, {operation.outcome.value}"
     micros = "; ".join(map(micro_text, txn.micro))
-    return f"{name(txn)} (client {operation.client}{where}, {when}: {micros})"
+    return printable(f"{name(txn)} (client {operation.client}{where}, {when}: {micros})")
 
 
 def read_text(txn: Txn, key: Key, value: object) -> str:
-    return f"{name(txn)} read {key} = {value_text(value)}"
+    return printable(f"{name(txn)} read {key} = {value_text(value)}")

@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from gauntlet.checkers.etcd.check import check_etcd
+from gauntlet.checkers.guarantees import Tally
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.v1.linearizable import check_linearizable
 from gauntlet.checkers.v1.register import TAG
@@ -16,13 +17,15 @@ ALIASES: Final = {"sets": "set", "counters": "counter", "queues": "queue"}
 REGISTER_CHECKS: Final = {"linearizable": check_linearizable, "revisions": check_revisions}
 
 
-def check_store(run: Run) -> CheckResult:
-    """The check `etcd`."""
+def _store(run: Run, tally: Tally) -> CheckResult:
     if not (run.history and "op" in run.history[0].tags):
-        return check_etcd(run)
+        return check_etcd.body(run, tally)
     from gauntlet.checkers.v1.store import search_store  # large, and of no use to other histories
 
     return search_store(run)
+
+
+check_store = replace(check_etcd, body=_store)
 
 
 def as_registers(run: Run) -> Run | None:
@@ -36,7 +39,7 @@ def as_registers(run: Run) -> Run | None:
     return replace(run, history=recorded)
 
 
-def check_registers(name: str, run: Run) -> CheckResult:
+def check_registers(name: str, run: Run, _tally: Tally) -> CheckResult:
     """One of `REGISTER_CHECKS`. A history with other calls gets the check `etcd`, which implies both."""
     registers = as_registers(run)
     return replace(check_store(run), name=name) if registers is None else REGISTER_CHECKS[name](registers)

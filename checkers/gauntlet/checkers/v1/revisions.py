@@ -17,10 +17,12 @@ from __future__ import annotations
 
 import heapq
 from bisect import bisect_right
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from gauntlet.checkers.guarantees import Finding
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.v1.models import Revisions, effective, observed, parts_of
 from gauntlet.checkers.v1.register import answer_of, is_serializable
@@ -43,16 +45,9 @@ _FIRST_SHOWN = (REUSED, WENT_BACK, LOST_WRITE)
 KEPT = 20
 
 
-@dataclass(slots=True)
-class Violation:
-    label: str
-    text: str
-    operations: list[Operation]
-
-    @property
-    def at(self) -> int:
-        """When it was complete: its last return."""
-        return max(operation.return_time_ns or operation.call_time_ns for operation in self.operations)
+def _finding(label: str, text: str, operations: list[Operation]) -> Finding:
+    operations.sort(key=lambda operation: operation.call_time_ns)
+    return Finding.of("", label, text, *operations, part=_key(operations[-1]))
 
 
 @dataclass(slots=True)
@@ -80,17 +75,17 @@ def check_revisions(run: Run) -> CheckResult:
     operations = [operation for operation in run.history if _belongs(operation)]
     answered = [operation for operation in operations if answer_of(operation).revision is not None]
     writes = _Writes()
-    violations: list[Violation] = []
+    violations: list[Finding] = []
     violations += _owners(operations, writes)
     violations += _real_time([operation for operation in answered if not is_serializable(operation)])
     violations += _contents(operations, writes)
     violations += _snapshots(operations, writes)
-    violations.sort(key=lambda violation: violation.at)
+    violations.sort(key=lambda violation: violation.at_ns)
     details = _details(answered, operations, writes, violations)
     if violations:
-        first = min(violations, key=lambda violation: (_rank(violation.label), violation.at))
+        first = min(violations, key=lambda violation: (_rank(violation.label), violation.at_ns))
         summary = f"{first.label}: {len(violations)} contradiction{'s' if len(violations) > 1 else ''}"
-        return CheckResult("revisions", Verdict.INVALID, summary, details, _explanation(first))
+        return CheckResult("revisions", Verdict.INVALID, summary, details, first.to_json())
     if not answered:
         return CheckResult("revisions", Verdict.UNKNOWN, "no answer carries a revision", details)
     summary = f"{len(answered)} answers agree on {len(writes.by_revision)} revisions"
@@ -105,7 +100,7 @@ def _belongs(operation: Operation) -> bool:
     return operation.is_ok or operation.is_unknown
 
 
-def _owners(operations: Sequence[Operation], writes: _Writes) -> Iterator[Violation]:
+def _owners(operations: Sequence[Operation], writes: _Writes) -> Iterator[Finding]:
     """Rule 1, and the tables that the others use."""
     for operation in operations:
         _, value, _ = parts_of(operation)
@@ -117,7 +112,7 @@ def _owners(operations: Sequence[Operation], writes: _Writes) -> Iterator[Violat
         other = writes.by_revision.get(revision)
         if other is not None:
             text = f"{_full(other)} and {_full(operation)} were both given revision {revision}."
-            yield Violation(REUSED, text, [other, operation])
+            yield _finding(REUSED, text, [other, operation])
             continue
         writes.by_revision[revision] = operation
         writes.of_key.setdefault(_key(operation), []).append(revision)
@@ -125,7 +120,7 @@ def _owners(operations: Sequence[Operation], writes: _Writes) -> Iterator[Violat
         revisions.sort()
 
 
-def _real_time(answered: Sequence[Operation]) -> Iterator[Violation]:
+def _real_time(answered: Sequence[Operation]) -> Iterator[Finding]:
     """Rule 2: sweep in the order of calls, keeping the greatest revision that had been answered by then."""
     running: list[tuple[int, int, int]] = []  # (return, position, revision)
     greatest, holder = -1, -1
@@ -142,23 +137,23 @@ def _real_time(answered: Sequence[Operation]) -> Iterator[Violation]:
             heapq.heappush(running, (operation.return_time_ns, position, revision))
 
 
-def _order(earlier: Operation, later: Operation, greatest: int, revision: int) -> Iterator[Violation]:
+def _order(earlier: Operation, later: Operation, greatest: int, revision: int) -> Iterator[Finding]:
     writes = effective(later)
     if revision > greatest or (revision == greatest and not writes):
         return
     had = f"{_full(earlier)} had been answered at revision {greatest}"
     if not writes:
         text = f"{had}; {_full(later)}, called after that, was answered from the older revision {revision}."
-        yield Violation(STALE_READ, text, [earlier, later])
+        yield _finding(STALE_READ, text, [earlier, later])
     elif revision < greatest:
         text = f"{had}; {_full(later)}, called after that, was given revision {revision}."
-        yield Violation(WENT_BACK, text, [earlier, later])
+        yield _finding(WENT_BACK, text, [earlier, later])
     elif not effective(earlier):
         text = f"{had}; {_full(later)}, called after that, was given the same revision."
-        yield Violation(REUSED, text, [earlier, later])
+        yield _finding(REUSED, text, [earlier, later])
 
 
-def _contents(operations: Sequence[Operation], writes: _Writes) -> Iterator[Violation]:
+def _contents(operations: Sequence[Operation], writes: _Writes) -> Iterator[Finding]:
     """Rule 3. A revision that no known write has belongs to the unknown write of the value seen there."""
     owner: dict[int, tuple[str, str | None, Operation]] = {}
     for revision, operation in writes.by_revision.items():
@@ -173,7 +168,7 @@ def _contents(operations: Sequence[Operation], writes: _Writes) -> Iterator[Viol
         writers = writes.by_value.get((key, value), [])
         if not writers:
             text = f"{_full(operation)} saw a value that no operation wrote to {key}."
-            yield Violation(GARBAGE_READ, text, [operation])
+            yield _finding(GARBAGE_READ, text, [operation])
             continue
         known = owner.setdefault(revision, (key, value, writers[0]))
         if (known[0], known[1]) != (key, value):
@@ -181,15 +176,15 @@ def _contents(operations: Sequence[Operation], writes: _Writes) -> Iterator[Viol
                 f"{_full(operation)} shows a value at mod_revision {revision}, "
                 f"but that revision had been given to {_full(known[2])}."
             )
-            yield Violation(REUSED, text, [known[2], writers[0], operation])
+            yield _finding(REUSED, text, [known[2], writers[0], operation])
             continue
         sure = [writer for writer in writers if effective(writer)]
         if len(writers) == 1 and sure and answer_of(sure[0]).revision != revision:
             text = f"{_full(operation)} saw the write {_full(sure[0])} under another revision."
-            yield Violation(WRONG_REVISION, text, [sure[0], operation])
+            yield _finding(WRONG_REVISION, text, [sure[0], operation])
 
 
-def _snapshots(operations: Sequence[Operation], writes: _Writes) -> Iterator[Violation]:
+def _snapshots(operations: Sequence[Operation], writes: _Writes) -> Iterator[Finding]:
     """Rule 4. A key may be absent because of a delete of unknown outcome."""
     unknown_deletes = {
         _key(operation)
@@ -204,7 +199,7 @@ def _snapshots(operations: Sequence[Operation], writes: _Writes) -> Iterator[Vio
         value, mod_revision = seen
         if mod_revision > header:
             text = f"{_full(operation)} shows a mod_revision above the revision of the answer."
-            yield Violation(FUTURE_READ, text, [operation])
+            yield _finding(FUTURE_READ, text, [operation])
             continue
         key = _key(operation)
         revisions = writes.of_key.get(key, [])
@@ -217,14 +212,14 @@ def _snapshots(operations: Sequence[Operation], writes: _Writes) -> Iterator[Vio
         text = (
             f"{_full(operation)} was answered at revision {header}, which includes {_full(last)}, without it."
         )
-        yield Violation(LOST_WRITE, text, [last, operation])
+        yield _finding(LOST_WRITE, text, [last, operation])
 
 
 def _details(
     answered: Sequence[Operation],
     operations: Sequence[Operation],
     writes: _Writes,
-    violations: Sequence[Violation],
+    violations: Sequence[Finding],
 ) -> dict[str, Any]:
     revisions = sorted(writes.by_revision)
     gaps = revisions[-1] - revisions[0] + 1 - len(revisions) if revisions else 0
@@ -237,29 +232,12 @@ def _details(
         "revisions_without_known_write": gaps,
         "unknown_writes": unknown,
         "violations": len(violations),
-        "labels": {label: sum(1 for v in violations if v.label == label) for label in _labels(violations)},
+        "labels": dict(Counter(sorted(each.label for each in violations))),
         "first_violations": [
-            {"label": v.label, "text": v.text, "operations": [operation.id for operation in v.operations]}
-            for v in violations[:KEPT]
+            {"label": v.label, "text": v.text, "operations": v.operations} for v in violations[:KEPT]
         ],
     }
 
 
 def _rank(label: str) -> int:
     return _FIRST_SHOWN.index(label) if label in _FIRST_SHOWN else len(_FIRST_SHOWN)
-
-
-def _labels(violations: Sequence[Violation]) -> list[str]:
-    return sorted({violation.label for violation in violations})
-
-
-def _explanation(violation: Violation) -> dict[str, Any]:
-    operations = sorted(violation.operations, key=lambda operation: operation.call_time_ns)
-    return {
-        "label": violation.label,
-        "text": violation.text,
-        "operations": [operation.id for operation in operations],
-        "expectations": [],
-        "shrunk": [operation.id for operation in operations],
-        "part": _key(operations[-1]),
-    }

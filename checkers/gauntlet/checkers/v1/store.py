@@ -12,6 +12,7 @@ from dataclasses import replace
 from typing import Any
 
 from gauntlet.checkers.certificates.replay import Start
+from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd.calls import (
     Grant,
     GrantAnswer,
@@ -26,7 +27,6 @@ from gauntlet.checkers.guarantees import Finding
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.legacy.store_model.decide import Judgement, decide
 from gauntlet.checkers.legacy.store_model.values import check_values
-from gauntlet.checkers.objects import NO_ORDER
 from gauntlet.checkers.verdict import CheckResult
 from porcupine.history import Operation
 from porcupine.search import Verdict
@@ -62,7 +62,7 @@ def _no_order(judgement: Judgement) -> Finding:
     placed = {each.id for each in judgement.order}
     left = [each.id for each in judgement.operations if each.is_ok and each.id not in placed]
     text = f"No order explains all responses; the search was stuck after {len(judgement.order)} operations."
-    return Finding("reads", NO_ORDER, text, (), left[:1])
+    return Finding("reads", Code.NO_ORDER, text, (), left[:1])
 
 
 def _details(judgement: Judgement) -> dict[str, Any]:

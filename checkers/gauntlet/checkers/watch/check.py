@@ -9,15 +9,16 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from gauntlet.checkers.check import checker
 from gauntlet.checkers.etcd.calls import answer_of, effective
-from gauntlet.checkers.guarantees import Known, Tally
+from gauntlet.checkers.guarantees import Guarantee, Tally
 from gauntlet.checkers.history import Run
-from gauntlet.checkers.verdict import CheckResult
+from gauntlet.checkers.verdict import CheckResult, Explanation
 from gauntlet.checkers.watch.compare import compare
 from gauntlet.checkers.watch.event_log import Compaction, Effects, EventLog
 from gauntlet.checkers.watch.history import told_by
 from gauntlet.checkers.watch.records import Watcher
-from gauntlet.checkers.watch.single_watcher import GUARANTEES, Circumstances, SingleWatcher
+from gauntlet.checkers.watch.single_watcher import Circumstances, SingleWatcher, rarely_without_prev
 from porcupine.gc_paused import gc_paused
 from porcupine.history import Operation
 
@@ -34,16 +35,18 @@ def judge_watchers(
     compactions: Sequence[Compaction] | None = None,
     faults: Sequence[Mapping[str, Any]] = (),
     not_proven: Mapping[str, str] | None = None,
-    known: Known | None = None,
+    tally: Tally | None = None,
 ) -> CheckResult:
     """effects: what each revision did, None without a history. complete: it tells of every revision between
     its first and last, but for those `guessed`; last: that one, where there are no effects at all.
     compactions: all that clients asked for; None when nobody knows of them all."""
-    tally = Tally(GUARANTEES, known)
+    tally = tally or Tally(GUARANTEES)
     for guarantee, why in (not_proven or {}).items():
         tally.doubt(guarantee, why)
     from_negative = [watcher for watcher in watchers if watcher.request.from_negative]
-    circumstances = Circumstances(compactions, effects is not None and complete, from_negative)
+    circumstances = Circumstances(
+        compactions, effects is not None and complete, from_negative, rarely_without_prev(watchers)
+    )
     events = 0
     with gc_paused():
         log = EventLog(effects, watchers, complete, last, guessed)
@@ -69,7 +72,35 @@ def judge_watchers(
     return tally.result(NAME, subject, details, faults, nothing)
 
 
-def check_watch(run: Run) -> CheckResult:
+@checker(
+    NAME,
+    "Watchers are told every event once, in order, and resume without a gap.",
+    filter="events are of the keys and kinds that were asked for",
+    ordered=Guarantee("events come in the order of their revisions", "events are ordered by revision"),
+    unique=Guarantee("each event comes once", "an event will never appear on a watch twice"),
+    atomic=Guarantee(
+        "the events of one revision come together",
+        "a list of events is guaranteed to encompass complete revisions",
+    ),
+    bookmarkable=Guarantee(
+        "after a progress notification comes nothing that it had passed",
+        "all events up to a revision have been already delivered",
+    ),
+    resumable=Guarantee(
+        "a watch from a revision on gets nothing older, and everything since",
+        "A broken watch can be resumed by establishing a new watch",
+    ),
+    reliable=Guarantee(
+        "no event is left out", "a sequence of events will never drop any subsequence of events"
+    ),
+    is_create="an event says whether it created its key",
+    prev_kv="an event has the previous value, if that was asked for",
+    compacted="a watcher is cut off by a compaction only when it needs what is gone, and then it is",
+    ended="nothing comes after the end",
+    content="each event says what happened",
+    agreement="where no history tells what happened: watchers were told the same",
+)
+def check_watch(run: Run, tally: Tally) -> CheckResult:
     """The run's watchers against its history, as far as that has a linearization."""
     if not run.watches:
         return judge_watchers(())
@@ -83,14 +114,14 @@ def check_watch(run: Run) -> CheckResult:
         compactions=told.compactions,
         faults=run.faults,
         not_proven={} if told.effects is not None else {"reliable": told.why},
-        known=run.known,
+        tally=tally,
     )
     if result.explanation is not None:
         _name_write(result.explanation, run.history)
     return result
 
 
-def _name_write(explanation: dict[str, Any], operations: Sequence[Operation]) -> None:
+def _name_write(explanation: Explanation, operations: Sequence[Operation]) -> None:
     """Adds the answered write of the revision that the explanation is about."""
     revision = explanation["revision"]
     for operation in operations if revision is not None else ():
@@ -98,3 +129,6 @@ def _name_write(explanation: dict[str, Any], operations: Sequence[Operation]) ->
         if operation.is_ok and effective(answer) and answer.revision == revision:
             explanation["operations"] = [*explanation["operations"], operation.id]
             return
+
+
+GUARANTEES = tuple(check_watch.guarantees)

@@ -22,6 +22,7 @@ from collections.abc import Mapping, Sequence
 from functools import cached_property
 from operator import itemgetter
 
+from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd.compactions import ANY
 from gauntlet.checkers.guarantees import Tally, seconds
 from gauntlet.checkers.watch.event_log import Disagreement, EventLog, same
@@ -79,7 +80,7 @@ def _disagreement(disagreement: Disagreement, comparisons: Mapping[int, _Compari
         (comparisons[id(watcher)].index.of_event[id(each)], each)
         for watcher, each in (disagreement.one, disagreement.other)
     ]
-    report(tally, "agreement", "watchers disagree", text, other, *evidence)
+    report(tally, "agreement", Code.WATCHERS_DISAGREE, text, other, *evidence)
 
 
 def _details(event: Event) -> str:
@@ -186,7 +187,7 @@ class _Comparison:
             report(
                 self.tally,
                 "content",
-                "event that never was",
+                Code.PHANTOM_EVENT,
                 text,
                 self.watcher,
                 (delivery, event),
@@ -195,7 +196,7 @@ class _Comparison:
             return
         flags = same(event._replace(is_create=None, create_revision=None, version=None), right)
         guarantee = "is_create" if flags and event.is_create != right.is_create else "content"
-        label = "wrong create flag" if guarantee == "is_create" else "wrong event"
+        label = Code.WRONG_CREATE_FLAG if guarantee == "is_create" else Code.WRONG_EVENT
         text = f"{sent}; the history says {right} {_details(right)}."
         due = f"{right} {_details(right)}", f"{event} {_details(event)}"
         self._report(guarantee, label, text, (delivery, event), due)
@@ -219,31 +220,35 @@ class _Comparison:
         lost = f"{self.watcher} was never sent {event}, though {source}"
         evidence = [(each, None) for each in (before, passing) if each is not None]
         due = str(event), "nothing of that revision for this key"
-        label = "lost watch event"
+        label = Code.LOST_WATCH_EVENT
         gone_on = self.index.newest > revision
         rest = self.index.of_revision.get(revision)
         if event.value is None and (gone_on or rest is not None) and self._starts_at_a_compaction(revision):
-            guarantee, label = "resumable", "lost the delete at the compaction"
+            guarantee, label = "resumable", Code.LOST_DELETE_AT_COMPACTION
             how = "; the store was compacted at that revision, which is the oldest that a watch may ask for"
         elif rest is not None:
-            guarantee, label, evidence = "atomic", "revision split", [(rest, None)]
+            guarantee, label, evidence = "atomic", Code.REVISION_SPLIT, [(rest, None)]
             how = f"; it was sent other changes of that revision {told(rest)}"
         elif passing is not None and passing.kind == "progress":
             guarantee = "bookmarkable"
             how = f"; {told(passing)} it was told that it had everything up to revision {passing.revision}"
             if not gone_on:  # it may have been on its way
-                label = "progress overtook first events" if before is None else "progress overtook an event"
+                label = (
+                    Code.PROGRESS_OVERTOOK_FIRST_EVENTS
+                    if before is None and self.watcher.early_progress
+                    else Code.PROGRESS_OVERTOOK_EVENT
+                )
         elif passing is not None and self._compacted(revision, passing):
-            guarantee, label = "compacted", "silent skip over a compaction"
+            guarantee, label = "compacted", Code.SILENT_SKIP_OVER_COMPACTION
             how = f"; it went on {told(passing)} without a notice that the revision was compacted"
         else:
             first = before is None and bool(self.watcher.request.start_revision)
             guarantee = "resumable" if first else "reliable"
             how = "" if before is None else f"; it had been sent an earlier one {told(before)}"
             how += "" if passing is None else f" and went on with a later one {told(passing)}"
-        unexplained = label in ("lost watch event", "silent skip over a compaction")
+        unexplained = label in (Code.LOST_WATCH_EVENT, Code.SILENT_SKIP_OVER_COMPACTION)
         if unexplained and before is None and self._beside_a_negative_start(passing):
-            label = "lost watch event beside a watch from a negative revision"
+            label = Code.LOST_EVENT_BESIDE_NEGATIVE_REVISION
         report(
             self.tally, guarantee, label, f"{lost}{how}.", self.watcher, *evidence, revision=revision, due=due
         )
@@ -302,7 +307,7 @@ class _Comparison:
         report(
             self.tally,
             "prev_kv",
-            "wrong previous value",
+            Code.WRONG_PREV_KV,
             text,
             self.watcher,
             (delivery, event),

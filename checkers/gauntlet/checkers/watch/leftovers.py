@@ -10,8 +10,6 @@ from collections.abc import Sequence
 
 from gauntlet.checkers.watch.records import Delivery, Request, Watcher
 
-LEFTOVER = "answer for a cancelled watch with the same ID"
-
 
 def return_leftovers(watcher: Watcher, before: Watcher) -> None:
     """Leftovers come first, go on where `before` stopped, and cannot be the watcher's own."""

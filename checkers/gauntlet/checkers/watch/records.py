@@ -108,6 +108,7 @@ class Delivery:
     compact_revision: int = 0
     reason: str = ""
     whole: bool = True
+    unusual: tuple[Any, ...] = ()  # events as in the history, where `events` and `prev` drop a field of them
 
 
 @dataclass(slots=True)
@@ -122,6 +123,7 @@ class Watcher:
     left_ns: int | None = None  # when its client asked for its end
     user: str | None = None  # who was logged in
     leftover: tuple[Delivery, Watcher] | None = None  # what it was sent of a cancelled one that had its ID
+    early_progress: bool = True  # may a progress notification have been on its way when it was created?
 
     @property
     def name(self) -> str:

@@ -25,26 +25,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from gauntlet.checkers.codes import Code
 from gauntlet.checkers.guarantees import Finding, Tally, seconds
 from gauntlet.checkers.watch.event_log import Compaction
-from gauntlet.checkers.watch.leftovers import LEFTOVER
 from gauntlet.checkers.watch.records import Delivery, Event, KeyValue, Watcher, event_json
 
-GUARANTEES = (
-    "filter",
-    "ordered",
-    "unique",
-    "atomic",
-    "bookmarkable",
-    "resumable",
-    "reliable",
-    "is_create",
-    "prev_kv",
-    "compacted",
-    "ended",
-    "content",
-    "agreement",
-)
+SLOW_CONFIRMATION_NS = 5_000_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +40,32 @@ class Circumstances:
     compactions: Sequence[Compaction] | None = None
     history: bool = False  # does a whole history do rule 11
     from_negative: Sequence[Watcher] = ()  # all that asked for such a revision
+    rarely: bool = True  # do only some watches begin without previous values, as by a race?
+
+
+def while_created(watcher: Watcher, delivery: Delivery, event: Event) -> bool:
+    """Had it happened when the server confirmed the watch? Events can be one ahead of the header, which
+    the server reads first. If it was slow to confirm, more have waited, and follow at once."""
+    first = watcher.deliveries[0]
+    if 2 * (delivery.at_ns - first.at_ns) < first.at_ns - watcher.call_ns > SLOW_CONFIRMATION_NS:
+        return True
+    return first.kind != "created" or not first.revision or event.mod_revision <= first.revision + 1
+
+
+def rarely_without_prev(watchers: Sequence[Watcher]) -> bool:
+    """False if five or more watches began with events that need a previous value, and none got one."""
+    lacking = 0
+    for watcher in (each for each in watchers if each.request.prev_kv):
+        sent = (
+            (each, *pair) for each in watcher.deliveries for pair in zip(each.events, each.prev, strict=True)
+        )
+        early = [
+            prev for each, event, prev in sent if not event.is_create and while_created(watcher, each, event)
+        ]
+        if any(early):
+            return True
+        lacking += bool(early)
+    return lacking < 5
 
 
 def report(
@@ -114,13 +126,13 @@ class SingleWatcher:
         for delivery in self.watcher.deliveries:
             if ended is not None and delivery.kind in ("events", "progress", "created"):
                 text = f"{self.watcher} was {ended.kind} {told(ended)} and got more {told(delivery)}."
-                self._fail("ended", "told after its end", text, (ended, None), (delivery, None))
+                self._fail("ended", Code.RESPONSE_AFTER_CANCEL, text, (ended, None), (delivery, None))
             if unfinished is not None and delivery.kind in ("progress", "created", "canceled"):
                 text = (
                     f"{self.watcher} got a {delivery.kind} {told(delivery)} while the answer of which it had "
                     f"got fragments {told(unfinished)} was not complete."
                 )
-                self._fail("atomic", "torn answer", text, (unfinished, None), (delivery, None))
+                self._fail("atomic", Code.BROKEN_FRAGMENTS, text, (unfinished, None), (delivery, None))
             unfinished = None
             match delivery.kind:
                 case "events":
@@ -181,7 +193,7 @@ class SingleWatcher:
 
     def _misfit(self, delivery: Delivery, event: Event) -> None:
         text = f"{self.watcher} was sent {event} {told(delivery)}, which it did not ask for."
-        self._fail("filter", "unwanted event", text, (delivery, event))
+        self._fail("filter", Code.UNWANTED_EVENT, text, (delivery, event))
 
     def _out_of_place(self, delivery: Delivery, place: int, marked: int, here: int) -> None:
         """The event is not above all that came before: say which rule that breaks."""
@@ -191,30 +203,32 @@ class SingleWatcher:
         if first is not None:
             text = f"{self.watcher} was sent {event} {told(first)} and again {told(delivery)}."
             # All changes of a revision come in one list.
-            label = "key changed twice in a revision" if first is delivery else "event sent twice"
+            label = Code.KEY_CHANGED_TWICE_IN_REVISION if first is delivery else Code.EVENT_SENT_TWICE
             self._fail("unique", label, text, (first, event), (delivery, event))
         elif revision <= marked and self.mark is not None:
             text = (
                 f"{self.watcher} was told {told(self.mark)} that it had all events up to revision "
                 f"{self.mark.revision}, and was then sent {event} {told(delivery)}."
             )
-            label = "progress overtook first events" if self._marked_first else "progress overtook an event"
+            label = (
+                Code.PROGRESS_OVERTOOK_FIRST_EVENTS if self._marked_first else Code.PROGRESS_OVERTOOK_EVENT
+            )
             self._fail("bookmarkable", label, text, (self.mark, None), (delivery, event))
         elif revision < self.watcher.request.start_revision:
             text = (
                 f"{self.watcher} was sent {event} {told(delivery)}, older than the revision it starts from."
             )
-            self._fail("resumable", "event before the start", text, (delivery, event))
+            self._fail("resumable", Code.EVENT_BEFORE_START, text, (delivery, event))
         elif revision == self.last and revision != here and self.last_in is not None:
             text = (
                 f"{self.watcher} was sent a part of revision {revision} {told(self.last_in)} and another "
                 f"part, {event}, {told(delivery)}."
             )
-            self._fail("atomic", "revision split", text, (self.last_in, None), (delivery, event))
+            self._fail("atomic", Code.REVISION_SPLIT, text, (self.last_in, None), (delivery, event))
         else:
             before = self.last_in if revision <= self.last and self.last_in is not None else delivery
             text = f"{self.watcher} was sent {event} {told(delivery)} after events of later revisions."
-            self._fail("ordered", "events out of order", text, (before, None), (delivery, event))
+            self._fail("ordered", Code.EVENTS_OUT_OF_ORDER, text, (before, None), (delivery, event))
 
     def _seen_before(self, delivery: Delivery, place: int) -> Delivery | None:
         if self.seen is None:
@@ -239,7 +253,7 @@ class SingleWatcher:
                     f"{self.watcher} was sent {event} {told(delivery)} with create_revision {created} and "
                     f"version {version}: the one says that the key was new, the other that it was not."
                 )
-                self._fail("is_create", "wrong create flag", text, (delivery, event))
+                self._fail("is_create", Code.WRONG_CREATE_FLAG, text, (delivery, event))
         if prev is not None:
             self._had_prev = True
             why = self._bad_prev(event, prev)
@@ -248,7 +262,7 @@ class SingleWatcher:
                 text = (
                     f"{self.watcher} was sent {event} {told(delivery)} with the previous value {prev}: {why}."
                 )
-                self._fail("prev_kv", "wrong previous value", text, (delivery, event))
+                self._fail("prev_kv", Code.WRONG_PREV_KV, text, (delivery, event))
         elif self.watcher.request.prev_kv and not is_create and (value is None or is_create is not None):
             self._no_prev(delivery, event)
 
@@ -278,11 +292,15 @@ class SingleWatcher:
         if not any(c.revision >= event.mod_revision and c.call_ns <= delivery.at_ns for c in compactions):
             text = f"{self.watcher} asked for previous values and was sent {event} {told(delivery)} without."
             left = self.watcher.left_ns
-            label = "missing previous value"
+            label = Code.MISSING_PREV_KV
             if left is not None and delivery.at_ns >= left:
-                label += " while it was cancelled"
-            elif not self._had_prev:
-                label += " at first"
+                label = Code.MISSING_PREV_KV_AT_CANCEL
+            elif (
+                not self._had_prev
+                and self.circumstances.rarely
+                and while_created(self.watcher, delivery, event)
+            ):
+                label = Code.MISSING_PREV_KV_AT_START
             self._fail("prev_kv", label, text, (delivery, event))
 
     # ---- one key, from event to event ----
@@ -305,22 +323,22 @@ class SingleWatcher:
                 f"{self.watcher} was sent {before} {told(earlier)} and then {event} {told(delivery)}, "
                 f"but {gap}: it lost an event between them."
             )
-            self._fail("reliable", "lost watch event", text, (earlier, before), (delivery, event))
+            self._fail("reliable", Code.LOST_WATCH_EVENT, text, (earlier, before), (delivery, event))
             return
         if event.is_create and before.value is not None:
             text = f"{self.watcher} was sent {event} {told(delivery)} as new, but {before} was never deleted."
-            self._fail("is_create", "wrong create flag", text, (earlier, before), (delivery, event))
+            self._fail("is_create", Code.WRONG_CREATE_FLAG, text, (earlier, before), (delivery, event))
         if event.value is not None and event.is_create is False and before.value is None:
             text = (
                 f"{self.watcher} was sent {event} {told(delivery)} as not new, but it followed on {before}."
             )
-            self._fail("is_create", "wrong create flag", text, (earlier, before), (delivery, event))
+            self._fail("is_create", Code.WRONG_CREATE_FLAG, text, (earlier, before), (delivery, event))
         if prev is not None and not _matches(prev, before):
             text = (
                 f"{self.watcher} was sent {event} {told(delivery)} with the previous value {prev}, "
                 f"but it had been sent {before} {told(earlier)}."
             )
-            self._fail("prev_kv", "wrong previous value", text, (earlier, before), (delivery, event))
+            self._fail("prev_kv", Code.WRONG_PREV_KV, text, (earlier, before), (delivery, event))
 
     # ---- the rest ----
 
@@ -330,7 +348,7 @@ class SingleWatcher:
             f"{self.watcher} was sent {event or 'the notice of a compaction'} {told(delivery)}. That was due "
             f"to {before}, which had the same ID until it was cancelled."
         )
-        self._fail("ended", LEFTOVER, text, (delivery, event))
+        self._fail("ended", Code.LEFTOVER_OF_CANCELLED_WATCH, text, (delivery, event))
 
     def _progress(self, delivery: Delivery) -> None:
         self.tally.saw("bookmarkable")
@@ -339,15 +357,15 @@ class SingleWatcher:
                 f"{self.watcher} was told {told(self.mark)} of progress up to revision {self.mark.revision}, "
                 f"and {told(delivery)} only up to {delivery.revision}."
             )
-            self._fail("bookmarkable", "progress went back", text, (self.mark, None), (delivery, None))
+            self._fail("bookmarkable", Code.PROGRESS_WENT_BACK, text, (self.mark, None), (delivery, None))
         elif delivery.revision < self.last and self.last_in is not None:
             text = (
                 f"{self.watcher} had been sent an event of revision {self.last} {told(self.last_in)} and was "
                 f"told {told(delivery)} of progress up to {delivery.revision} only."
             )
-            self._fail("bookmarkable", "progress went back", text, (self.last_in, None), (delivery, None))
+            self._fail("bookmarkable", Code.PROGRESS_WENT_BACK, text, (self.last_in, None), (delivery, None))
         if self.mark is None or delivery.revision > self.mark.revision:
-            self.mark, self._marked_first = delivery, self.last_in is None
+            self.mark, self._marked_first = delivery, self.last_in is None and self.watcher.early_progress
 
     def _canceled(self, delivery: Delivery) -> None:
         compacted = delivery.compact_revision
@@ -360,7 +378,9 @@ class SingleWatcher:
                 f"{self.watcher} was cut off {told(delivery)} as compacted at revision {compacted}, but "
                 f"it needed nothing below revision {needs}."
             )
-            self._fail("compacted", "needless compaction notice", text, (delivery, None))
+            negative = self.watcher.request.from_negative
+            label = Code.NEGATIVE_REVISION_COMPACTED if negative else Code.NEEDLESS_COMPACTION_NOTICE
+            self._fail("compacted", label, text, (delivery, None))
             return
         known = self.circumstances.compactions
         if known is None or any(c.revision >= compacted and c.call_ns <= delivery.at_ns for c in known):
@@ -369,7 +389,7 @@ class SingleWatcher:
             f"{self.watcher} was cut off {told(delivery)} as compacted at revision {compacted}, but "
             "nobody had asked for a compaction so far."
         )
-        self._fail("compacted", "compaction that nobody made", text, (delivery, None))
+        self._fail("compacted", Code.UNREQUESTED_COMPACTION, text, (delivery, None))
 
     def _fail(self, guarantee: str, label: str, text: str, *evidence: tuple[Delivery, Event | None]) -> None:
         report(self.tally, guarantee, label, text, self.watcher, *evidence)

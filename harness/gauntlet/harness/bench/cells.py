@@ -54,7 +54,8 @@ class Cell:
 
     @classmethod
     def from_json(cls, value: Mapping[str, Any]) -> Self:
-        sizes = tuple(value["sizes"].items())
+        place = {name: index for index, name in enumerate(size_names(value["load"]))}  # JSON keeps no order
+        sizes = tuple(sorted(value["sizes"].items(), key=lambda size: (place.get(size[0], len(place)), size)))
         return cls(value["load"], value["nodes"], sizes, value.get("in_flight", 0), value.get("rate", 0.0))
 
 

@@ -8,7 +8,7 @@ from gauntlet.api.wire.client_connection import ClientStream, Metadata
 from gauntlet.api.wire.http2_client import Http2Channel
 from gauntlet.harness.bench.loops import Answer
 from gauntlet.harness.confinement.guard import Guard
-from gauntlet.harness.tls import Tls
+from gauntlet.harness.transport.tls import Tls
 
 
 def channel(endpoint: str, tls: Tls | None, guard: Guard | None = None) -> Http2Channel:

@@ -31,8 +31,10 @@ from gauntlet.harness.bench.cells import (
     varied,
 )
 from gauntlet.harness.bench.channel import channel
-from gauntlet.harness.bench.generator import Job, send_all
+from gauntlet.harness.bench.generator import send_all
 from gauntlet.harness.bench.generators import WARM_UP, BenchError, Generators, Load
+from gauntlet.harness.bench.histogram import Histogram
+from gauntlet.harness.bench.job import Job
 from gauntlet.harness.bench.loads import LOADS, SETUP_SECONDS, TXN, Sizes, writes
 from gauntlet.harness.bench.meter import Cost, busy_share, cost, fdatasync_ms, forget_peak, process_cost
 from gauntlet.harness.bench.plan import AUTO, LEADER, BenchPlan, split_target
@@ -43,15 +45,14 @@ from gauntlet.harness.confinement.guard import Guard, put_cost
 from gauntlet.harness.confinement.room import affordable
 from gauntlet.harness.confinement.terms import MIB, in_mib, new_run_prefix
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.machine import machine
-from gauntlet.harness.target_spec import is_external
+from gauntlet.harness.records.versions import commit, versions
+from gauntlet.harness.spec import TargetSpec
 from gauntlet.harness.targets import Member, Target, TargetOptions, TargetSpecError, create_target
 from gauntlet.harness.targets.foreign import not_offered
 from gauntlet.harness.targets.links import Toxic
 from gauntlet.harness.targets.proxies import LEASING
+from gauntlet.harness.tools.machine import machine
 from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
-from gauntlet.harness.versions import commit, versions
-from hdrh.histogram import HdrHistogram
 
 STATUS: Final = "/etcdserverpb.Maintenance/Status"
 FILL: Final = 100  # keys written in one transaction
@@ -159,7 +160,7 @@ class _Visit:
                     slow = [Toxic("latency", way, {"latency": plan.delay}) for way in (UPSTREAM, DOWNSTREAM)]
                     await target.links.poison("delay", target.links.all(), slow)
                 self.version = ", ".join(dict.fromkeys(target.versions.values()))
-                if is_external(spec):
+                if TargetSpec.parse(spec).external:
                     self.caveats.append(
                         f"{spec} is a running cluster: it has its own size, whatever the tables say."
                     )
@@ -388,7 +389,7 @@ async def _leader(members: Sequence[Member]) -> Member:
     return members[0]
 
 
-def _ms(latencies: HdrHistogram, percentile: float) -> float:
+def _ms(latencies: Histogram, percentile: float) -> float:
     return float(latencies.get_value_at_percentile(percentile)) / 1000
 
 

@@ -13,10 +13,9 @@ import gc
 import selectors
 import sys
 import time
-from collections import Counter
-from collections.abc import Callable, Coroutine, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterator
 from contextlib import AsyncExitStack
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from multiprocessing.connection import Connection
 from typing import Final
 
@@ -24,59 +23,14 @@ import uvloop
 from gauntlet.api.errors import RpcError
 from gauntlet.api.wire.http2_client import Http2Channel
 from gauntlet.harness.bench.channel import channel
-from gauntlet.harness.bench.loads import LOADS, SETUP_SECONDS, Sizes
-from gauntlet.harness.bench.loops import Loop, Tally, Window
-from gauntlet.harness.confinement.guard import Guard, Refused
+from gauntlet.harness.bench.job import GRACE, Job, Measured, measured
+from gauntlet.harness.bench.loads import LOADS, SETUP_SECONDS
+from gauntlet.harness.bench.loops import Loop, Window
+from gauntlet.harness.confinement.guard import Refused
 from gauntlet.harness.tasks import ended
-from gauntlet.harness.tls import Tls
 from google.protobuf.message import Message
-from hdrh.histogram import HdrHistogram
 
-GRACE: Final = 5.0  # seconds that answers may still come after the end
-LONGEST_US: Final = 3_600_000_000
-DIGITS: Final = 3  # of a latency that a histogram keeps
 FEW: Final = 500  # connections that `select` can wait for, which measures in microseconds; epoll does not
-
-
-@dataclass(frozen=True, slots=True)
-class Job:
-    """This process's share of a load; `load` is a name of LOADS, or a workload class as MODULE:CLASS."""
-
-    load: str
-    sizes: Sizes
-    endpoints: tuple[str, ...]  # HOST:PORT; connections take them in turn
-    tls: Tls | None
-    connections: int
-    callers: int  # of a closed loop
-    rate: float = 0.0  # operations a second; then the loop is open
-    guard: Guard | None = None  # on an external cluster
-    budget: int = 0  # bytes of the guard's that all processes may write
-
-
-@dataclass(frozen=True, slots=True)
-class Measured:
-    latencies: bytes  # a histogram of microseconds in HdrHistogram's own form
-    operations: int  # altogether
-    within: int  # that ended in the window
-    errors: Counter[str]
-    cpu: float  # seconds of this process
-    busy: float  # of the time: 1.0 when it had no time left
-    window: Window | None = None  # as it ended
-    guard: Guard | None = None  # that of the job, afterwards
-
-
-def histogram(encoded: bytes | None = None) -> HdrHistogram:
-    """Of microseconds."""
-    return HdrHistogram(1, LONGEST_US, DIGITS) if encoded is None else HdrHistogram.decode(encoded)
-
-
-def encoded(latencies: Sequence[float]) -> bytes:
-    """latencies: seconds."""
-    found = histogram()
-    for us, count in Counter(max(1, round(latency * 1e6)) for latency in latencies).items():
-        found.record_value(min(us, LONGEST_US), count)
-    code: bytes = found.encode()
-    return code
 
 
 class _Scheduler:
@@ -134,14 +88,6 @@ async def measure(job: Job, pipe: Connection) -> Measured:
         return measured(loop.tally, time.process_time() - cpu)
 
 
-def measured(tally: Tally, cpu: float) -> Measured:
-    """cpu: seconds that the load has cost this process, up to now."""
-    busy = cpu / max(time.monotonic() - tally.window.start, 1e-3)
-    return Measured(
-        encoded(tally.latencies), tally.operations, tally.within, tally.errors, cpu, busy, tally.window
-    )
-
-
 def work(job: Job, pipe: Connection) -> Measured | str:
     """Without garbage collection, which would stand in the way of answers now and then."""
     gc.collect()
@@ -172,12 +118,6 @@ def main(pipe: Connection) -> None:
         pipe.send(work(job, pipe))
 
 
-if __name__ == "__main__":
-    from gauntlet.harness.bench import generator  # else what we send would be of a module __main__
-
-    generator.main(Connection(int(sys.argv[1])))
-
-
 async def send_all(to: Http2Channel, path: str, requests: Iterator[Message], callers: int = 8) -> None:
     """Unary calls, so many at a time. RpcError."""
 
@@ -191,3 +131,7 @@ async def send_all(to: Http2Channel, path: str, requests: Iterator[Message], cal
             await task
     finally:
         await ended(*tasks)
+
+
+if __name__ == "__main__":
+    main(Connection(int(sys.argv[1])))

@@ -18,13 +18,13 @@ from multiprocessing import Pipe
 from pathlib import Path
 from typing import Any, Final, Self
 
-from gauntlet.harness.bench.generator import GRACE, Job, Measured, histogram
+from gauntlet.harness.bench.histogram import Histogram
+from gauntlet.harness.bench.job import GRACE, Job, Measured, histogram
 from gauntlet.harness.bench.loads import SETUP_SECONDS, writes
 from gauntlet.harness.bench.loops import Window
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.tasks import readable, shielded
 from gauntlet.harness.tools.spawn import spawn, tail
-from hdrh.histogram import HdrHistogram
 
 MODULE: Final = "gauntlet.harness.bench.generator"
 WARM_UP: Final = 0.2  # of the time that counts, before it
@@ -39,7 +39,7 @@ class BenchError(HarnessError):
 class Load:
     """What all processes measured."""
 
-    latencies: HdrHistogram  # us
+    latencies: Histogram  # us
     operations: int
     rate: float  # operations a second in the window
     errors: Counter[str]

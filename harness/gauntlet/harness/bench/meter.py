@@ -17,7 +17,8 @@ from pathlib import Path
 from statistics import median
 from typing import Final, Self
 
-from gauntlet.harness.targets import Member, http
+from gauntlet.harness.targets import Member
+from gauntlet.harness.transport import http
 
 _FAMILY: Final = re.compile(rb"^(\w+)(?:\{[^}]*\})? (\S+)$", re.MULTILINE)
 _LOG_SYNCS: Final = b"etcd_disk_wal_fsync_duration_seconds_count"
@@ -85,9 +86,10 @@ def process_cost(pid: int | None) -> Cost | None:
 
 async def _metrics(member: Member) -> dict[bytes, float]:
     """Sums of the families that have several lines."""
-    host, _, port = member.direct.rpartition(":")
     try:
-        answer = await http.request(host.strip("[]"), int(port), "/metrics", _METRICS_SECONDS, tls=member.tls)
+        answer = await http.request(
+            member.direct, "GET", "/metrics", timeout=_METRICS_SECONDS, tls=member.tls
+        )
     except OSError:
         return {}
     found: dict[bytes, float] = {}
@@ -122,7 +124,10 @@ def busy_share(seconds: float = 0.5) -> float:
         counts = [int(each) for each in Path("/proc/stat").read_text().split()[1:9]]
         return sum(counts), counts[3] + counts[4]  # all; idle, and waiting for a disk
 
-    before = ticks()
+    try:
+        before = ticks()
+    except OSError:  # only Linux has the counters
+        return min(os.getloadavg()[0] / (os.cpu_count() or 1), 1.0)
     time.sleep(seconds)  # the counters only grow: a share takes two readings with time between them
     total, idle = (now - then for now, then in zip(ticks(), before, strict=True))
     return 1 - idle / total if total else 0.0

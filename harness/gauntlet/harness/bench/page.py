@@ -22,32 +22,17 @@ from gauntlet.harness.bench.text import (
     title,
 )
 from gauntlet.harness.report.chart import Curve, Panel, draw
+from gauntlet.harness.report.shell import document
 
 GROWN: Final = 3
 """So many values of a size make a curve."""
 
-_STYLE = """
-:root { color-scheme: light dark; --line: #d8dde3; --dim: #5b6675; --page: #fff; --text: #1c2024 }
-@media (prefers-color-scheme: dark) {
-  :root { --line: #343a42; --dim: #9aa4b0; --page: #16191d; --text: #e4e7eb } }
-body { font: 15px/1.55 system-ui, sans-serif; margin: 2rem auto; max-width: 78rem; padding: 0 1.2rem;
-  background: var(--page); color: var(--text) }
-h1 { font-size: 1.7rem; line-height: 1.25; margin: 0 0 .3rem; overflow-wrap: anywhere }
-h2 { font-size: 1.25rem; margin: 2.2rem 0 .4rem } h3 { font-size: 1rem; margin: 1.4rem 0 .2rem }
-p { margin: .3rem 0; max-width: 62rem } .dim { color: var(--dim) } svg { width: 100%; height: auto }
-.wide { overflow-x: auto }
-table { border-collapse: collapse; font-variant-numeric: tabular-nums; white-space: nowrap }
-th, td { text-align: right; padding: .22rem .6rem }
-th { font-weight: 600; color: var(--dim); font-size: .85rem }
-th:nth-child(-n+2), td:nth-child(-n+2) { text-align: left } tr.first td { border-top: 1px solid var(--line) }
-code { font: 13px/1.45 ui-monospace, monospace; overflow-wrap: anywhere } li { max-width: 62rem }
-details { margin: 1.5rem 0 } summary { cursor: pointer }
-"""
-
 
 def as_html(results: Results) -> str:
-    name = html.escape(title(results))
-    body = [f"<h1>{name}</h1>", f'<p class="dim">{html.escape(machine_of(results))}.</p>']
+    body = [
+        f"<h1>{html.escape(title(results))}</h1>",
+        f'<p class="lead">{html.escape(machine_of(results))}.</p>',
+    ]
     for table in tables(results):
         body.append(f"<h2>{table.title}</h2>")
         if not table.once:
@@ -57,21 +42,15 @@ def as_html(results: Results) -> str:
         body.append("<h2>As it grows</h2>")
         body += (draw(panels[first : first + 2]) for first in range(0, len(panels), 2))
     body += [
-        "<h2>How to read it</h2><ul>",
+        '<h2>How to read it</h2><ul class="about">',
         *(f"<li>{html.escape(each)}</li>" for each in how_to_read(results)),
         "</ul>",
     ]
     for nodes, cells in groupby(results.cells, lambda cell: cell.nodes):
         every = _table(Table(nodes, False, rows(results, list(cells))), (*COLUMNS, *MORE))
         body.append(f"<details><summary>All that was measured, {members(nodes)}</summary>{every}</details>")
-    body.append(f'<p class="dim">Repeat with <code>{html.escape(results.about["command"])}</code></p>')
-    return (
-        '<!doctype html>\n<html lang="en"><head><meta charset="utf-8">'
-        '<meta name="viewport" content="width=device-width">'
-        f"<title>{name}</title><style>{_STYLE}</style></head>\n<body>\n"
-        + "\n".join(body)
-        + "\n</body></html>\n"
-    )
+    footer = f"Repeat with <code>{html.escape(results.about['command'])}</code>"
+    return document("bench", title(results), "benchmark", f"<section>{''.join(body)}</section>", footer)
 
 
 def _curves(results: Results, nodes: int) -> Iterator[str]:

@@ -10,7 +10,7 @@ from typing import Any
 
 from gauntlet.harness.confinement.terms import PREFIX, WRITE_BUDGET, Terms
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.target_spec import without_proxy
+from gauntlet.harness.spec import Kind, TargetSpec
 
 AUTO, NONE, ALL = "auto", "none", "all"
 LEADER, SPREAD = "leader", "spread"
@@ -54,7 +54,7 @@ class BenchPlan:
             raise BenchPlanError(self.terms.mistake)
         if len(set(self.targets)) < len(self.targets):
             raise BenchPlanError("each --target is given once")
-        if "simulated" in self.targets:
+        if any(TargetSpec.parse(target).simulated for target in self.targets):
             raise BenchPlanError("--target simulated has no speed: its time is virtual")
         for field in dataclasses.fields(self):
             value = getattr(self, field.name)
@@ -119,7 +119,7 @@ def option(name: str) -> str:
 
 def split_target(target: str) -> tuple[str, tuple[str, ...]]:
     """`etcd:3.7.4 --snapshot-count=1000` is a target and flags for its members. A command line is one."""
-    if without_proxy(target).startswith("command:"):
+    if TargetSpec.parse(target).kind is Kind.COMMAND:
         return target, ()
     spec, *flags = shlex.split(target)
     return spec, tuple(flags)

@@ -11,14 +11,49 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from statistics import median
-from typing import Any, Final, NamedTuple, Self
+from typing import Annotated, Any, Final, NamedTuple, Self
 
+import msgspec
 from gauntlet.harness.bench.cells import Cell
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.formats import BASELINE_FORMAT, FIELD
+from gauntlet.harness.records.formats import BASELINE_FORMAT, FIELD
+from porcupine.files import read_document
+from porcupine.history import HistoryError
 
 FORMAT: Final = BASELINE_FORMAT.version
 PERCENTILES: Final = {"p50": 50.0, "p99": 99.0, "p99.9": 99.9, "max": 100.0}
+
+
+_Finite = Annotated[float, msgspec.Meta(gt=-1e300, lt=1e300)]  # against NaN, nothing would be a regression
+
+
+class _SavedCell(msgspec.Struct):
+    load: str
+    nodes: int
+    sizes: dict[str, int]
+    in_flight: int = 0
+    rate: _Finite = 0.0
+
+
+class _SavedSample(msgspec.Struct):
+    cell: _SavedCell
+    target: str
+    round: int
+    figures: dict[str, _Finite]
+    latencies: str = ""
+    errors: dict[str, int] = msgspec.field(default_factory=dict)
+
+
+class _SavedResults(msgspec.Struct):
+    """The schema of a baseline."""
+
+    about: dict[str, Any]
+    targets: Annotated[list[str], msgspec.Meta(min_length=1)]
+    samples: list[_SavedSample]
+
+    def __post_init__(self) -> None:
+        if strays := {sample.target for sample in self.samples} - set(self.targets):
+            raise ValueError(f"a sample has the target {min(strays)!r}, which is not in `targets`")
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,13 +183,16 @@ class Results:
     @classmethod
     def load(cls, path: Path) -> Self:
         try:
-            found = json.loads(path.read_text(encoding="utf-8-sig"))
+            found = read_document(path, json.loads)
             BASELINE_FORMAT.check({FIELD: found["format"]}, path)
+            found = msgspec.to_builtins(msgspec.convert(found, _SavedResults, strict=False))
             return cls(
                 found["about"], found["targets"], [Sample.from_json(each) for each in found["samples"]]
             )
         except OSError as error:
             raise HarnessError(f"{path} cannot be read: {error.strerror}") from error
+        except (HistoryError, msgspec.ValidationError) as error:
+            raise HarnessError(f"{path} holds no benchmark: {error}") from error
         except json.JSONDecodeError as error:
             raise HarnessError(f"{path} holds no benchmark: it is not JSON ({error})") from error
         except (ValueError, KeyError, TypeError, AttributeError) as error:

@@ -14,14 +14,14 @@ from contextlib import AsyncExitStack
 from multiprocessing.connection import Connection
 from typing import Any
 
-from gauntlet.harness.bench.generator import GRACE, Job, Measured, measured
+from gauntlet.harness.bench.job import GRACE, Job, Measured, measured
 from gauntlet.harness.bench.loads import SETUP_SECONDS
 from gauntlet.harness.bench.loops import Tally, Window
-from gauntlet.harness.channel import wire_channel
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.channel import guarded
 from gauntlet.harness.confinement.guard import Guard
 from gauntlet.harness.confinement.terms import PREFIX, probe_key
+from gauntlet.harness.transport.channel import wire_channel
 from gauntlet.workloads.client import Client
 from gauntlet.workloads.registry import find
 from gauntlet.workloads.workload import Place, Settings

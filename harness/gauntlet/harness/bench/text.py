@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 from gauntlet.harness.bench.cells import KEEPS_UP, Cell, members, units_of
 from gauntlet.harness.bench.loads import Sizes
 from gauntlet.harness.bench.results import FIGURES, Results
+from gauntlet.harness.spec import Kind, TargetSpec
 
 COLUMNS: Final = (
     "rate",
@@ -91,7 +92,7 @@ def how_to_read(results: Results) -> list[str]:
             'For watch, "per second" counts events, while callers and planned rates count writes. Each'
             " client process writes a key of its own, with so many watchers."
         )
-    if "reference" in results.targets:
+    if any(TargetSpec.parse(target).kind is Kind.REFERENCE for target in results.targets):
         said.append(
             "Like etcd with its default flags, the reference node writes and syncs its log before it"
             " answers, and keeps its store in a database. It has the store in memory besides."

@@ -32,13 +32,6 @@ HASH_KV: Final = "/etcdserverpb.Maintenance/HashKV"
 MEMBER_ADD: Final = "/etcdserverpb.Cluster/MemberAdd"
 MEMBER_PROMOTE: Final = "/etcdserverpb.Cluster/MemberPromote"
 MEMBER_REMOVE: Final = "/etcdserverpb.Cluster/MemberRemove"
-RESTORE_FLAGS: Final = (
-    "--name",
-    "--data-dir",
-    "--initial-cluster",
-    "--initial-cluster-token",
-    "--initial-advertise-peer-urls",
-)
 LONGEST: Final = 120.0  # seconds
 PUTS: Final = 12_000
 BYSTANDER_PAUSE: Final = 0.002  # seconds
@@ -97,7 +90,7 @@ class Restore(Timed):
             shutil.rmtree(member.plan.data)
         begin, cpu, log = time.monotonic(), _children_cpu(), saved.with_name("restore.log")
         for member in members:
-            flags = [flag for flag in member.plan.etcd_flags() if flag.partition("=")[0] in RESTORE_FLAGS]
+            flags = member.plan.restore_flags()
             if await spawn([*member.runs.etcdutl, "snapshot", "restore", str(saved), *flags], log).ended:
                 raise TargetError(f"the snapshot cannot be restored: {' '.join(tail(log, 2))}")
             await member.restart()

@@ -6,9 +6,9 @@ import re
 from typing import Final
 
 from gauntlet.api.messages import services
-from gauntlet.harness.channel import Channel, ChannelStream, Dial, Metadata
 from gauntlet.harness.confinement.guard import Guard, Refused
-from gauntlet.harness.gateway import as_json, gateway_path
+from gauntlet.harness.transport.channel import Channel, ChannelStream, Dial, Metadata
+from gauntlet.harness.transport.gateway import as_json, gateway_path
 from google.protobuf import json_format
 
 _RPCS: Final = {gateway_path(path): path for path in services}

@@ -24,7 +24,7 @@ from gauntlet.harness.confinement.marker import LOOK_SECONDS, Marker
 from gauntlet.harness.confinement.room import Room
 from gauntlet.harness.confinement.session import Session
 from gauntlet.harness.confinement.terms import MIB, chosen_prefix, in_mib, probe_key
-from gauntlet.harness.confinement.verdict import Account
+from gauntlet.harness.records.schema import Account
 from gauntlet.harness.targets.base import Target, TargetError
 from gauntlet.harness.tasks import ended, shielded
 

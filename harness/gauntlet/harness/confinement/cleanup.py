@@ -12,7 +12,7 @@ from gauntlet.api.keys import prefix_end
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.confinement.session import Session
 from gauntlet.harness.confinement.terms import chosen_prefix
-from gauntlet.harness.target_spec import without_proxy
+from gauntlet.harness.spec import TargetSpec
 from gauntlet.harness.targets.foreign import not_offered
 from gauntlet.workloads.client import compare, delete, get
 from gauntlet.workloads.workload import together
@@ -28,7 +28,7 @@ class Removed:
 
 def command(target: str, prefix: str, credentials: str) -> str:
     """That removes what runs have left below this prefix."""
-    words = ["--target", without_proxy(target), "--prefix", prefix]
+    words = ["--target", TargetSpec.parse(target).members, "--prefix", prefix]
     return shlex.join(
         ["gauntlet", "cleanup", *words, *(["--credentials", credentials] if credentials else [])]
     )

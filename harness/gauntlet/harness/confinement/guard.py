@@ -25,8 +25,9 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
 from gauntlet.harness.confinement.terms import DISPOSABLE
 from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.known_bugs.matching import meets
+from gauntlet.harness.known_bugs.table import KNOWN_BUGS
 from gauntlet.workloads.client import PATHS, Avoided
-from gauntlet.workloads.known_bugs import KNOWN_BUGS, meets
 from google.protobuf.message import DecodeError
 
 PUT_BYTES: Final = 128  # that the database needs for a revision and a tombstone, beside key and value

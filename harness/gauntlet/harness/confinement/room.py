@@ -17,7 +17,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.session import Session
 from gauntlet.harness.confinement.terms import MIB
-from gauntlet.harness.target_spec import without_proxy
+from gauntlet.harness.spec import TargetSpec
 from gauntlet.harness.targets.base import Member, Target, TargetError, TargetOptions
 from gauntlet.harness.targets.endpoints import EndpointsTarget
 
@@ -61,7 +61,7 @@ class Room:
 async def affordable(spec: str, budget: float, credentials: str = "") -> float:
     """The part of a budget, in MiB, that the cluster has room for: for commands that divide it among several
     runs. TargetError if it has none."""
-    target = EndpointsTarget(without_proxy(spec), TargetOptions(Path(), credentials=credentials))
+    target = EndpointsTarget(TargetSpec.parse(spec).members, TargetOptions(Path(), credentials=credentials))
     target.attach()
     async with aclosing(Session(target)) as session:
         return min(budget, await Room(target, session).require() / MIB)

@@ -11,7 +11,7 @@ import secrets
 from dataclasses import dataclass
 from typing import Final
 
-from gauntlet.harness.target_spec import is_external
+from gauntlet.harness.spec import TargetSpec
 
 PREFIX: Final = "/gauntlet"
 WRITE_BUDGET: Final = 64.0  # MiB
@@ -33,7 +33,7 @@ class Terms:
 
     def confine(self, target: str) -> bool:
         """Do the limits apply to this --target?"""
-        return is_external(target) and not self.disposable
+        return TargetSpec.parse(target).external and not self.disposable
 
     @property
     def mistake(self) -> str | None:

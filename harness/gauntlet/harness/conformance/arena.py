@@ -26,19 +26,18 @@ from typing import Any
 
 from gauntlet.api.errors import AUTH_NOT_ENABLED, LEASE_NOT_FOUND, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness import http1
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.claim import Claim
 from gauntlet.harness.confinement.terms import Terms, new_run_prefix
-from gauntlet.harness.conformance.case import Needs, Version, parse_version
+from gauntlet.harness.conformance.case import Needs
 from gauntlet.harness.conformance.talk import Place
-from gauntlet.harness.plan import SIMULATED
-from gauntlet.harness.target_spec import is_external, takes_flags
+from gauntlet.harness.spec import Kind, TargetSpec, Version
 from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.base import MemberDied, TargetError, TargetSpecError
-from gauntlet.harness.targets.programs import REFERENCE
+from gauntlet.harness.targets.identity import identified_versions
+from gauntlet.harness.transport import http as http1
 
-NEWEST: Version = (99, 0, 0)  # of a target that tells no version: it is held to every promise
+NEWEST = Version(99)  # of a target that tells no version: it is held to every promise
 _THERE = 10.0  # seconds that somebody's cluster is given to answer: it runs already or it does not
 _TOKEN_SECONDS = 0.5  # for which cases begin with the same token
 _PATIENT = ("--election-timeout=3000",)  # no case expects an election, and a busy machine would bring one
@@ -63,15 +62,16 @@ class Arena:
         self.confined = terms.confine(spec)
         self.root = root or (new_run_prefix(terms.prefix) if self.confined else "")
         self._claim: Claim | None = None
-        if spec == SIMULATED.target:
+        if TargetSpec.parse(spec).simulated:
             raise TargetSpecError("the simulated target is the reference node: use --target reference here")
         self.spec = spec
         self.version: Version | None = None
         self.version_text = ""
+        self.etcd_versions: list[str] = []
         self._directory = directory
         self._toxiproxy = toxiproxy
         self.whole = True  # of all of etcd's API
-        self._takes_flags = takes_flags(spec)
+        self._takes_flags = TargetSpec.parse(spec).takes_flags
         self._token: str | None = None
         self._next_login = 0.0
         self._pages: bool | None = None
@@ -80,7 +80,7 @@ class Arena:
 
     @property
     def ours(self) -> bool:
-        return not is_external(self.spec)
+        return not TargetSpec.parse(self.spec).external
 
     async def place(self, needs: Needs) -> Place:
         """A cluster as needed, started if need be. NotPossible; TargetError when it does not start."""
@@ -147,7 +147,10 @@ class Arena:
     async def has_v2(self, needs: Needs) -> bool:
         """Does the cluster of these needs serve the v2 API? etcd has had no flag for it since 3.6."""
         assert self.version is not None
-        if self.spec != REFERENCE and not (self.version < (3, 6, 0) and self._takes_flags):
+        spec = TargetSpec.parse(self.spec)
+        if (spec.proxy or spec.kind is not Kind.REFERENCE) and not (
+            self.version < (3, 6, 0) and self._takes_flags
+        ):
             return False
         address = next(iter((await self.place(needs)).addresses.values()))
         try:
@@ -199,15 +202,17 @@ class Arena:
         except BaseException:
             await asyncio.shield(target.stop())
             raise
-        self.whole = target.whole
+        self.whole, self.etcd_versions = target.whole, await identified_versions(target)
         version = next(iter(target.versions.values()), "")
         try:
-            self.version, self.version_text = parse_version(version), version
+            self.version, self.version_text = Version.parse(version), version
         except ValueError as error:
             if self.whole:
                 await target.stop()
                 raise TargetError(f"{self.spec} says that its version is {version!r}") from error
             self.version, self.version_text = NEWEST, version or "no version"
+        if self.version < (3,):  # the store's own numbering, by which no case would be offered
+            self.version = NEWEST
         return target
 
     async def _serves(self, place: Place, needs: Needs) -> bool:

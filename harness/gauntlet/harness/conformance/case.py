@@ -17,11 +17,12 @@ from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from gauntlet.harness.spec import Version
+
 if TYPE_CHECKING:
     from gauntlet.harness.conformance.talk import Talk
 
 Body = Callable[["Talk"], Awaitable[None]]
-Version = tuple[int, int, int]
 
 AREAS = (
     "kv",
@@ -45,19 +46,6 @@ PROFILES = {
     "etcd": AREAS,  # all that every etcd promises
     "kubernetes": ("kubernetes",),  # what an API server needs of its store
 }
-
-
-def parse_version(text: str) -> Version:
-    """`3.7.1` as (3, 7, 1); what follows a dash or plus is left out, and missing numbers are 0."""
-    numbers = text.split("-")[0].split("+")[0].split(".")
-    if not 1 <= len(numbers) <= 3 or not all(part.isdigit() for part in numbers):
-        raise ValueError(f"not a version: {text!r}")
-    padded = [int(part) for part in numbers] + [0, 0]
-    return padded[0], padded[1], padded[2]
-
-
-def show_version(version: Version) -> str:
-    return ".".join(str(part) for part in version)
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,8 +83,8 @@ class Case:
         return self.since <= version and (self.until is None or version < self.until)
 
     def offered_text(self) -> str:
-        text = f"needs {'.'.join(str(part) for part in self.since[:2])}"
-        return text if self.until is None else f"{text}, before {show_version(self.until)}"
+        text = f"needs {str(self.since).removesuffix('.0')}"
+        return text if self.until is None else f"{text}, before {self.until}"
 
 
 class Registry:
@@ -160,8 +148,8 @@ def case(
                 title=title,
                 body=body,
                 text=" ".join(line.strip() for line in lines) or f"{title.replace('_', ' ')}.".capitalize(),
-                since=parse_version(since),
-                until=None if until is None else parse_version(until),
+                since=Version.parse(since),
+                until=None if until is None else Version.parse(until),
                 needs=Needs(nodes, flags, group, fresh),
                 timeout=timeout,
                 compared=compared,

@@ -20,7 +20,7 @@ import re
 from typing import Any
 
 from gauntlet.api.errors import RpcError
-from gauntlet.harness.http1 import HttpAnswer
+from gauntlet.harness.transport.http import HttpAnswer
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 

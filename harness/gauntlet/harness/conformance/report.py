@@ -7,7 +7,7 @@ from typing import Any
 
 from gauntlet.harness.conformance.case import AREAS
 from gauntlet.harness.conformance.runner import Outcome, Result, Status
-from gauntlet.harness.formats import FIELD, OUTPUT_FORMAT
+from gauntlet.harness.records.formats import FIELD, OUTPUT_FORMAT
 
 _COLUMNS = tuple(Status)
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-import tempfile
 import time
 import zlib
 from collections import deque
@@ -22,11 +21,12 @@ from gauntlet.harness.conformance.case import Case, Needs
 from gauntlet.harness.conformance.expect import Mismatch, words
 from gauntlet.harness.conformance.external import needs_disposable, needs_quiet, obstacle
 from gauntlet.harness.conformance.interference import compacted_since, written_since, written_while_idle
-from gauntlet.harness.conformance.known import known
 from gauntlet.harness.conformance.talk import Exchange, Place, Talk
-from gauntlet.harness.target_spec import is_external
+from gauntlet.harness.known_bugs.matching import failing
+from gauntlet.harness.spec import TargetSpec
 from gauntlet.harness.targets.base import TargetError
 from gauntlet.harness.tasks import shielded
+from gauntlet.harness.tools.watchdog import scratch
 from gauntlet.workloads.workload import together
 
 JOBS = 4
@@ -58,6 +58,8 @@ class Result:
     seconds: float = 0.0
     record: tuple[Exchange, ...] = field(default=(), repr=False)
     disturbed: bool = False  # by other clients, so that its revisions are not those of another target
+    bug: str = ""  # the known bug with which `detail` begins, where a comparison adds to it
+    difference: str = ""  # what a comparison found, with the two responses below each other
 
 
 @dataclass(slots=True)
@@ -164,9 +166,9 @@ async def _run_once(case: Case, arena: Arena, nonce: str, compared: bool, last: 
     if not detail:
         return Result(case, Status.PASS, "", seconds, record, disturbed)
     detail = crash or detail
-    bug = known(case.name, arena.version)
+    bug = failing(case.name, arena.etcd_versions)
     if bug is not None:
-        return Result(case, Status.KNOWN, f"{bug.where}: {bug.why}", seconds, record)
+        return Result(case, Status.KNOWN, f"{bug.url}: {bug.title}", seconds, record)
     return Result(case, Status.FAIL, detail, seconds, record, disturbed)
 
 
@@ -214,16 +216,23 @@ def compare(case: Case, one: Result, other: Result, names: Sequence[str]) -> Res
             return Result(case, result.status, result.detail, seconds)
     bug = next((result for result in (one, other) if result.status is Status.KNOWN), None)
 
-    def apart(text: str) -> Result:
+    def apart(text: str, shown: str = "") -> Result:
         if bug is None:
-            return Result(case, Status.DIFFERENT, text, seconds)
-        return Result(case, Status.KNOWN, f"{bug.detail}; {text}", seconds)
+            return Result(case, Status.DIFFERENT, text, seconds, difference=shown or text)
+        return Result(
+            case, Status.KNOWN, f"{bug.detail}; {text}", seconds, bug=bug.detail, difference=shown or text
+        )
 
     if (one.disturbed or other.disturbed) and one.status is other.status is Status.PASS:
         return Result(case, Status.NOT_POSSIBLE, "passes on both; comparing needs a quiet cluster", seconds)
     if case.compared and (one.status is other.status or (one.record and other.record)):
         for number, (left, right) in enumerate(zip_longest(one.record, other.record), 1):
             text = difference(left, right, names)
+            if text and left and right and left.request == right.request and left.path == right.path:
+                both = f"\n{names[0]}\n    {left.answer}\n{names[1]}\n    {right.answer}"
+                return apart(
+                    f"exchange {number}: {text}", f"exchange {number}: {left.path} {left.request}{both}"
+                )
             if text:
                 why = (one if left is None else other).detail if None in (left, right) else ""
                 return apart(f"exchange {number}: {text}" + (f"; it ended with: {why}" if why else ""))
@@ -283,7 +292,7 @@ async def run_suite(
     chosen = list(cases)
     specs = [target] if against is None else [target, against]
     work = deque(shares(chosen))
-    if any(map(is_external, specs)):
+    if any(TargetSpec.parse(spec).external for spec in specs):
         jobs = 1
     terms = terms or Terms()
     root = new_run_prefix(terms.prefix) if any(map(terms.confine, specs)) else ""
@@ -294,8 +303,8 @@ async def run_suite(
     ):
         raise TargetError(f"{plain[0].name} {NEEDS_DISPOSABLE}")
     results: dict[str, Result] = {}
-    with tempfile.TemporaryDirectory(prefix="gauntlet-conformance-") as scratch:
-        folder = directory or Path(scratch)
+    with scratch("gauntlet-conformance-") as temporary:
+        folder = directory or temporary
         lanes = [
             [
                 Arena(spec, folder / f"{job}-{number}", toxiproxy, terms, root)

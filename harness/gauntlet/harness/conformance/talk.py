@@ -16,15 +16,15 @@ from typing import Any
 from gauntlet.api.errors import COMPACTED, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
-from gauntlet.harness import http1
 from gauntlet.harness.client import EtcdClient, Stream
 from gauntlet.harness.confinement.channel import admit_http
 from gauntlet.harness.confinement.guard import Guard
-from gauntlet.harness.conformance.case import Version
 from gauntlet.harness.conformance.expect import Mismatch, expect_error
 from gauntlet.harness.conformance.normalise import Normaliser
-from gauntlet.harness.http1 import HttpAnswer, HttpCall
+from gauntlet.harness.spec import Version
 from gauntlet.harness.targets.foreign import not_offered
+from gauntlet.harness.transport import http as http1
+from gauntlet.harness.transport.http import HttpAnswer, HttpCall
 from google.protobuf.message import Message
 
 Key = str | bytes

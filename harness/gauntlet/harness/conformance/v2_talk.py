@@ -17,11 +17,11 @@ from functools import wraps
 from typing import Any
 from urllib.parse import quote, urlencode
 
-from gauntlet.harness import http1
 from gauntlet.harness.conformance.case import Body, case
 from gauntlet.harness.conformance.expect import expect
 from gauntlet.harness.conformance.talk import Exchange, Talk
-from gauntlet.harness.http1 import HttpAnswer, HttpCall
+from gauntlet.harness.transport import http as http1
+from gauntlet.harness.transport.http import HttpAnswer, HttpCall
 
 FLAGS = ("--enable-v2=true",)
 

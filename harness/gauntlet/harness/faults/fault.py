@@ -44,6 +44,8 @@ from gauntlet.harness.targets.base import (
 )
 
 if TYPE_CHECKING:
+    from gauntlet.harness.application.process import Copy
+    from gauntlet.harness.targets.links import Links
     from gauntlet.workloads.client import Client
 
 LEADER: Final = "leader"  # among the members in params
@@ -51,8 +53,10 @@ LEADER_SECONDS: Final = 3.0  # until somebody leads
 ROOT: Final = "root"  # the user, its role and its password, on clusters of ours
 MEMBERS: Final = "members"
 USERS: Final = "users"
+APPLICATION: Final = "application"  # a capability of runs that wrap a command
 # What makes a fault possible, where members are ours.
 _MEANS: Final = {
+    APPLICATION: "a command: gauntlet run ... -- COMMAND",
     PROGRAMS: "programs to go on with: --target etcd:3.6.17,3.6.17,3.6.17,3.7.4",
     FAILPOINTS: "--failpoints, on members that are processes",
     COMMANDS: "somebody's cluster: --target endpoints:HOST:PORT,...",
@@ -106,6 +110,10 @@ class FaultContext:
     """Who alone changes the cluster's `members` or `users` now: the id of a fault, or `the workload`."""
     as_root: Callable[[bool], None] = _no_clients
     """Tells all clients of the run to be root from their next call on, or nobody again."""
+    copies: list[Copy] = field(default_factory=list)
+    """Of the run's command; the one that has gone longest without a fault comes first."""
+    copy_links: Links | None = None
+    """The links of each copy to each member."""
 
     def need_all_members(self) -> None:
         """Raises `Refused` while a fault holds any."""
@@ -138,6 +146,10 @@ class Fault(ABC):
     """The kinds of faults that it outlasts within a phase, because it cannot heal under them."""
     first: ClassVar[bool] = False
     """Whether a plan begins with it, because it finds the most."""
+    alone: ClassVar[bool] = False
+    """Whether it needs a phase of its own."""
+    in_groups: ClassVar[bool] = True
+    """Whether the groups of its kind include it. Otherwise it has to be named."""
     joins: ClassVar[bool] = False
     """Whether it is added to the phases of the others, which then are the same where it cannot be done."""
     flags: ClassVar[tuple[str, ...]] = ()
@@ -162,6 +174,10 @@ class Fault(ABC):
         """The links that it hits, as `m1>m2` or `client>m1`."""
         self.paused: list[str] = []
         """The members that it has made stand still. They may not know what happened meanwhile."""
+        self.measured: dict[str, float] = {}
+        """Numbers for the checks, by name."""
+        self.files: list[str] = []
+        """The names of the files that it has damaged."""
         self.proof: list[str] = []
         """Observations that show its effect, for the report."""
 

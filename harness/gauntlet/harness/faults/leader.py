@@ -10,29 +10,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Protocol
+from typing import TYPE_CHECKING
 
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.faults.schedule import Clock, Writer
 from gauntlet.harness.targets.base import StatusClient
 
-
-class _Header(Protocol):
-    @property
-    def member_id(self) -> int: ...
-
-
-class Status(Protocol):
-    """The part of a StatusResponse that matters here."""
-
-    @property
-    def header(self) -> _Header: ...
-
-    @property
-    def leader(self) -> int: ...
-
-    @property
-    def raftTerm(self) -> int: ...
+if TYPE_CHECKING:
+    from gauntlet.api.messages import etcdserverpb as pb
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,15 +76,15 @@ class LeaderObserver:
         self._writer.write({"type": type, "at_ns": self._clock.ns(), **fields})
         self._writer.flush()
 
-    async def _ask(self, name: str) -> Status | None:
+    async def _ask(self, name: str) -> pb.StatusResponse | None:
         try:
-            status: Status = await self._clients[name].status(timeout=self._timeout)
+            status: pb.StatusResponse = await self._clients[name].status(timeout=self._timeout)
         except RpcError:
             return None
         return status
 
 
-def judge(answers: Mapping[str, Status]) -> Leadership:
+def judge(answers: Mapping[str, pb.StatusResponse]) -> Leadership:
     """The leader among those who answered."""
     claims = [(term, name) for name, term in _claims(answers).items()]
     if not claims:
@@ -108,7 +93,7 @@ def judge(answers: Mapping[str, Status]) -> Leadership:
     return Leadership(member, term)
 
 
-def _claims(answers: Mapping[str, Status]) -> dict[str, int]:
+def _claims(answers: Mapping[str, pb.StatusResponse]) -> dict[str, int]:
     """The term of each member that says it leads."""
     return {
         name: status.raftTerm

@@ -24,6 +24,7 @@ from gauntlet.harness.targets.base import (
     FILES,
     LOCAL_FILES,
     OPEN_FILES,
+    PATIENCE,
     POWER,
     TRACED,
     DiskCounts,
@@ -32,7 +33,8 @@ from gauntlet.harness.targets.base import (
 )
 from gauntlet.harness.tasks import shielded
 
-DECIDED_SECONDS: Final = 60.0  # until a member with damaged files serves or has ended
+DECIDED_SECONDS: Final = 15.0  # until a member with damaged files serves or has ended
+HURRIED_SECONDS: Final = 3.0  # the same for a last look, as in a run that is cancelled
 STALLED_KEY: Final = "/gauntlet/stalled"
 OWN_FILES: Final = 1000  # that the harness keeps for itself, beside a crowd
 KNOCKING: Final = 100  # clients of a crowd who come at one moment
@@ -134,6 +136,8 @@ class Damaging(Replacing):
 
     seconds = (2.0, 4.0)
     _done = ""
+    _decided: bool | None = None  # did it serve or end in time? None: nobody has waited for that
+    _log: object = None  # as the member found it
 
     @abstractmethod
     async def damage(self, member: Member) -> str:
@@ -143,13 +147,19 @@ class Damaging(Replacing):
         member = self.target.members[name]
         await member.kill()
         self._done = await self.damage(member)
+        self.files += filter(None, [member.damaged_file])
         self.proof.append(self._done or f"{name} has no such file, and was only killed")
+        self._log = member.log_mark()
         await member.restart()
 
     async def bring_back(self, name: str) -> None:
         member = self.target.members[name]
-        await until_it_serves(member, DECIDED_SECONDS)
-        self.proof.append(f"{name} {'ended' if member.pid is None else 'went on'}")
+        if self._decided is None:
+            await self._wait(member, HURRIED_SECONDS)
+        outcome = "ended" if member.pid is None else "went on" if self._decided else "did not serve"
+        self.proof.append(f"{name} {outcome}")
+        if not self._decided and self.files and self._log is not None and member.log_mark() == self._log:
+            await member.leave()  # it has not accepted the file, and may yet refuse it
         mended = await member.mend_disk()
         if member.pid is None and (mended or len(self.target.members) < 3):
             await member.restart()
@@ -160,7 +170,20 @@ class Damaging(Replacing):
             await replacement.add()
 
     async def took_effect(self) -> bool:
+        """Waits for the member here, because healing cannot be cancelled."""
+        member = self.target.members[self.members[0]]
+        others = [each for each in self.target.members.values() if each is not member]
+        for _ in range(PATIENCE):
+            await self._wait(member, DECIDED_SECONDS)
+            if self._decided:
+                break
+            if all([await each.is_healthy() for each in others]):  # so it does not wait for a leader
+                await self._wait(member, HURRIED_SECONDS)
+                break
         return bool(self._done)
+
+    async def _wait(self, member: Member, seconds: float) -> None:
+        self._decided = await until_it_serves(member, seconds) or member.pid is None
 
 
 class BitFlip(Damaging):

@@ -89,6 +89,19 @@ class FaultPlan:
         ]
         return replace(self, phases=(*(phase for phase in kept[:-1] if phase.faults), kept[-1]))
 
+    def scaled(self, factor: float) -> FaultPlan:
+        """With all times multiplied, except the wait for the first fault."""
+        phases = (
+            Phase(
+                phase.quiet * (factor if number else 1),
+                tuple(
+                    replace(each, start=each.start * factor, end=each.end * factor) for each in phase.faults
+                ),
+            )
+            for number, phase in enumerate(self.phases)
+        )
+        return replace(self, phases=tuple(phases), duration=self.duration * factor)
+
     def as_json(self) -> dict[str, Any]:
         return {
             "phases": [
@@ -153,6 +166,8 @@ class _Drawing:
         end = min(candidate.end, max((each.end for each in phase.faults), default=0.0))
         if not comes or len(phase.faults) >= max(_BURSTS) or end - candidate.start < kind.seconds[0]:
             return phase
+        if any(each.fault.alone for each in phase.faults):
+            return phase
         self._count += 1
         return replace(phase, faults=(*phase.faults, replace(candidate, end=end)))
 
@@ -163,6 +178,8 @@ class _Drawing:
             fault = self._fitting(burst, room)
             if fault is not None:
                 burst.append(fault)
+                if fault.fault.alone:
+                    break
         return burst
 
     def _fitting(self, burst: list[PlannedFault], room: float) -> PlannedFault | None:
@@ -195,7 +212,7 @@ class _Drawing:
 
     def _fits(self, candidate: PlannedFault, burst: list[PlannedFault]) -> bool:
         """Judged over the whole phase, as if all of it overlapped: never too bold."""
-        if any(each.fault is candidate.fault for each in burst):
+        if any(each.fault is candidate.fault or candidate.fault.alone for each in burst):
             return False
         if candidate.fault.changes and any(each.fault.changes == candidate.fault.changes for each in burst):
             return False

@@ -18,7 +18,7 @@ undo = "ssh {host} systemctl start etcd"
 
 from __future__ import annotations
 
-import math
+import re
 import tomllib
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
@@ -32,17 +32,20 @@ from gauntlet.harness.faults.fault import LEADER, Fault
 from gauntlet.harness.faults.legacy import for_cluster_of
 from gauntlet.harness.faults.plan import FaultPlan, Phase, PlannedFault
 from gauntlet.harness.faults.registry import FaultSpecError, parse_faults
+from porcupine.files import MAX_DEPTH, MIB, TOO_DEEP, read_document
 
+MAX_SIZE = MIB
 QUIET = 1.0  # seconds
 DRAWS = 500
 FEW = 8  # different words: more are no choice among some, but any text
+_DOTTED_KEY = re.compile(rf"""(?:\.[ \t]*(?:[\w-]+|"[^"\n]*"|'[^'\n]*')[ \t]*){{{MAX_DEPTH}}}""")
 _WHEN = ("name", "seconds", "start")
 
 
 def read_plan(path: Path, members: Sequence[str], seed: str, capabilities: Iterable[str]) -> FaultPlan:
     """FaultSpecError, in a line, for a file that is none, and for a fault that cannot be done there."""
     try:
-        content = tomllib.loads(path.read_text(encoding="utf-8"))
+        content = read_document(path, _toml, MAX_SIZE)
     except OSError as error:
         raise FaultSpecError(f"cannot read {path}: {error.strerror}") from error
     except ValueError as error:
@@ -58,12 +61,28 @@ def read_plan(path: Path, members: Sequence[str], seed: str, capabilities: Itera
             for table in _tables(phase, "fault", ("quiet", "fault")):
                 count += 1
                 faults.append(_fault(f"f{count}", table, members, allowed, random))
+            if len(faults) > 1 and (alone := [each.name for each in faults if each.fault.alone]):
+                raise FaultSpecError(
+                    f"{alone[0]} cannot overlap other faults: give it a [[phase]] of its own"
+                )
             planned.append(Phase(_seconds(phase, "quiet", QUIET), tuple(faults)))
         if not count:
             raise FaultSpecError("there is no [[phase.fault]] in it")
     except FaultSpecError as error:
         raise FaultSpecError(f"{path}: {error}") from error
     return FaultPlan((*planned, Phase(QUIET)))
+
+
+def _toml(text: str) -> dict[str, Any]:
+    if _DOTTED_KEY.search(text):  # tomllib needs quadratic time and memory for these
+        raise ValueError(TOO_DEEP)
+    try:
+        return tomllib.loads(text)
+    except tomllib.TOMLDecodeError as error:
+        if place := re.search(r"\(at line (\d+),", str(error)):  # the line shows invisible characters
+            line = text.split("\n")[int(place[1]) - 1]
+            raise ValueError(f"{error}: {line[:80]!r}") from error
+        raise
 
 
 def _fault(
@@ -116,7 +135,7 @@ def _wanted(kind: type[Fault], name: str, value: Any, usual: Sequence[Any], memb
         return f"one of {', '.join(words)}" if 1 < len(words) <= FEW and value not in words else ""
     if name == "percent" and value > 100:
         return "at most 100"
-    if isinstance(value, int | float) and not (math.isfinite(value) and (value > 0 or value >= min(usual))):
+    if isinstance(value, int | float) and not (abs(value) < 2**63 and (value > 0 or value >= min(usual))):
         return "a number above 0" if min(usual) > 0 else f"a number from {min(usual):g} on"
     return ""
 

@@ -14,6 +14,7 @@ from typing import Any, Final
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.faults.administrator import Administrator, NotYet
 from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused
+from gauntlet.harness.spec import Version
 from gauntlet.harness.targets.base import PROCESS, PROGRAMS, Member, TargetError
 from gauntlet.harness.targets.programs import FOLLOWS, REFERENCE
 
@@ -281,5 +282,4 @@ def _version(program: str) -> tuple[int, ...]:
     """Empty for what is named by a path. Our node comes after all of etcd's versions of its release."""
     if program == REFERENCE:
         return (*FOLLOWS, sys.maxsize)
-    parts = program.split(".")
-    return tuple(map(int, parts)) if all(part.isdecimal() for part in parts) else ()
+    return Version.find(program) or ()

@@ -7,15 +7,27 @@ from functools import cache
 from importlib.metadata import entry_points
 
 from gauntlet.harness.errors import unknown
-from gauntlet.harness.faults import admin, failpoints, legacy, loss, machine, network, process, recovery
-from gauntlet.harness.faults.fault import Fault
+from gauntlet.harness.faults import (
+    admin,
+    application,
+    disaster,
+    failpoints,
+    legacy,
+    loss,
+    machine,
+    network,
+    process,
+    recovery,
+)
+from gauntlet.harness.faults.fault import APPLICATION, Fault
+from gauntlet.harness.faults.leaderless import Leaderless
 from gauntlet.harness.tools.cache import ToolError
 
 GROUP = "gauntlet.faults"  # of entry points
 BUILT_IN: tuple[type[Fault], ...] = (
     *(network.Cut, network.Mute, network.Isolate, network.Split, network.Ring, network.Bridge),
     *(network.Latency, network.Bandwidth, network.Slice, network.Reset, network.Flap, network.Late),
-    *(loss.PacketLoss, network.Firewall, network.StaleCandidate, network.StaleLeader),
+    *(loss.PacketLoss, network.Firewall, network.StaleCandidate, network.StaleLeader, Leaderless),
     *(network.ClientCut, network.ClientMute, network.ClientLatency, network.ClientBandwidth),
     *(network.ClientSlice, network.ClientReset, network.ClientFlap, loss.ClientPacketLoss),
     *(process.Kill, process.Pause, process.Restart, process.Upgrade, process.Downgrade),
@@ -25,6 +37,8 @@ BUILT_IN: tuple[type[Fault], ...] = (
     *(machine.StalledDatabase, machine.BitFlip, machine.TornFile, machine.LostDisk, machine.Clock),
     *(machine.UnreadLog, machine.Crowd),
     *(admin.Compact, admin.Defragment, admin.MoveLeader, admin.NoSpace, admin.Grow, admin.SwitchAuth),
+    *(disaster.Restore, disaster.ForceNewCluster),
+    *(application.AppPause, application.AppKill, application.AppCut),
 )
 
 # What --faults takes beside names, and the kinds of faults in it.
@@ -37,6 +51,7 @@ GROUPS: dict[str, tuple[str, ...]] = {
     "process": ("recovery", "process"),
     "machine": ("recovery", "machine"),
     "admin": ("recovery", "admin"),
+    "disaster": ("disaster",),
 }
 
 
@@ -53,6 +68,11 @@ def known_faults() -> dict[str, type[Fault]]:
     return found
 
 
+def group_of(fault: type[Fault]) -> str:
+    """The heading that it is listed under."""
+    return APPLICATION if fault.needs == APPLICATION else fault.kind
+
+
 def parse_faults(text: str) -> list[type[Fault]]:
     """Names and groups, separated by commas; each fault once, in the order in which they are listed.
     `module:Class` names any."""
@@ -67,7 +87,9 @@ def parse_faults(text: str) -> list[type[Fault]]:
 
 def _meant(word: str, known: dict[str, type[Fault]]) -> list[type[Fault]]:
     if word in GROUPS:
-        return [each for each in BUILT_IN if each.kind in GROUPS[word]]
+        return [each for each in BUILT_IN if each.kind in GROUPS[word] and each.in_groups]
+    if word == "app":
+        return [each for each in BUILT_IN if each.needs == APPLICATION]
     if word in known:
         return [known[word]]
     if word in legacy.ALIASES:

@@ -9,12 +9,15 @@ Rules:
 4. A fault that is refused when its time comes is recorded with the reason and has no span.
 5. Whether a fault was applied and whether it took effect are two things; it is for the verdict to count.
 6. A fault that cannot heal under another (`Fault.heals_after`) lasts until that is over.
+7. Once `over` is set no fault begins, and those in force end as if their time were up.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from itertools import chain
 from typing import Any, Protocol
 
 from gauntlet.harness.errors import HarnessError
@@ -26,6 +29,7 @@ from gauntlet.harness.tasks import ended, shielded
 
 _HEALING = 2.0  # seconds that it may take
 _HEAL_TRIES = 3
+_LAST_QUIET = 1.5  # seconds, of a drawn plan that has taken longer than its duration
 
 
 class Clock(Protocol):
@@ -52,6 +56,8 @@ class Schedule:
         self.plan = plan
         self.records: list[dict[str, Any]] = []
         self.recovered_ns: int | None = None  # when every member last served again after a phase
+        self.before_last_heal: Callable[[], None] = lambda: None  # if that fault took effect
+        self.over: asyncio.Event | None = None
         self._context = context
         self._target = context.target
         self._writer = writer
@@ -63,12 +69,31 @@ class Schedule:
         """What is in force now, for people: `m1 and m2 cut apart`."""
         return [_words(fault) for fault in list(self._active.values())]  # displays ask from their thread
 
-    async def run(self, clock: Clock) -> None:
-        """Returns when all faults are healed and the cluster serves; else TargetError or ToxiproxyError."""
-        for phase in self.plan.phases:
-            await asyncio.sleep(phase.quiet)
-            if phase.faults:
-                await self._phase(phase, clock)
+    async def run(self, clock: Clock, extensions: Iterable[FaultPlan] = (), endless: bool = False) -> None:
+        """Returns when all faults are healed and the cluster serves; else TargetError or ToxiproxyError.
+        The extensions follow the plan until a fault has taken effect; if `endless`, after that too."""
+        for plan in chain([self.plan], extensions):
+            end = clock.ns() / 1e9 + plan.duration
+            for phase in plan.phases:
+                overdue = plan.duration and not phase.faults and clock.ns() / 1e9 > end
+                if not await self._wait(min(phase.quiet, _LAST_QUIET) if overdue else phase.quiet):
+                    return
+                if phase.faults:
+                    await self._phase(phase, clock)
+            if not endless and any(record["evidence"]["took_effect"] for record in self.records):
+                return
+
+    async def _wait(self, seconds: float) -> bool:
+        """False if the schedule is over."""
+        if self.over is None:
+            return await asyncio.sleep(seconds, True)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await self.over.wait()
+        return not self.over.is_set()
+
+    async def _until(self, clock: Clock, moment: int) -> bool:
+        return await self._wait(max(0.0, (moment - clock.ns()) / 1e9))
 
     async def _phase(self, phase: Phase, clock: Clock) -> None:
         """Its records are written when it is over, however it ends."""
@@ -86,7 +111,7 @@ class Schedule:
             await self._target.wait_healthy(self._recovery)
             self.recovered_ns = clock.ns()
             for record in self.records[first:]:
-                record["served_ns"] = clock.ns()
+                record["served_ns"] = self.recovered_ns
         finally:
             for record in self.records[first:]:
                 self._writer.write(record)
@@ -109,7 +134,8 @@ class Schedule:
         begin: int,
         phase: Mapping[asyncio.Task[None], PlannedFault],
     ) -> None:
-        await _until(clock, begin + int(planned.start * 1e9))
+        if not await self._until(clock, begin + int(planned.start * 1e9)):
+            return
         fault = planned.fault(planned.id, planned.params, self._context)
         start = clock.ns()
         evidence: dict[str, Any] = {"applied": False, "took_effect": False}
@@ -117,10 +143,13 @@ class Schedule:
         try:
             await fault.start()
             evidence["applied"] = True
-            await _until(clock, begin + int(planned.end * 1e9))
+            await self._until(clock, begin + int(planned.end * 1e9))
             while outlasted := _outlasted(planned.fault, phase, (clock.ns() - begin) / 1e9):
                 await asyncio.wait(outlasted)
             evidence["took_effect"] = await fault.took_effect()
+            last = self.plan.faults[-1] in phase.values() and sum(not task.done() for task in phase) == 1
+            if last and evidence["took_effect"]:
+                self.before_last_heal()
         except Refused as refusal:
             evidence["refused"] = str(refusal) or "it gave no reason"
         except asyncio.CancelledError:
@@ -156,6 +185,8 @@ class Schedule:
                 "start_ns": start,
                 "end_ns": start if "refused" in evidence else clock.ns(),
                 "targets": fault.links or fault.members,
+                "measured": fault.measured,
+                "files": fault.files,
                 "paused": fault.paused,
                 "only_holds": fault.only_holds,
                 "keeps_leader": fault.keeps_leader,
@@ -184,7 +215,3 @@ def _words(fault: Fault) -> str:
     """Its name, while it is not known who is meant."""
     known = fault.members or "members" not in fault.params
     return fault.words() if known else fault.name()
-
-
-async def _until(clock: Clock, moment: int) -> None:
-    await asyncio.sleep(max(0.0, (moment - clock.ns()) / 1e9))

@@ -11,21 +11,23 @@ import os
 import signal
 import sys
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Self
 
-from gauntlet.harness.cli_errors import in_a_line
-from gauntlet.harness.confinement import verdict as guard_verdict
+import msgspec
+from gauntlet.harness.analysis.pipeline import judge
+from gauntlet.harness.engine.blame import in_a_line
+from gauntlet.harness.engine.observer import Observer, Stop
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults import Command
 from gauntlet.harness.hunt.symptoms import START, Symptom, alike, evidence, symptoms
-from gauntlet.harness.judge import judge
-from gauntlet.harness.observer import Observer, Stop
-from gauntlet.harness.plan import SIMULATED, Plan
+from gauntlet.harness.instrumented.coverage import PROFILE
+from gauntlet.harness.plan import Plan
+from gauntlet.harness.records.rundir import RunDirectory, read_lines
+from gauntlet.harness.records.runs import RunSummary, summary
+from gauntlet.harness.records.schema import faults_of, members_of
 from gauntlet.harness.run import RunResult, record
-from gauntlet.harness.rundir import RunDirectory, read_lines
-from gauntlet.harness.runs import RunSummary, summary
 from gauntlet.harness.targets.base import TargetError, TargetSpecError
 from gauntlet.harness.tools.launcher import end_with
 from porcupine.search import Verdict
@@ -48,6 +50,8 @@ class Outcome:
     summary: RunSummary | None = None
     directory: Path | None = None  # where the run lies, if anything was kept of it
     written: int | None = None  # bytes of the write budget, where a confined run has accounted for them
+    sites: tuple[str, ...] = ()  # at which locks were delayed, where there are symptoms
+    coverage: str = ""  # the run's profile, until the hunt has merged it
 
     def __str__(self) -> str:
         said = self.failed or "; ".join(self.reasons) or self.verdict.value
@@ -57,31 +61,20 @@ class Outcome:
         """The same after its directory was removed."""
         return replace(self, directory=None)
 
+    @property
+    def operations(self) -> int:
+        """How many the run has recorded; 0 if that is not known."""
+        return (self.summary and self.summary.operations) or 0
+
     def shows(self, symptom: Symptom) -> bool:
         return symptom in self.symptoms
 
     def to_json(self) -> dict[str, Any]:
-        return {
-            **asdict(self),
-            "plan": self.plan.to_json(),
-            "summary": None if self.summary is None else self.summary.to_json(),
-            "directory": None if self.directory is None else str(self.directory),
-        }
+        return dict(msgspec.to_builtins(self, enc_hook=str))
 
     @classmethod
     def from_json(cls, value: Mapping[str, Any]) -> Self:
-        """The inverse of `to_json`."""
-        told, kept = value["summary"], value["directory"]
-        changed: dict[str, Any] = {
-            "plan": Plan.from_json(value["plan"]),
-            "verdict": Verdict(value["verdict"]),
-            "symptoms": tuple(Symptom(**each) for each in value["symptoms"]),
-            "summary": None if told is None else RunSummary(**{**told, "path": Path(told["path"])}),
-            "directory": None if kept is None else Path(kept),
-        }
-        return cls(
-            **{**value, **{name: tuple(value[name]) for name in ("reasons", "faults", "calls")}, **changed}
-        )
+        return msgspec.convert(value, cls, dec_hook=lambda _kind, path: Path(path))
 
 
 class _Aloud(Observer):
@@ -100,16 +93,16 @@ async def _on_a_foreign_cluster(plan: Plan, path: Path, observer: Observer | Non
     directory = await record(plan, path, observer or _Aloud(), stop)
     if stop.asked:
         raise HarnessError("the run was told to end")
-    for fault in directory.faults():
-        if fault["kind"] == Command.kind and "error" in fault["evidence"]:
-            raise HarnessError(fault["evidence"]["error"])
+    for fault in faults_of(directory):
+        if fault.kind == Command.kind and fault.evidence.error:
+            raise HarnessError(fault.evidence.error)
     return directory
 
 
 def attempt(plan: Plan, path: Path, observer: Observer | None = None) -> Outcome:
     """Runs the plan, and judges it with every known bug called by its name, whether it counts or not. A
     simulated cluster that does not come up is a finding; of a real one it is more likely the machine."""
-    simulated = plan.target == SIMULATED.target
+    simulated = plan.spec.simulated
     try:
         directory = asyncio.run((_on_a_foreign_cluster if plan.foreign else record)(plan, path, observer))
     except HarnessError as error:
@@ -117,25 +110,28 @@ def attempt(plan: Plan, path: Path, observer: Observer | None = None) -> Outcome
             return Outcome(plan, symptoms=(Symptom(START, alike(str(error))),), reasons=(f"start: {error}",))
         raise
     result = RunResult(directory, judge(directory, strict=False))
-    shows = next(evidence(result.results), None) is not None
+    shows = next(evidence(result.record.checks), None) is not None
     rpcs = (
         {each["id"]: each["rpc"] for each in read_lines(directory.history_file) if "rpc" in each}
         if shows
         else {}
     )
     told = json.loads(directory.simulation_file.read_text(encoding="utf-8")) if simulated else {}
+    stored = directory.read_plan()
     return Outcome(
-        plan,
+        replace(plan, left_out=stored["left_out"]),
         result.verdict,
-        symptoms(result.results, rpcs),
+        symptoms(result.record.checks, rpcs),
         tuple(result.reasons),
-        faults=tuple(each["id"] for each in directory.faults() if not each["evidence"].get("refused")),
+        faults=tuple(each.id for each in faults_of(directory) if not each.evidence.refused),
         calls=tuple(sorted(set(rpcs.values()))),
         seconds=told.get("seconds", 0.0),
         digest=told.get("digest", ""),
         summary=summary(directory.path),
         directory=directory.path,
-        written=directory.read_members().get(guard_verdict.NAME, {}).get("written"),
+        written=account.written if (account := members_of(directory).guard) else None,
+        sites=tuple(stored.get("delayed_at", ())) if shows else (),
+        coverage=(directory.path / PROFILE).read_text(encoding="utf-8") if plan.coverage else "",
     )
 
 

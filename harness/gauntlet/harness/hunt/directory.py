@@ -5,6 +5,7 @@
     runs/            the run directories that are shown: of each finding the first run, and the smallest
     findings/NAME/   report.md, for those who maintain the store, and finding.json
     index.html       the findings, and all runs
+    coverage.out     with --coverage: the statements that any run has reached
 
 These files are all that a hunt remembers. The last line of runs.jsonl may be half there: it was never said.
 """
@@ -12,10 +13,9 @@ These files are all that a hunt remembers. The last line of runs.jsonl may be ha
 from __future__ import annotations
 
 import json
-import os
 import shutil
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict, replace
 from pathlib import Path
@@ -23,17 +23,19 @@ from typing import Any, Final
 
 import msgspec
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.formats import HUNT_FORMAT
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.findings import Finding, Findings
 from gauntlet.harness.hunt.report import REPORT
 from gauntlet.harness.hunt.script import MEMBERS
 from gauntlet.harness.hunt.symptoms import Symptom
+from gauntlet.harness.instrumented.coverage import Profile
 from gauntlet.harness.plan import Plan
+from gauntlet.harness.records.formats import HUNT_FORMAT
+from gauntlet.harness.records.rundir import LineWriter, write_lines
+from gauntlet.harness.records.runs import RunSummary
 from gauntlet.harness.report.html import table, text
 from gauntlet.harness.report.index import link, write_index
-from gauntlet.harness.rundir import LineWriter, write_lines
-from gauntlet.harness.runs import RunSummary
+from porcupine.files import only_utf8, plain_or_gzip, read_document, read_lines
 from porcupine.search import Verdict
 
 HUNT: Final = "hunt.json"
@@ -45,6 +47,7 @@ class _Asked(msgspec.Struct):
     seconds: float
     settings: list[list[str]]
     jobs: int | None = None
+    delays: bool = False
 
 
 @contextmanager
@@ -54,14 +57,14 @@ def _reading(place: object) -> Iterator[None]:
         yield
     except KeyError as error:
         raise HarnessError(f"{place} is damaged: {error} is missing") from error
-    except (ValueError, TypeError, AttributeError, msgspec.ValidationError) as error:
+    except (ValueError, TypeError, AttributeError, RecursionError, msgspec.ValidationError) as error:
         raise HarnessError(f"{place} is damaged: {error}") from error
 
 
 def read_asked(path: Path) -> dict[str, Any]:
     """hunt.json of a directory. HarnessError where it holds no hunt, or one of a later release."""
     try:
-        asked = json.loads((path / HUNT).read_text(encoding="utf-8-sig"))
+        asked = read_document(path / HUNT, json.loads)
     except (OSError, ValueError) as error:
         raise HarnessError(f"{path} holds no hunt that can go on: {error}") from error
     if isinstance(asked, dict):
@@ -75,10 +78,24 @@ def read_asked(path: Path) -> dict[str, Any]:
     raise HarnessError(f"{path} holds no hunt that can go on: {HUNT} does not say what was asked")
 
 
+def _complete_lines(path: Path) -> list[str]:
+    """Without a last record that was cut off. One that only lacks its line end is complete."""
+    with _reading(path):
+        lines = list(read_lines(path, strict=False))
+        if lines and not lines[-1].endswith("\n"):
+            try:
+                json.JSONDecoder().raw_decode(lines[-1].lstrip())
+                lines[-1] += "\n"
+            except json.JSONDecodeError:
+                lines.pop()
+        return list(only_utf8(lines))
+
+
 def _stored(name: str, outcome: Outcome) -> dict[str, Any]:
     """Readers of format 1 refuse further fields inside an outcome, so those stand beside it."""
     value = outcome.to_json()
-    return {"written": value.pop("written"), name: value}
+    del value["coverage"]
+    return {"written": value.pop("written"), "sites": value.pop("sites"), name: value}
 
 
 def _write(path: Path, value: Mapping[str, Any]) -> None:
@@ -96,6 +113,7 @@ class HuntDirectory:
         self.outcomes: list[Outcome] = []
         self.spent = 0.0
         self._runs = self.path / "runs"
+        self.coverage = Profile.read(self.path)
         self._read()
         self._number = len(self.outcomes)
         self._began = time.monotonic()
@@ -136,6 +154,10 @@ class HuntDirectory:
         self._log.write(HUNT_FORMAT.stamped({"at": round(self.seconds, 3), **_stored("outcome", outcome)}))
         self._log.flush()
 
+    def add_coverage(self, profile: str) -> None:
+        self.coverage = self.coverage.merged(Profile.parse(profile))
+        self.coverage.write(self.path)
+
     def folder(self, finding: Finding) -> Path:
         return self.path / "findings" / finding.symptom.slug
 
@@ -155,7 +177,7 @@ class HuntDirectory:
             findings.add(outcome)
         for file in self.path.glob(f"findings/*/{FINDING}"):
             with _reading(file):
-                value = json.loads(file.read_bytes())
+                value = read_document(file, json.loads)
                 HUNT_FORMAT.check(value, file)
                 symptom = Symptom(**value["symptom"])
                 if not any(each.shows(symptom) for each in self.outcomes):
@@ -165,8 +187,8 @@ class HuntDirectory:
                     finding.small = None if value["small"] is None else self._placed("small", value)
         return findings
 
-    def write_index(self, findings: Findings) -> Path:
-        """The page of the whole hunt."""
+    def write_index(self, findings: Findings, patch: Sequence[str] = ()) -> Path:
+        """The page of the whole hunt. patch: what is said of its coverage."""
         runs = [_counted(each, each.summary) for each in self.outcomes if each.summary is not None]
         rows = [
             (
@@ -178,7 +200,21 @@ class HuntDirectory:
             for each in findings
         ]
         heads = ("Finding", "Run that shows it", "Seen in runs", "Again in")
-        return write_index(self.path, runs, table(heads, rows, (2, 3)) if rows else "")
+        return write_index(
+            self.path, runs, (table(heads, rows, (2, 3)) if rows else "") + self._covered(patch)
+        )
+
+    def _covered(self, patch: Sequence[str]) -> str:
+        rows = [
+            (text(name), f"{hit:,}", f"{total:,}", f"{hit / total:.0%}")
+            for name, hit, total in self.coverage.by_package()
+            if total
+        ]
+        packages = table(("Package", "Reached", "Statements", "Share"), rows, (1, 2, 3))
+        lines = f"<p>{'<br>'.join(map(text, patch))}</p>" * bool(patch)
+        return f"<details><summary>{self.coverage.summary()}</summary>{packages}</details>{lines}" * bool(
+            rows
+        )
 
     def _linked(self, outcome: Outcome) -> str:
         name, directory = f"seed {outcome.plan.seed}", outcome.directory
@@ -190,9 +226,9 @@ class HuntDirectory:
 
     def _read(self) -> None:
         """Takes in what is there, and removes what an interruption left half done."""
-        told = self._runs_file.read_bytes() if self._runs_file.exists() else b""
-        whole = told[: told.rfind(b"\n") + 1]
-        for number, raw in enumerate(whole.splitlines(), 1):
+        file = plain_or_gzip(self._runs_file)
+        lines = _complete_lines(file) if file else []
+        for number, raw in enumerate(lines, 1):
             if not raw.strip():
                 continue
             with _reading(f"{self._runs_file}: line {number}"):
@@ -201,15 +237,17 @@ class HuntDirectory:
                 self.outcomes.append(self._placed("outcome", line))
         shown = {each.directory for each in self.outcomes}
         shown |= {finding.example.directory for finding in self.findings()}
-        if whole != told:
-            os.truncate(self._runs_file, len(whole))
+        if file and file.read_bytes() != "".join(lines).encode():
+            write_lines(self._runs_file, lines)  # in the form that new lines are appended in
         left = [run for run in self._runs.glob("*") if run not in shown]
         for folder in (*left, *self.path.glob(f"findings/*/{MEMBERS}")):
             shutil.rmtree(folder, ignore_errors=True)
 
     def _placed(self, name: str, record: Mapping[str, Any]) -> Outcome:
         """With its directory below this one, wherever that has moved."""
-        outcome = Outcome.from_json({"written": record.get("written"), **record[name]})
+        outcome = Outcome.from_json(
+            {"written": record.get("written"), "sites": record.get("sites", ()), **record[name]}
+        )
         if outcome.directory is None:
             return outcome
         return replace(outcome, directory=self._runs / outcome.directory.name)

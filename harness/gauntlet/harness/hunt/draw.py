@@ -10,22 +10,22 @@ from __future__ import annotations
 
 import re
 import subprocess
-import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from itertools import combinations
 from pathlib import Path
 from random import Random
 from typing import Any, Final
 
 from gauntlet.harness.faults import Command, known_faults, make_plan, parse_faults
 from gauntlet.harness.faults.recovery import SnapshotRecovery
+from gauntlet.harness.instrumented.settings import drawn_delays
 from gauntlet.harness.plan import SIMULATED, Plan
-from gauntlet.harness.target_spec import is_external
+from gauntlet.harness.spec import Kind, TargetSpec
 from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.base import FAILPOINTS, TargetSpecError
-from gauntlet.harness.targets.programs import MODULE
-from gauntlet.harness.tools.find import find_etcd
+from gauntlet.harness.targets.programs import Program, programs_of
 from gauntlet.workloads.registry import BUILT_IN, MIXED, find
 
 # In simulated time: few kinds at a time, so that some runs have much of each.
@@ -41,6 +41,7 @@ CONFINED_CARDS: Final = {
     if not any(kind.needs_whole_cluster() for kind in BUILT_IN if kind.name() == name)
 }
 RATES: Final = (100.0, 300.0, 1000.0)  # steps a second
+SIMULATED_RATES: Final = (30.0, 30.0, 60.0, 150.0)  # there calls cost CPU, and seconds do not
 
 # These change who leads, or what a member knows, where most others make it slow. Runs with faults have one.
 SEVERE: Final = (
@@ -48,6 +49,9 @@ SEVERE: Final = (
     *("isolate", "stale-candidate", "stale-leader"),
 )
 CALM: Final = 5  # runs without faults, for each round of those
+# With simulated etcd a restart costs little, and many clients cost much.
+SIMULATED_FAULTS: Final = {"": 3, "kill": 5, "power": 2}
+SIMULATED_CARDS: Final = CARDS | {"api": 4, MIXED: 1, "watch": 3, "kv": 2, "membership": 2}
 DURATIONS: Final = (10.0, 15.0, 20.0, 25.0, 35.0)  # of runs with faults
 
 # Each line is one thing to change, with the ways to do it. A flag that is still experimental in some version
@@ -70,6 +74,12 @@ SETTINGS: Final = (
     ("--compact-hash-check-time=1s",),
     ("--corrupt-check-time=1s",),
     ("--warning-apply-duration=1us", "--warning-apply-duration=1ms"),  # else only slow requests are described
+    ("--warning-unary-request-duration=1ms",),
+    ("--auto-compaction-retention=2s", "--auto-compaction-retention=5s"),
+    ("--auth-token-ttl=3",),
+    ("--bootstrap-defrag-threshold-megabytes=1",),
+    ("--downgrade-check-time=1s",),
+    ("--metrics=extensive",),
 )
 # Experimental features: gates since 3.6, and flags before. A member that knows both refuses to be told both.
 GATES: Final = {
@@ -81,6 +91,10 @@ GATES: Final = {
     "PriorityRequest=true": "",
     "FastLeaseKeepAlive=false": "",
 }
+OF_THE_SIMULATOR: Final = re.compile(
+    "snapshot-c|heartbeat|election-timeout|max-|batch-interval"
+)  # it draws these
+VERIFY: Final = "ETCD_VERIFY=all"  # etcd checks its own invariants, and panics if one is broken
 FIXED: Final = "Only the default"  # says our node of flags that it takes for etcd's sake
 
 
@@ -88,26 +102,35 @@ def with_seed(plan: Plan, seed: int) -> Plan:
     """The plan of a simulated run for one seed, which draws the workload and the faults where none are named.
     The simulator draws the rest, down to the machines."""
     random = Random(f"{seed}:plan")
-    workload, faults = random.choice([each.name() for each in BUILT_IN]), random.choice(GROUPS)
+    light = [each.name() for each in BUILT_IN if not each.stress]
+    workload, faults = random.choice(light), random.choice(GROUPS)
+    if plan.spec.etcds:
+        plan = replace(plan, lock_delays=plan.lock_delays or drawn_delays(seed))
     return replace(plan, seed=seed, workload=plan.workload or workload, faults=plan.faults or faults)
 
 
-def drawn(seed: int, target: str, given: Mapping[str, Any], settings: Sequence[Sequence[str]]) -> Plan:
+def drawn(
+    seed: int, target: str, given: Mapping[str, Any], settings: Sequence[Sequence[str]], delays: bool = False
+) -> Plan:
     """The plan of a seed. given: what is not for it to say, by the names of a plan's values. settings: what
-    members can be told, as from `settable`."""
-    if target == SIMULATED.target:
+    members can be told, as from `settable`. delays: whether it may choose lock delays."""
+    spec = TargetSpec.parse(target)
+    if spec.simulated and not spec.simulated_etcd:
         return with_seed(replace(SIMULATED, **given), seed)
     random = Random(f"{seed}:hunt")
-    confined = is_external(target) and not given.get("disposable")
-    workload = given.get("workload") or _dealt(seed, "workloads", CONFINED_CARDS if confined else CARDS)
-    severe = _dealt(seed, "faults", {**dict.fromkeys(SEVERE, 1), "": CALM})
+    confined = spec.external and not given.get("disposable")
+    cards, severe_cards = CONFINED_CARDS if confined else CARDS, {**dict.fromkeys(SEVERE, 1), "": CALM}
+    if spec.simulated:
+        cards, severe_cards = SIMULATED_CARDS, severe_cards | SIMULATED_FAULTS
+    workload = given.get("workload") or _dealt(seed, "workloads", cards)
+    severe = _dealt(seed, "faults", severe_cards)
     nodes, there = _cluster(random, target, given, given.get("faults") or severe or "none")
     faults = given.get("faults") or _faults(random, there, severe)
     chosen: dict[str, Any] = {
         "workload": workload,
         "faults": faults,
         "duration": _duration(random, there, faults, seed),
-        "rate": random.choice(RATES),
+        "rate": random.choice(SIMULATED_RATES if spec.simulated else RATES),
         "clients": random.choice(_crowds(workload)),
         "keys": random.choice((2, 4, 8, 20)),
         **given,
@@ -115,7 +138,13 @@ def drawn(seed: int, target: str, given: Mapping[str, Any], settings: Sequence[S
     }
     # Requests that are known to end a cluster keep others from being looked at: half of the runs do without.
     chosen["strict"] = given.get("strict", False) and random.random() < 0.5
-    chosen["flags"] = (*given.get("flags", ()), *_flags(random, settings))
+    chosen["flags"] = (*given.get("flags", ()), *_flags(random, _left_open(settings, given)))
+    if spec.local or spec.simulated:
+        tls, verify = random.random() < 0.25, random.random() < 0.5
+        chosen.setdefault("tls", tls and spec.kind not in (Kind.COMMAND, Kind.SIMULATED))
+        chosen["env"] = (*[VERIFY] * verify, *given.get("env", ()))  # the last one counts
+    if delays:
+        chosen.setdefault("lock_delays", drawn_delays(seed))
     return Plan(target=target, seed=seed, **chosen)
 
 
@@ -137,7 +166,7 @@ def _dealt(seed: int, what: str, cards: Mapping[str, int]) -> str:
 
 
 def _cluster(random: Random, target: str, given: Mapping[str, Any], faults: str) -> tuple[int, Target]:
-    """Of a size that the target can have, and that is enough for one of the faults if any is."""
+    """Of a size that the target can have, and that is enough for each named fault, and one of each group."""
 
     def of(nodes: int) -> tuple[int, Target]:
         options = TargetOptions(Path(), nodes=nodes, failpoints=given.get("failpoints", False))
@@ -147,7 +176,9 @@ def _cluster(random: Random, target: str, given: Mapping[str, Any], faults: str)
     sizes = random.sample(SIZES, len(SIZES))
     if "nodes" in given:
         return of(given["nodes"])
-    least = min((kind.least_members for kind in parse_faults(faults)), default=1)
+    least = max(
+        min((kind.least_members for kind in parse_faults(word)), default=1) for word in faults.split(",")
+    )
     for nodes in sizes:
         if nodes >= least:
             with suppress(TargetSpecError):  # such as four programs for five members
@@ -170,6 +201,10 @@ def _faults(random: Random, there: Target, severe: str) -> str:
         chosen = [*dict.fromkeys((*others, *([severe] if severe in possible else random.sample(instead, 1))))]
     if chosen and random.random() < 0.5:  # members that come back by a snapshot meet more bugs than others
         chosen = [*dict.fromkeys((*(name for name in possible if name == SnapshotRecovery.name()), *chosen))]
+    if (
+        there.spec.simulated and random.random() < 0.5
+    ):  # other faults and lock delays then meet background work
+        chosen = [*dict.fromkeys((random.choice(("compact", "defragment")), *chosen))]
     if armed := [name for name in possible if known_faults()[name].needs == FAILPOINTS]:
         chosen = [*dict.fromkeys((random.choice(armed), *chosen))]
     return ",".join(chosen) or "none"
@@ -188,22 +223,44 @@ def _duration(random: Random, there: Target, faults: str, seed: int) -> float:
     return seconds
 
 
+def _left_open(settings: Sequence[Sequence[str]], given: Mapping[str, Any]) -> list[Sequence[str]]:
+    """Without those that the user has set, by a flag or a variable. A retention depends on its mode."""
+    named = " ".join((*given.get("flags", ()), *given.get("env", ()))).lower().replace("_", "-")
+    return [
+        ways for ways in settings if ways[0][2:].partition("=")[0].removesuffix("-retention") not in named
+    ]
+
+
 def _flags(random: Random, settings: Sequence[Sequence[str]]) -> tuple[str, ...]:
     share = random.choice((0.0, 0.0, 0.15, 0.6))
     return tuple(random.choice(ways) for ways in settings if random.random() < share)
 
 
-def settable(target: str, say: Callable[[str], None]) -> list[list[str]]:
-    """What members of the target can be told, by the help of their program; nothing where there is none."""
-    kind, _, _ = target.partition(":")
-    if kind == "reference":
-        command = [sys.executable, "-m", MODULE]
-    elif kind == "etcd":
-        command = [str(find_etcd(target.partition(",")[0], say).path)]
-    else:
-        return []
-    done = subprocess.run([*command, "--help"], capture_output=True, text=True, timeout=60, check=False)
-    return settings_of(done.stdout + done.stderr)
+def found_programs(
+    target: str, say: Callable[[str], None], lock_delays: str = "", coverage: bool = False
+) -> list[Program]:
+    """Those of the target, installed or built before runs would wait for that."""
+    spec, options = (
+        TargetSpec.parse(target),
+        TargetOptions(Path(), nodes=1, lock_delays=lock_delays, coverage=coverage),
+    )
+    programs = [*dict.fromkeys(programs_of(spec, options))] if spec.programs else []
+    for each in programs:
+        each.find(say)
+    return programs
+
+
+def settable(target: str, say: Callable[[str], None], coverage: bool = False) -> list[list[str]]:
+    """What every program of the target can be told, by its help; nothing where there is none."""
+    each = []
+    for found in found_programs(target, say, coverage=coverage):
+        command = [*found.executable, "--help"]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+        each.append(settings_of(done.stdout + done.stderr))
+    offered = [{flag for ways in settings for flag in ways} for settings in each]
+    shared = ([flag for flag in ways if all(flag in its for its in offered)] for ways in next(iter(each), []))
+    simulated = TargetSpec.parse(target).simulated
+    return [ways for ways in shared if ways and not (simulated and OF_THE_SIMULATOR.search(ways[0]))]
 
 
 def settings_of(help: str) -> list[list[str]]:
@@ -219,7 +276,8 @@ def settings_of(help: str) -> list[list[str]]:
     found = [[flag for way in ways if (flag := spelled(way)) is not None] for ways in SETTINGS]
     if "feature-gates" in known:
         gates = [gate for gate in GATES if gate.partition("=")[0] in help]
-        found.append([f"--feature-gates={gate}" for gate in gates])
+        sets = (each for size in range(len(gates)) for each in combinations(gates, size + 1))
+        found.append([f"--feature-gates={','.join(each)}" for each in sets])
     else:
         found += [[flag] for flag in GATES.values() if flag[2:].partition("=")[0] in known]
     return [ways for ways in found if ways]

@@ -16,14 +16,12 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
+from gauntlet.harness.analysis.member_logs import NAME as LOGS
+from gauntlet.harness.errors import printable
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.symptoms import Symptom
-from gauntlet.harness.member_logs import NAME as LOGS
-from gauntlet.harness.plan import SIMULATED
-from gauntlet.workloads.known_bugs import KNOWN_BUGS, SPOILING
+from gauntlet.harness.known_bugs.table import BY_REFERENCE, KNOWN_BUGS, SPOILING, KnownBug
 from porcupine.search import Verdict
-
-_TITLES = {bug.reference: bug.title for bug in KNOWN_BUGS}
 
 FREQUENT = 3  # runs of a finding, after which it is known what comes with it
 ENOUGH = 10  # runs that requests have spoiled, while one of their bugs did not show
@@ -43,13 +41,17 @@ class Finding:
     small: Outcome | None = None
     showed: int = 0
     tries: int = 0
+    shortest: Outcome | None = None  # of the later runs, if it has fewer operations than the first
+
+    @property
+    def bug(self) -> KnownBug | None:
+        return BY_REFERENCE.get(self.symptom.label) if self.symptom.known else None
 
     @property
     def title(self) -> str:
         """With what is known of a known bug."""
-        title = _TITLES.get(self.symptom.label) if self.symptom.known else None
-        if title is not None:
-            return f"{self.symptom}: {title}"
+        if self.bug:
+            return f"{self.symptom}: {self.bug.title}"
         return str(self.symptom) if self.sure else f"{self.symptom} (unconfirmed: it may be a slow machine)"
 
     @property
@@ -59,7 +61,12 @@ class Finding:
     @property
     def sure(self) -> bool:
         """Is it more than a slow machine?"""
-        return self.symptom.proven or self.showed > 0 or self.first.plan.target == SIMULATED.target
+        return self.symptom.proven or self.showed > 0 or self.first.plan.spec.simulated
+
+    @property
+    def counts(self) -> bool:
+        """Does it fail its run? A known bug does so only in a strict one."""
+        return self.first.plan.strict or not self.symptom.known
 
     def may_explain(self, symptom: Symptom, shown: Sequence[Symptom]) -> bool:
         """shown: both and all else of one run, in order."""
@@ -70,7 +77,7 @@ class Finding:
     def __str__(self) -> str:
         more = f", in {self.times} runs" if self.times > 1 else ""
         rate = f", again in {self.showed} of {self.tries} tries" if self.tries else ""
-        return f"{self.title}{more}{rate}"
+        return printable(f"{self.title}{more}{rate}")
 
 
 @dataclass(slots=True)
@@ -87,6 +94,11 @@ class Findings:
 
     def __iter__(self) -> Iterator[Finding]:
         return iter(self.found.values())
+
+    @property
+    def counting(self) -> list[Finding]:
+        """Those that fail their runs."""
+        return [each for each in self if each.counts]
 
     @property
     def hopeless(self) -> bool:
@@ -110,7 +122,7 @@ class Findings:
     def check(self) -> None:
         """AssertionError with every finding or failure of the harness, and the command that repeats it; also
         where most runs were undecided."""
-        if self.found or self.failed:
+        if self.counting or self.failed:
             raise AssertionError("\n".join(self.describe()))
         if self.proves_little:
             raise AssertionError("\n".join(self.describe_undecided()))
@@ -123,7 +135,7 @@ class Findings:
     def describe(self) -> list[str]:
         """Two lines for each finding or failure: an example, and the command that repeats it."""
         lines = []
-        for finding in self:
+        for finding in self.counting:
             more = f" (and {finding.times - 1} more)" if finding.times > 1 else ""
             lines += [f"{finding.example}{more}", f"  repeat with  {finding.example.plan.command()}"]
         for reason, outcome in self.first_failed.items():
@@ -157,6 +169,8 @@ class Findings:
                 fresh.append(finding)
             else:
                 finding.times += 1
+                if outcome.operations < (finding.shortest or finding.first).operations:
+                    finding.shortest = outcome
             finding.besides.update(besides)
         return fresh
 

@@ -22,16 +22,16 @@ from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import services
 from gauntlet.api.messages.plain import filled
 from gauntlet.checkers.history import read
-from gauntlet.checkers.registry import CHECKERS, judge_one
+from gauntlet.checkers.registry import apply, find
+from gauntlet.harness.analysis.member_checks import MEMBER_CHECKS
+from gauntlet.harness.analysis.member_logs import FOLDER, check_logs
 from gauntlet.harness.client import EtcdClient
+from gauntlet.harness.engine.recorder import RunClock
+from gauntlet.harness.engine.store_watch import StoreWatch
 from gauntlet.harness.hunt.symptoms import Symptom, evidence, symptoms
-from gauntlet.harness.known import known_to
-from gauntlet.harness.member_logs import check_logs
+from gauntlet.harness.known_bugs.matching import affecting, recognise
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.recorder import RunClock
-from gauntlet.harness.rundir import RunDirectory, read_lines
-from gauntlet.harness.store_watch import StoreWatch
-from gauntlet.harness.target_spec import without_proxy
+from gauntlet.harness.records.rundir import RunDirectory, read_lines
 from gauntlet.harness.targets import TargetError, TargetOptions, create_target
 from gauntlet.harness.targets.cluster import LocalCluster
 from gauntlet.harness.targets.programs import MemberPlan
@@ -39,7 +39,6 @@ from gauntlet.harness.tasks import ended
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.spawn import Child, spawn
 from gauntlet.workloads.client import ALL, Client, Stream
-from gauntlet.workloads.known_bugs import recognise
 from google.protobuf.message import Message
 
 MOST_SECONDS: Final = 120.0  # to make the requests few and simple
@@ -100,13 +99,14 @@ class Bench:
 
     def __init__(self, plan: Plan, folder: Path) -> None:
         """TargetError where the target is no program that we can start."""
-        target = create_target(without_proxy(plan.target), TargetOptions(folder, nodes=1))
+        target = create_target(plan.spec.members, TargetOptions(folder, nodes=1))
         if not isinstance(target, LocalCluster):
             raise TargetError(f"{plan.target} is no program of ours to start")
         target.prepare()
         self.plan = plan
         self.folder = folder
         self._command = target.command
+        self._known = recognise(affecting(target.etcd_versions))
         self._tries = 0
 
     @asynccontextmanager
@@ -131,12 +131,11 @@ class Bench:
         """Whether the requests bring the symptom about, by the check that knows it."""
         lines = _Lines()
         async with self.member() as (endpoint, folder, child):
-            version = await _send(sent, endpoint, lines)
+            await _send(sent, endpoint, lines)
             gone = child.returncode is not None
             run = read(map(json.dumps, lines.written))
-            run.known = recognise(known_to(self.plan, {"m1": version}))
-            found = judge_one(check, run) if check in CHECKERS else check_logs(folder, run.known)
-        results = {"checks": [found.to_json()]}
+            run.known, run.notes[FOLDER] = self._known, folder
+            results = [apply(check_logs if check in MEMBER_CHECKS else find(check), run)]
         rpcs = {line["id"]: line["rpc"] for line in lines.written}
         if symptom not in symptoms(results, rpcs):
             return None
@@ -175,12 +174,11 @@ async def _serving(connection: EtcdClient) -> None:
             await asyncio.sleep(0.02)
 
 
-async def _send(sent: Sequence[Sent], endpoint: str, lines: _Lines) -> str:
-    """The version of the member. The whole store is watched meanwhile, as in a run."""
+async def _send(sent: Sequence[Sent], endpoint: str, lines: _Lines) -> None:
+    """The whole store is watched meanwhile, as in a run."""
     async with EtcdClient(endpoint) as looking, EtcdClient(endpoint) as asking:
         store = StoreWatch({"m1": Client(LOOKING, "m1", looking, lines, TIMEOUT)}, b"\0", ALL)
         client = Client(ASKING, "m1", asking, lines, TIMEOUT)
-        status = await asking.status()
         await store.start(START_SECONDS)
         streams = _Streams(client)
         try:
@@ -198,7 +196,6 @@ async def _send(sent: Sequence[Sent], endpoint: str, lines: _Lines) -> str:
         finally:
             await streams.close()
             await store.close()
-    return status.version
 
 
 class _Streams:

@@ -9,66 +9,70 @@ from typing import Any, Final
 
 from gauntlet.checkers.history import error_of
 from gauntlet.checkers.story import in_words, tell
+from gauntlet.checkers.verdict import Explanation
+from gauntlet.harness.analysis.member_logs import NAME as LOGS
+from gauntlet.harness.analysis.pipeline import find_check, judge, read_run
+from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.findings import Finding
 from gauntlet.harness.hunt.script import SCRIPT
-from gauntlet.harness.hunt.symptoms import FINDINGS, Symptom, evidence
-from gauntlet.harness.judge import judge, read_run
-from gauntlet.harness.member_logs import NAME as LOGS
-from gauntlet.harness.plan import SIMULATED, Plan
-from gauntlet.harness.promises import promised
+from gauntlet.harness.hunt.symptoms import FINDINGS, KNOWN, START, Symptom, evidence
+from gauntlet.harness.plan import Plan
+from gauntlet.harness.records.rundir import RunDirectory, write_lines
+from gauntlet.harness.records.schema import members_of
+from gauntlet.harness.records.versions import gauntlet_version
 from gauntlet.harness.report import write_report as write_page
-from gauntlet.harness.rundir import RunDirectory, write_lines
-from gauntlet.harness.versions import gauntlet_version
+from gauntlet.harness.run import RunResult
 from porcupine.history import Operation
 
 REPORT: Final = "report.md"
+ETCD_GUARANTEES: Final = "https://etcd.io/docs/v3.6/learning/api_guarantees/"
 LAST_CALLS: Final = 15  # that are told of a member that ended
-ISSUES: Final = "https://github.com/etcd-io/etcd/issues/"
 
 
 def write_report(finding: Finding, folder: Path) -> None:
     """report.md in the folder of the finding, and the page of the run that shows it, which begins with it."""
     example = finding.example
-    about: Mapping[str, Any] = {"check": finding.symptom.check, "text": "; ".join(example.reasons)}
-    versions: Mapping[str, str] = {}
+    about: Explanation = {"check": finding.symptom.check, "text": "; ".join(example.reasons)}
+    programs: Mapping[str, Any] = {}
     if example.directory is not None:
         directory = RunDirectory(example.directory)
         about = _explanation(directory, finding.symptom)
-        versions = directory.read_plan()["versions"].get("members") or {}
+        programs = directory.read_plan()["versions"]
         write_page(directory.path)
     script = folder / SCRIPT
-    lines = markdown(finding, about, versions, script.read_text(encoding="utf-8") if script.exists() else "")
+    code = script.read_text(encoding="utf-8") if script.exists() else ""
+    lines = markdown(finding, about, programs.get("members") or {}, code, programs.get("instrumented", ""))
     write_lines(folder / REPORT, (f"{line}\n" for line in lines))
 
 
-def _explanation(directory: RunDirectory, symptom: Symptom) -> Mapping[str, Any]:
+def _explanation(directory: RunDirectory, symptom: Symptom) -> Explanation:
     """What the run tells of it. From then on results.json is what `gauntlet recheck` would write, but for the
     explanation that comes first."""
     results = directory.read_results()
     if FINDINGS not in results:
-        found = _told(directory, results)
+        found = _told(directory)
         results = {**judge(directory), FINDINGS: found}
-    about: Mapping[str, Any] = results[FINDINGS][symptom.bare]
+    about: Explanation = results[FINDINGS][symptom.bare]
     if results["explanation"] is not None:
         results["explanation"] = about
     directory.write_results(results)
     return about
 
 
-def _told(directory: RunDirectory, results: Mapping[str, Any]) -> dict[str, Any]:
+def _told(directory: RunDirectory) -> dict[str, Explanation]:
     """The explanation of everything that the run shows, by symptom: that with the most operations, for one
     alone convinces nobody."""
-    found: dict[str, dict[str, Any]] = {}
-    for symptom, about in evidence(results):
+    found: dict[str, Explanation] = {}
+    for symptom, about in evidence(RunResult(directory, judge(directory, strict=False)).record.checks):
         before = found.get(symptom.bare)
         if before is None or len(about.get("operations") or ()) > len(before.get("operations") or ()):
             found[symptom.bare] = about
     run = read_run(directory)
-    died = next(iter(directory.read_members().get("died") or ()), None)
+    died = next(iter(members_of(directory).died), None)
     for about in found.values():
         if about["check"] == LOGS and about.get("part"):
             about["headline"] = f"{about['label']}: {about['part']} said it"
-            about["operations"] = _last_calls(run.history, about["part"], died["at_ns"]) if died else []
+            about["operations"] = _last_calls(run.history, str(about["part"]), died.at_ns) if died else []
         tell(about, run)
     return found
 
@@ -88,24 +92,24 @@ def _last_calls(history: Sequence[Operation], member: str, found_dead_ns: int) -
 
 
 def markdown(
-    finding: Finding, about: Mapping[str, Any], versions: Mapping[str, str], script: str = ""
+    finding: Finding, about: Explanation, versions: Mapping[str, str], script: str = "", built: str = ""
 ) -> Iterator[str]:
     """The lines of the report. about: the explanation, told, with the name of its `check`. script: that shows
-    the finding, by requests alone."""
+    the finding, by requests alone. built: the instrumented binaries."""
     plan = finding.example.plan
-    promise = promised(str(about["check"]), str(about.get("guarantee") or ""))
     head, *rest = in_words(about)
     yield f"# {head}"
     yield ""
     yield f"{_cluster(plan, versions)}. Found by Gauntlet {gauntlet_version()}."
-    if finding.symptom.known:
-        _, of_etcd, number = finding.symptom.label.partition("etcd#")
-        yield f"Known as {finding.title}{f' ({ISSUES}{number})' if of_etcd else ''}."
-    yield from ("", f"**Promised:** {promise.words} ({promise.source})")
+    if bug := finding.bug:
+        yield f"Known as {finding.title}{bug.url and f' ({bug.url})'}."
+    yield from ("", f"**Promised:** {_promised(about)}")
     yield from ("", f"**What happened:** {about['text']}", "")
     if about["check"] == LOGS and about.get("story"):
         yield from ("These calls were the last before it ended; one of them may be the cause.", "")
     yield from (f"    {line}".rstrip() for line in rest[1:] if line != about["text"])
+    if plan.spec.simulated_etcd or plan.delays_locks or plan.coverage:
+        yield from _instrumented(finding.example, built)
     yield from ("", "**How to see it:**", "")
     if script:
         yield f"Start a single fresh member and run the script below: `python {SCRIPT} 127.0.0.1:2379`."
@@ -113,11 +117,14 @@ def markdown(
     else:
         yield f"This run showed it {_rate(finding)}:"
     yield ""
-    kind, _, version = plan.target.partition(":")
-    if kind == "etcd" and version[:1].isdigit():
-        yield f"    gauntlet tools install etcd@{version}"
+    if not plan.spec.simulated:
+        yield from (f"    gauntlet tools install etcd@{version}" for version in plan.spec.releases)
     # A known bug makes a run invalid only where all of them count.
     yield f"    {replace(plan, strict=plan.strict or finding.symptom.known).command()}"
+    if plan.spec.simulated_etcd and (run := finding.example.directory):
+        yield ""
+        yield f"Its hash is {finding.example.digest}. In the hunt's folder, `gauntlet replay runs/{run.name}`"
+        yield "checks that, and `--dump-at SECONDS` saves all goroutines at any time of the run."
     if script:
         yield from ("", "```python", script.rstrip(), "```")
     if finding.besides:
@@ -125,15 +132,34 @@ def markdown(
         yield from (f"- {symptom}, {times} times" for symptom, times in finding.besides.most_common(10))
 
 
+def _instrumented(outcome: Outcome, built: str) -> Iterator[str]:
+    where = "simulated time" if outcome.plan.spec.simulated else "real time"
+    yield ""
+    yield f"**The binary was instrumented:** {built or 'etcd'} ran in {where}, with hooks in Go's library."
+    if outcome.sites:
+        yield from ("Goroutines were delayed before they took the locks at these lines:", "")
+        yield from (f"- `{site}`" for site in outcome.sites)
+    else:
+        yield "No lock was delayed."
+
+
+def _promised(about: Explanation) -> str:
+    check = find_check("members" if about["check"] in (KNOWN, START) else about["check"])
+    text, quote = check.guarantee(about.get("guarantee", ""))
+    if quote:
+        return f"""{text.removesuffix(".")}; in etcd's words, "{quote}" ({ETCD_GUARANTEES})"""
+    return f"{text} ({check.name if check.module else 'docs/guarantees.md'})"
+
+
 def _cluster(plan: Plan, versions: Mapping[str, str]) -> str:
     known = ", ".join(sorted(set(versions.values())))
     members = "a single member" if plan.nodes == 1 else f"{plan.nodes} members"
-    name = "etcd" if plan.target.startswith("etcd:") else plan.target
+    name = "etcd" if plan.spec.releases == plan.spec.programs != [] and not plan.spec.proxy else plan.target
     return f"{name} {known}, {members}".replace(" ,", ",")
 
 
 def _rate(finding: Finding) -> str:
-    if finding.example.plan.target == SIMULATED.target:
+    if finding.example.plan.spec.simulated and finding.tries <= 1:
         return "each time"
     return (
         f"in {finding.showed} of {finding.tries} tries" if finding.tries else "once; nobody has tried again"

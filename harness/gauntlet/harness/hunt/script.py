@@ -18,7 +18,7 @@ from gauntlet.harness.hunt import standalone
 from gauntlet.harness.hunt.findings import Finding
 from gauntlet.harness.hunt.replay import INFO, Bench, Sent, Shown, fewest, requests
 from gauntlet.harness.hunt.symptoms import FINDINGS
-from gauntlet.harness.rundir import RunDirectory, write_lines
+from gauntlet.harness.records.rundir import RunDirectory, write_lines
 from gauntlet.harness.targets import TargetError
 from google.protobuf import text_format
 from google.protobuf.descriptor import FieldDescriptor
@@ -104,8 +104,7 @@ def script(finding: Finding, sent: Sequence[Sent], shown: Shown) -> Iterator[str
         if "error" in line:
             return f"{line['error']['code']}: {line['error']['message']}"
         answer = filled(INFO[line["rpc"]].response, line["response"])
-        answer.ClearField("header")
-        return words(answer)
+        return standalone.words(known[answer.DESCRIPTOR.name].FromString(answer.SerializeToString()))
 
     streamed = [line for line in shown.lines if "stream" in line and "response" in line]
     wrong = "\n".join(map(answered, streamed or shown.lines[-1:]))

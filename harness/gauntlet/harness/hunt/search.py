@@ -57,7 +57,10 @@ class Search:
 
     async def _run(self, plan: Plan, place: Path | None = None) -> Outcome:
         run = partial(self._in_turn, place=place)
-        return await (run(plan) if self.budget is None else self.budget.spend(plan, run))
+        outcome = await (run(plan) if self.budget is None else self.budget.spend(plan, run))
+        if outcome.coverage and self.directory is not None:
+            self.directory.add_coverage(outcome.coverage)
+        return replace(outcome, coverage="")
 
     @property
     def within_budget(self) -> bool:
@@ -97,8 +100,22 @@ class Search:
 
     async def examine(self, left: Callable[[], float] = lambda: math.inf) -> None:
         """Makes every finding small that counts and was not looked at yet, while there are seconds left."""
+        if any(each.first.plan.spec.simulated_etcd for each in self.unexamined):
+            await self._examine_in_turn(left)
+            return
         with suppress(_Broken, Spent):
             await _together(*(self._examine(finding, left) for finding in self.unexamined))
+
+    async def _examine_in_turn(self, left: Callable[[], float]) -> None:
+        """A race takes many runs to shrink: side by side none would get far. Diverged data comes first, then
+        the shortest runs."""
+
+        def rank(finding: Finding) -> tuple[bool, int]:
+            return finding.symptom.check != "hashes", (finding.shortest or finding.first).operations
+
+        for finding in sorted(self.unexamined, key=rank):
+            if left() > 0:
+                await self._examine(finding, left)
 
     @property
     def unexamined(self) -> list[Finding]:
@@ -106,25 +123,28 @@ class Search:
 
     async def _examine(self, finding: Finding, left: Callable[[], float]) -> None:
         """A few requests that show it on a single member say more than any smaller run."""
-        if self.directory is not None:
+        if self.directory is not None and not finding.first.plan.spec.simulated:
             folder = self.directory.folder(finding)
             finding.showed = await self.workers.write_script(finding, folder, TRIES, left)
             finding.tries = TRIES if finding.showed else 0
         if not finding.showed:
             await self._make_small(finding, lambda: left() > 0)
         if finding.tries:
-            self.say(f"seed {finding.first.plan.seed}, made small: {finding}")
+            self.say(f"seed {finding.example.plan.seed}, made small: {finding}")
             await self._write(finding)
 
     async def _make_small(self, finding: Finding, more: Callable[[], bool]) -> None:
         symptom, run = finding.symptom, self._run
-        plan = replace(finding.first.plan, strict=finding.first.plan.strict or symptom.known)
-        outcome = replace(finding.first, plan=plan)
+        start = (finding.first.plan.spec.simulated_etcd and finding.shortest) or finding.first
+        plan = replace(start.plan, strict=start.plan.strict or symptom.known)
+        outcome = replace(start, plan=plan)
         repeats = Repeats.on(plan.target)
         if repeats.always or (more() and await showing(plan, symptom, run, Repeats(1, repeats.of))):
             outcome = await shrink(outcome, symptom, run, self.workers.size, more)
         if repeats.always or more():
-            await self._count(finding, outcome.plan, 1 if repeats.always else TRIES)
+            await self._count(
+                finding, outcome.plan, 1 if repeats.always and not plan.spec.simulated_etcd else TRIES
+            )
 
     async def _count(self, finding: Finding, plan: Plan, times: int) -> None:
         """How often the plan shows it; the first run that does is the example."""

@@ -1,8 +1,11 @@
 """The same finding from a smaller run: fewer faults, settings, members, clients and kinds of requests, less
-load.
+load, fewer sites of lock delays.
 
 A simulated run repeats to the last byte, so one try tells. A real cluster shows a thing now and then: there a
 smaller plan is taken when `need` of `of` tries show it, and how often the last one does is counted.
+
+Simulated etcd repeats too, but any change to the plan reorders its goroutines, and a race may then not
+happen. So a smaller plan gets several interleavings, and one that shows the finding becomes part of it.
 """
 
 from __future__ import annotations
@@ -15,9 +18,13 @@ from typing import Final
 
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.symptoms import Symptom
-from gauntlet.harness.plan import SIMULATED, Plan
+from gauntlet.harness.instrumented.settings import NONE
+from gauntlet.harness.plan import Plan
+from gauntlet.harness.spec import TargetSpec
 
 MOST_TRIES: Final = 60  # runs to make one finding small
+MOST_INTERLEAVINGS: Final = 400  # the same for simulated etcd
+ROUNDS: Final = ((1, 3), (4, 3), (2, 16), (8, 4))  # interleavings for each of so many of the boldest plans
 LEAST_LOAD: Final = 1.0  # seconds
 
 Run = Callable[[Plan], Awaitable[Outcome]]
@@ -32,7 +39,7 @@ class Repeats:
 
     @classmethod
     def on(cls, target: str) -> Repeats:
-        return cls(1, 1) if target == SIMULATED.target else cls(2, 3)
+        return cls(1, 1) if TargetSpec.parse(target).simulated else cls(2, 3)
 
     @property
     def always(self) -> bool:
@@ -45,9 +52,11 @@ async def shrink(
 ) -> Outcome:
     """The smallest run that a number of tries comes upon, while `more` allows them. One thing is made smaller
     after the other. at_once: as many runs as go on side by side."""
+    if outcome.plan.spec.simulated_etcd:
+        return await _shrink_race(outcome, symptom, run, at_once, more)
     repeats = Repeats.on(outcome.plan.target)
     tries = 0
-    for less in (_faults, _flags, _load, _clients, _calls):
+    for less in (_faults, _no_delays, _flags, _load, _clients, _calls, _sites):
         candidates = less(outcome)
         while tries < MOST_TRIES and more() and (batch := list(islice(candidates, at_once))):
             tries += len(batch)
@@ -58,6 +67,32 @@ async def shrink(
                 if await showing(found.plan, symptom, run, Repeats(repeats.need - 1, repeats.of - 1)):
                     outcome, candidates = found, less(found)
                     break
+    return outcome
+
+
+async def _shrink_race(
+    outcome: Outcome, symptom: Symptom, run: Run, at_once: int, more: Callable[[], bool]
+) -> Outcome:
+    """Ending the load early keeps the race, and makes every later try cheaper. With fewer sites, each gets
+    more of the delay, and the race becomes likelier."""
+    tried: set[Plan] = set()
+
+    def candidates(less: Callable[[Outcome], Iterator[Plan]], times: int, boldest: int) -> Iterator[Plan]:
+        for more_by in range(times):
+            for plan in islice(less(outcome), boldest):
+                if (other := replace(plan, interleaving=plan.interleaving + more_by)) not in tried:
+                    yield other
+
+    for effort in ROUNDS:
+        for less in (_load, _no_delays, _sites, _faults, _load, _clients, _flags, _calls):
+            while (
+                len(tried) < MOST_INTERLEAVINGS
+                and more()
+                and (batch := [*islice(candidates(less, *effort), at_once)])
+            ):
+                tried.update(batch)
+                found = await asyncio.gather(*map(run, batch))
+                outcome = next((each for each in found if each.shows(symptom)), outcome)
     return outcome
 
 
@@ -83,9 +118,23 @@ def _faults(outcome: Outcome) -> Iterator[Plan]:
         yield replace(plan, nodes=1)
 
 
+def _no_delays(outcome: Outcome) -> Iterator[Plan]:
+    if outcome.plan.delays_locks:
+        yield replace(outcome.plan, lock_delays=NONE)
+
+
+def _sites(outcome: Outcome) -> Iterator[Plan]:
+    for sites in filter(None, _without(outcome.sites)):
+        yield replace(outcome.plan, lock_delays=",".join(sites))
+
+
 def _flags(outcome: Outcome) -> Iterator[Plan]:
     for flags in _without(outcome.plan.flags):
         yield replace(outcome.plan, flags=flags)
+    for env in _without(outcome.plan.env):
+        yield replace(outcome.plan, env=env)
+    if outcome.plan.tls:
+        yield replace(outcome.plan, tls=False)
 
 
 def _load(outcome: Outcome) -> Iterator[Plan]:

@@ -46,7 +46,9 @@ def classes(messages: str) -> dict[str, Any]:
 
 def words(answer: Any) -> str:
     """Without its header, which is another one each time."""
-    answer.ClearField("header")
+    headed = answer.range_response if hasattr(answer, "range_response") else answer
+    if hasattr(headed, "header"):
+        headed.ClearField("header")
     return str(text_format.MessageToString(answer, as_one_line=True))
 
 
@@ -76,6 +78,8 @@ def main(endpoint: str) -> int:
                 if stream not in streams:
                     streams[stream] = listen(channel, path, known[response], told)
                 streams[stream].put(asked)
+                if not path.endswith(("/Watch", "/LeaseKeepAlive")):
+                    streams[stream].put(None)  # the others take one request, and wait for the half-close
                 time.sleep(0.5)
                 continue
             call = channel.unary_unary(path, known[request].SerializeToString, known[response].FromString)

@@ -7,15 +7,13 @@ breaks, its label (of a panic its text), and the kind of request that was answer
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, Final
+from typing import Final
 from zlib import crc32
 
-from gauntlet.checkers import cluster
-from gauntlet.harness import member_logs
-from gauntlet.harness.judge import NOT_AGAIN
-from porcupine.search import Verdict
+from gauntlet.checkers.codes import Code
+from gauntlet.checkers.verdict import CheckResult, Explanation
 
 KNOWN: Final = "known bug"
 START: Final = "start"
@@ -39,7 +37,7 @@ class Symptom:
     @property
     def proven(self) -> bool:
         """Does one run suffice? A slow machine can keep a member from serving in time."""
-        return self.label != NOT_AGAIN
+        return self.label != Code.MEMBER_NOT_RECOVERED
 
     def __str__(self) -> str:
         if self.known:
@@ -65,41 +63,25 @@ def alike(text: str) -> str:
     return _NUMBERS.sub("N", text)
 
 
-def symptoms(results: Mapping[str, Any], rpcs: Mapping[int, str]) -> tuple[Symptom, ...]:
+def symptoms(checks: Sequence[CheckResult], rpcs: Mapping[int, str]) -> tuple[Symptom, ...]:
     """All that a run shows, each once: what stands in logs first, then in the order in which it happened.
     rpcs: of every line of its history."""
     told = []
-    for symptom, about in sorted(evidence(results), key=lambda each: each[1].get("at_ns") or 0):
+    for symptom, about in sorted(evidence(checks), key=lambda each: each[1].get("at_ns") or 0):
         accused = next(reversed(about.get("operations") or ()), -1)  # it stands last
         told.append(symptom if symptom.known else replace(symptom, call=rpcs.get(accused, "")))
     return tuple(dict.fromkeys(told))
 
 
-def evidence(results: Mapping[str, Any]) -> Iterator[tuple[Symptom, dict[str, Any]]]:
-    """Each finding of a run's results as a symptom, without its call; with the explanation and the name of
-    its `check`."""
-    checks = {check["name"]: check for check in results["checks"]}
-    logged = checks.get(member_logs.NAME, {}).get("details") or {}
-    told = checks.get(cluster.NAME, {}).get("details") or {}
-    labels = [
-        *told.get("labels", ()),
-        *(met["first"]["label"] for met in told.get("known_bugs", {}).values()),
-    ]
-    alarmed = any(label.endswith(" corrupt") for label in labels)  # then no member serves, and that says why
-    explained = alarmed or checks.get("members", {}).get("details", {}).get("known_bugs")
-    for name, check in checks.items():
-        details = check["details"]
-        for bug, met in (details.get("known_bugs") or {}).items():
-            yield Symptom(KNOWN, bug), {**met["first"], "check": name}
-        again = {"label": NOT_AGAIN, "check": "members"}
-        if name == "members" and details.get("unhealthy") and not explained:
-            yield Symptom(name, NOT_AGAIN), {**again, "text": details["unhealthy"]["error"]}
-        if name == "faults" and details.get("not_serving") and not explained:
-            yield Symptom("members", NOT_AGAIN), {**again, "text": details["not_serving"]}
-        if check["verdict"] != Verdict.INVALID.value:
-            continue
-        if name == "members" and (logged.get("findings") or logged.get("known_bugs")):
-            continue  # its log says why it ended
-        summary = {"label": check["summary"], "text": check["summary"]}
-        for each in details.get("findings") or [check.get("explanation") or summary]:
-            yield Symptom(name, alike(each["label"]), each.get("guarantee") or ""), {**each, "check": name}
+def evidence(checks: Sequence[CheckResult]) -> Iterator[tuple[Symptom, Explanation]]:
+    """Each finding of a run as a symptom, without its call; with the explanation and the name of its
+    `check`. Under the alarm CORRUPT no member serves, and that says why."""
+    shown = {each.get("code") for check in checks for each in (*check.findings, *check.known_bugs.values())}
+    alarmed = any(code.id in shown for code in Code if code.name.startswith(Code.CORRUPT_ALARM.name))
+    for check in checks:
+        for bug, first in check.known_bugs.items():
+            yield Symptom(KNOWN, bug), first | {"check": check.name}
+        for each in check.findings:
+            if not (alarmed and each.get("code") == Code.MEMBER_NOT_RECOVERED.id):
+                symptom = Symptom(check.name, alike(each["label"]), each.get("guarantee", ""))
+                yield symptom, each | {"check": check.name}

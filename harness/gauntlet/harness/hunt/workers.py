@@ -17,12 +17,12 @@ import signal
 import sys
 import threading
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from multiprocessing.connection import Connection
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Any, Final, Self
 
+from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.hunt.attempt import Outcome, outcome_of
 from gauntlet.harness.hunt.findings import Finding
 from gauntlet.harness.hunt.report import write_report
@@ -31,17 +31,23 @@ from gauntlet.harness.plan import Plan
 from gauntlet.harness.targets.base import PATIENCE
 from gauntlet.harness.tasks import readable, shielded
 from gauntlet.harness.tools.launcher import end_with
+from gauntlet.harness.tools.machine import cores
+from gauntlet.harness.tools.watchdog import scratch
 
 LONGEST: Final = 300.0  # seconds that a run may take beside its load, unless members are slow
 YOUNG_OBJECTS: Final = 50_000  # between two collections; a run keeps most of what it does not free at once
+
+
+class WorkersLost(HarnessError):
+    """No further run can be made."""
 
 
 class Workers:
     """`size`: how many runs at a time; 0: as many as there are cores. Use it as a context manager."""
 
     def __init__(self, size: int = 0) -> None:
-        self.size = size or len(os.sched_getaffinity(0))
-        self._scratch = TemporaryDirectory(prefix="gauntlet-")
+        self.size = size or cores()
+        self._entered = ExitStack()
         self._numbers = itertools.count()
         alone = threading.active_count() == 1
         self._context = (
@@ -53,15 +59,16 @@ class Workers:
 
     async def __aenter__(self) -> Self:
         self._free = asyncio.Semaphore(self.size)
+        self._scratch = self._entered.enter_context(scratch())
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        self._scratch.cleanup()
+        self._entered.close()
 
     async def run(self, plan: Plan, path: Path | None = None) -> Outcome:
         """Waits for its turn. The run stays in `path`, without a report, if it shows something. One that is
         cancelled leaves nothing, and ends at once unless it has to heal somebody's cluster."""
-        place = path or Path(self._scratch.name, str(next(self._numbers)))
+        place = path or self._scratch / str(next(self._numbers))
         outcome = Outcome(plan)
         try:
             async with self._free:

@@ -11,19 +11,20 @@ from pathlib import Path
 
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.init import wheel
-from gauntlet.harness.target_spec import without_proxy
+from gauntlet.harness.spec import Kind, TargetSpec
 from gauntlet.harness.targets import TargetOptions, create_target
 
 TEMPLATES = Path(__file__).with_name("templates")
 JOBS = {"github": ".github/workflows/gauntlet.yml", "gitlab": ".gitlab/gauntlet.yml"}
+INSTALL = b"pip install -r chaos/requirements.txt"  # a step of both jobs
 PIPELINE = ".gitlab-ci.yml"
 
 # What a runner must have, for each kind of target that Gauntlet does not bring with it.
-NEEDS = {
-    "etcd": "that etcd: a step that builds it or, for a released version, Go",
-    "command": "that program: add a step that builds or installs it",
-    "docker": "Docker, that image, and a step `gauntlet tools install toxiproxy`, which needs Go",
-    "endpoints": "a route to that cluster, and its credentials in etcdctl's variables",
+NEEDS: dict[Kind | None, str] = {
+    Kind.ETCD: "that etcd: a released version is installed for you; for a path, add a step that builds it",
+    Kind.COMMAND: "that program: add a step that builds or installs it",
+    Kind.DOCKER: "that image, and a Docker daemon on the runner itself (not a dind service)",
+    Kind.ENDPOINTS: "a route to that cluster, and its credentials in etcdctl's variables",
 }
 
 
@@ -34,7 +35,7 @@ def init(repository: Path, target: str, ci: str | None, source: str | None) -> i
     HarnessError for a file that cannot be written and, before any is, for a malformed target.
     """
     # This machine need not have one.
-    toxiproxy = "IMAGE" if without_proxy(target).startswith("docker:") else "auto"
+    toxiproxy = "IMAGE" if TargetSpec.parse(target).kind is Kind.DOCKER else "auto"
     create_target(target, TargetOptions(Path(), toxiproxy=toxiproxy))
     ci = ci or ("gitlab" if (repository / PIPELINE).exists() else "github")
     for name, content in dict(_files(target, ci, source)).items():
@@ -43,7 +44,7 @@ def init(repository: Path, target: str, ci: str | None, source: str | None) -> i
     print("\nRun `pytest chaos` at the top of the repository, then commit these files.")
     if ci == "gitlab" and JOBS[ci].encode() not in (repository / PIPELINE).read_bytes():
         print(f"Add `- local: {JOBS[ci]}` under `include:` in {PIPELINE}.")
-    if needs := NEEDS.get(without_proxy(target).partition(":")[0]):
+    if needs := NEEDS.get(TargetSpec.parse(target).kind):
         print(f"For {target}, the job needs {needs}.")
     else:
         print(f"The target {target} is Gauntlet's own node. Name yours in chaos/pytest.ini.")
@@ -52,16 +53,22 @@ def init(repository: Path, target: str, ci: str | None, source: str | None) -> i
 
 def _files(target: str, ci: str, source: str | None) -> Iterator[tuple[str, bytes]]:
     """Path in the repository, and content."""
-    yield "chaos/test_faults.py", (TEMPLATES / "test_faults.py.txt").read_bytes()
+    tests, spec = (TEMPLATES / "test_faults.py.txt").read_bytes(), TargetSpec.parse(target)
+    if spec.external or not spec.takes_flags:  # which may have no members to isolate
+        tests = tests.replace(b"isolate,", b"client-cut,")
+    yield "chaos/test_faults.py", tests
     yield "chaos/pytest.ini", _lines("[pytest]", f"gauntlet_target = {target}", "gauntlet_out = runs")
     yield "chaos/.gitignore", _lines("/runs/", "!*.whl")
     if source is None:
         name, content = wheel.pack()
         yield f"chaos/{name}", content
         source = f"./chaos/{name}"
-    containers = ["testcontainers"] if without_proxy(target).startswith("docker:") else []
+    containers = ["testcontainers"] if TargetSpec.parse(target).kind is Kind.DOCKER else []
     yield "chaos/requirements.txt", _lines(source, "pytest>=8", *containers)
-    yield JOBS[ci], (TEMPLATES / f"{ci}.yml").read_bytes()
+    job = (TEMPLATES / f"{ci}.yml").read_bytes()
+    if containers:
+        job = job.replace(INSTALL, INSTALL + b" && gauntlet tools install toxiproxy")
+    yield JOBS[ci], job
     if ci == "gitlab":
         yield PIPELINE, _lines("include:", f"  - local: {JOBS[ci]}")
 

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
-
+from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.report.data import Record, RunFiles
 from gauntlet.harness.report.html import text
 
@@ -52,16 +50,9 @@ def about(run: RunFiles) -> str:
     return f'<section><h2>What this page shows</h2><ul class="about">{listed}</ul></section>'
 
 
-def certificate_of(check: Mapping[str, Any]) -> Mapping[str, Any]:
-    """What stands behind a check's verdict; empty where it says nothing about that."""
-    details = check.get("details")
-    found = details.get("certificate") if isinstance(details, Mapping) else None
-    return found if isinstance(found, Mapping) else {}
-
-
-def cost(check: Mapping[str, Any]) -> str:
+def cost(check: CheckResult) -> str:
     """Kernel, operations, steps, time and memory of a check."""
-    spent = (check.get("details") or {}).get("cost") or {}
+    spent = check.details.get("cost") or {}
     said = [f"{spent['kernel']} kernel"] if spent.get("kernel") else []
     if isinstance(spent.get("operations"), int):
         said.append(f"{spent['operations']:,} operations")

@@ -12,19 +12,18 @@ from __future__ import annotations
 
 import math
 from array import array
-from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from operator import itemgetter
 from pathlib import Path
 from typing import Any
 
-from gauntlet.checkers.history import read
-from gauntlet.checkers.story import describe as describe_operation
-from gauntlet.checkers.story import subject
+from gauntlet.checkers.story import describe, subject
+from gauntlet.checkers.verdict import Explanation, first_explanation
+from gauntlet.harness.analysis.pipeline import read_history
+from gauntlet.harness.records.rundir import RunDirectory
+from gauntlet.harness.records.schema import FaultRecord, Members, Results, faults_of, members_of, results_of
 from gauntlet.harness.report.logs import Logs, read_logs
-from gauntlet.harness.rundir import RunDirectory, RunDirectoryError
-from porcupine.formats.detect import decoded
-from porcupine.history import HistoryError, Operation
+from porcupine.history import Operation
 
 Record = dict[str, Any]
 
@@ -58,47 +57,35 @@ class Names:
 class Log:
     """All operations in columns, in the order of their calls; times in ns. `record(i)` has everything."""
 
-    def __init__(self, fetch: Callable[[int], Record]) -> None:
-        self._fetch = fetch
-        self.call, self.end, self.id, self.place = array("q"), array("q"), array("q"), array("q")
-        self.outcome = bytearray()
-        self.returned = bytearray()
-        self.op, self.member, self.client = array("l"), array("l"), array("l")
-        self.key, self.error = array("l"), array("l")
-        self.ops, self.members, self.clients, self.keys, self.errors = (Names() for _ in range(5))
-
-    def add(self, record: Mapping[str, Any], place: int) -> None:
-        """place: what `fetch` finds the record by."""
-        call, end = record["call_ns"], record.get("return_ns")
-        self.call.append(call)
-        self.end.append(end if isinstance(end, int) else call)
-        self.returned.append(isinstance(end, int))
-        self.id.append(int(record.get("id", 0)))
-        self.place.append(place)
-        self.outcome.append(OUTCOMES.index(record["outcome"]))
-        self.op.append(self.ops.number(_name(record.get("op"))))
-        self.member.append(self.members.number(_name(record.get("member"))))
-        self.client.append(self.clients.number(_hashable(record.get("client"))))
-        self.key.append(self.keys.number(_hashable(record.get("key"))))
-        self.error.append(self.errors.number(error_text(record)))
-
-    def sort(self) -> None:
-        """By call, as `History` has them."""
-        call = self.call
-        if all(call[i] <= call[i + 1] for i in range(len(call) - 1)):
-            return
-        order = sorted(range(len(call)), key=call.__getitem__)
-        for name in ("call", "end", "id", "place", "op", "member", "client", "key", "error"):
-            column = getattr(self, name)
-            setattr(self, name, array(column.typecode, (column[i] for i in order)))
-        self.outcome = bytearray(self.outcome[i] for i in order)
-        self.returned = bytearray(self.returned[i] for i in order)
+    def __init__(self, operations: Sequence[Operation], counted: bool = False) -> None:
+        """counted: their times are lines or events, not ns."""
+        every = self._operations = sorted(operations, key=lambda each: each.call_time_ns)
+        scale = COUNTED_NS if counted else 1
+        self.call = array("q", (each.call_time_ns * scale for each in every))
+        self.end = array("q", ((each.return_time_ns or each.call_time_ns) * scale for each in every))
+        self.id = array("q", (each.id for each in every))
+        self.returned = bytes(each.return_time_ns is not None for each in every)
+        self.outcome = bytes(OUTCOMES.index(each.outcome.value) for each in every)
+        self.op, self.ops = _column(subject(each)[0] for each in every)
+        self.key, self.keys = _column(subject(each)[1] for each in every)
+        self.member, self.members = _column(str(each.tags.get("member", "") or "") for each in every)
+        self.client, self.clients = _column(each.client for each in every)
+        self.error, self.errors = _column(_error_text(each.tags.get("error")) for each in every)
 
     def __len__(self) -> int:
         return len(self.call)
 
     def record(self, index: int) -> Record:
-        return self._fetch(self.place[index])
+        operation = self._operations[index]
+        return {
+            "client": operation.client,
+            "member": operation.tags.get("member"),
+            "key": subject(operation)[1],
+            "call_ns": self.call[index],
+            "return_ns": self.end[index] if self.returned[index] else None,
+            "outcome": operation.outcome.value,
+            "text": describe(operation),
+        }
 
     def until(self, index: int, end_ns: int) -> int:
         """When it was over: at the end of everything for one that never returned."""
@@ -109,12 +96,11 @@ class Log:
         return [index for index, number in enumerate(self.id) if number in wanted] if wanted else []
 
 
-def _name(value: object) -> str:
-    return "" if value is None else str(value)
-
-
-def _hashable(value: Any) -> Hashable:
-    return value if isinstance(value, int | str | None) else str(value)
+def _column(values: Iterable[object]) -> tuple[Sequence[int], Names]:
+    names = Names()
+    return array(
+        "l", (names.number(each if isinstance(each, int | None) else str(each)) for each in values)
+    ), names
 
 
 @dataclass(slots=True)
@@ -124,91 +110,33 @@ class RunFiles:
 
     path: Path
     plan: Record
-    results: Record
-    faults: list[Record]
+    results: Results
+    faults: list[FaultRecord]
     leaders: list[Record]
     history: Log
     unit: str = ""
     source: Record = field(default_factory=dict)
     """Of a saved history: file, format, model."""
-    members: Record = field(default_factory=dict)
-    """Of members.json."""
+    members: Members = field(default_factory=Members)
     logs: Logs = field(default_factory=Logs)
     end_ns: int = 0
     """The last moment that anything happened at."""
 
     def __post_init__(self) -> None:
-        told = [{"words": str(fault.get("name", "fault")), **fault} for fault in self.faults]
-        self.faults = sorted(told, key=itemgetter("start_ns"))
-        ends = [fault["end_ns"] for fault in self.faults if isinstance(fault.get("end_ns"), int)]
-        self.end_ns = max((max(self.history.end, default=1), *ends))
+        self.faults.sort(key=lambda fault: fault.start_ns)
+        self.end_ns = max([max(self.history.end, default=1), *(fault.end_ns or 0 for fault in self.faults)])
 
-    def explanation(self) -> Record | None:
-        """Why the run is invalid: the judge's choice, or the first check's that has one."""
-        chosen = self.results.get("explanation")
-        if isinstance(chosen, dict):
-            return chosen
-        for check in self.results.get("checks") or []:
-            if check.get("verdict") == "invalid" and isinstance(check.get("explanation"), dict):
-                found: Record = check["explanation"]
-                return found
-        return None
+    def explanation(self) -> Explanation | None:
+        """Why the run is invalid."""
+        return self.results.explanation or first_explanation(self.results.checks)
 
 
 def load_run(path: Path) -> RunFiles:
     """Read a run directory. RunDirectoryError in one line for one that cannot be read."""
     run = RunDirectory(path)
-    plan = run.read_plan()
-    results: Record = {}
-    if run.results_file.exists():
-        results = run.read_results()
-    faults = [fault for fault in run.faults() if isinstance(fault.get("start_ns"), int)]
-    leaders = run.leaders()
-    members = run.read_members()
-    history = _read_history(run.history_file)
-    return RunFiles(
-        path, plan, results, faults, leaders, history, members=members, logs=read_logs(path, members)
-    )
-
-
-def _read_history(path: Path) -> Log:
-    try:
-        with path.open("rb") as file:
-            return log_of(read(decoded(file)).history, False)
-    except OSError as error:
-        raise RunDirectoryError(f"cannot read {path}: {error.strerror}") from error
-    except HistoryError as error:
-        raise RunDirectoryError(f"{path}: {error}") from error
-
-
-def log_of(operations: Sequence[Operation], counted: bool) -> Log:
-    """Of operations in the order of their calls. counted: their times are lines or events, not ns."""
-    scale = COUNTED_NS if counted else 1
-
-    def fetch(place: int) -> Record:
-        operation = operations[place]
-        return brief(operation) | {"text": describe_operation(operation), "args": {}, "response": None}
-
-    def brief(operation: Operation) -> Record:
-        op, key = subject(operation)
-        returned = operation.return_time_ns
-        return {
-            "id": operation.id,
-            "client": _hashable(operation.client),
-            "member": operation.tags.get("member"),
-            "op": op,
-            "key": key,
-            "call_ns": operation.call_time_ns * scale,
-            "return_ns": None if returned is None else returned * scale,
-            "outcome": operation.outcome.value,
-            "error": operation.tags.get("error"),
-        }
-
-    log = Log(fetch)
-    for place, operation in enumerate(operations):
-        log.add(brief(operation), place)
-    log.sort()
-    return log
+    records = run.read_plan(), results_of(run) or Results(), faults_of(run), run.leaders()
+    members, history = members_of(run), Log(read_history(run.history_file).history)
+    return RunFiles(path, *records, history, members=members, logs=read_logs(path, members))
 
 
 def points(run: RunFiles, marked: Iterable[int], share: int = 1) -> Record:
@@ -251,8 +179,7 @@ def points(run: RunFiles, marked: Iterable[int], share: int = 1) -> Record:
     }
 
 
-def error_text(record: Mapping[str, Any]) -> str:
-    error = record.get("error")
+def _error_text(error: object) -> str:
     if not isinstance(error, Mapping):
         return ""
     return f"{error.get('code', '')}: {error.get('message', '')}"[:160]
@@ -335,20 +262,15 @@ def leader_spans(run: RunFiles) -> list[Record]:
 
 def fault_spans(run: RunFiles) -> list[Record]:
     """Faults for the bands; one that never ended lasts to the end."""
-    spans = []
-    for fault in run.faults:
-        evidence = fault.get("evidence")
-        refused = isinstance(evidence, Mapping) and bool(evidence.get("refused"))
-        end = fault.get("end_ns")
-        spans.append(
-            {
-                "id": str(fault.get("id", "")),
-                "words": str(fault["words"]),
-                "kind": str(fault.get("kind", "")),
-                "from": fault["start_ns"] // 1000,
-                "to": (end if isinstance(end, int) else run.end_ns) // 1000,
-                "refused": refused,
-                "took_effect": isinstance(evidence, Mapping) and bool(evidence.get("took_effect")),
-            }
-        )
-    return spans
+    return [
+        {
+            "id": fault.id,
+            "words": fault.words,
+            "kind": fault.kind,
+            "from": fault.start_ns // 1000,
+            "to": (fault.end_ns or run.end_ns) // 1000,
+            "refused": bool(fault.evidence.refused),
+            "took_effect": fault.evidence.took_effect,
+        }
+        for fault in run.faults
+    ]

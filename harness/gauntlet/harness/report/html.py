@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 from html import escape
 
@@ -11,8 +12,8 @@ def text(value: object) -> str:
 
 
 def sentence(said: str) -> str:
-    """With a capital, unless it begins with the name of a member, and a full stop."""
-    named = said[:1] == "m" and said[1:2].isdigit()
+    """With a capital, unless it begins with the name of a process, and a full stop."""
+    named = re.match(r"(m|app)\d", said)
     said = said if named else said[:1].upper() + said[1:]
     return said if said.endswith((".", "!", "?")) else said + "."
 

@@ -1,7 +1,4 @@
 "use strict";
-const root = document.documentElement;
-document.getElementById("theme").addEventListener("click", () => { root.dataset.theme = root.dataset.theme === "dark" ? "light" : "dark"; });
-
 const form = document.getElementById("filters"), rows = [...document.querySelectorAll("tbody tr")];
 function filter() {
   const wanted = [...form.querySelectorAll("[data-filter]")].filter(each => each.value);

@@ -9,16 +9,15 @@ import os.path
 from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
-from string import Template
 from typing import Final
 from urllib.parse import quote
 
 from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.records.rundir import RunDirectory, RunDirectoryError, write_lines
+from gauntlet.harness.records.runs import RunSummary
 from gauntlet.harness.report.html import chip, text
+from gauntlet.harness.report.shell import document, fill
 from gauntlet.harness.report.words import clock
-from gauntlet.harness.report.write import read_part
-from gauntlet.harness.rundir import RunDirectory, RunDirectoryError, write_lines
-from gauntlet.harness.runs import RunSummary
 
 MOST_ROWS: Final = 2_000
 MOST_TRENDS: Final = 12  # targets with workloads
@@ -45,10 +44,8 @@ def write_index(folder: Path, runs: Sequence[RunSummary], findings: str = "") ->
     numbers = "".join(
         f"<li><b>{count:,}</b> <span>{text(state)}</span></li>" for state, count in counts.most_common()
     )
-    content = Template(read_part("index.html")).substitute(
-        style=read_part("page.css") + read_part("index.css"),
-        script=read_part("index.js"),
-        folder=text(folder.absolute().name),
+    body = fill(
+        "index.html",
         numbers=numbers,
         findings=f'<section id="findings"><h2>Findings</h2>{findings}</section>' if findings else "",
         trends="" if findings else _trends(folder, runs),
@@ -60,8 +57,10 @@ def write_index(folder: Path, runs: Sequence[RunSummary], findings: str = "") ->
         rows="".join(_row(folder, run) for run in newest[:MOST_ROWS]),
         rest=f"{len(runs) - MOST_ROWS:,} older runs are left out." if len(runs) > MOST_ROWS else "",
     )
+    name = folder.absolute().name
+    footer = "Written by <code>gauntlet runs</code>. Run it again to update this page."
     try:
-        write_lines(page, [content])
+        write_lines(page, [document("index", f"Runs in {name}", f"runs in {name}", body, footer)])
     except RunDirectoryError as error:
         raise HarnessError(str(error)) from error
     return page

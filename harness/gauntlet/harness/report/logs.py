@@ -1,4 +1,4 @@
-"""What the members logged, on the time axis of the run.
+"""What the members and the copies of a command logged, on the time axis of the run.
 
 Members log JSON lines with wall-clock times; members.json says which of them was second 0. Where it does not
 (runs of older versions, somebody else's cluster) the logs are only linked. A window of time shows its most
@@ -18,8 +18,12 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from gauntlet.harness.application.output import log_of, read_output, readable
+from gauntlet.harness.records.schema import Members
+
 MOST_BYTES = 64_000_000  # of one log; what comes later is not on the time axis
 LONGEST_LINE = 220  # characters of a line that is shown
+MOST_OUTPUT = 20_000  # lines of one copy of a command
 BINS = 240  # pieces of the time axis in which lines are counted
 
 _HEAD = re.compile(rb'^\{"level":"(\w+)","ts":"([^"]+)"')
@@ -29,6 +33,7 @@ _TELLING = re.compile(
     rb"|starting an etcd server|closed etcd server|ready to serve|overloaded|took too long",
     re.IGNORECASE,
 )
+_COMPLAINT = re.compile(rb"(?i:\b(?:warn|error|fatal|panic|fail))|^[WEF]\d{4} ")
 _COUNTED = re.compile(r"[0-9a-f]*\d[0-9a-f.:]*")
 _UNTOLD = ("level", "ts", "caller", "msg", "logger", "stacktrace", "local-member-id", "local-member-name")
 _WARNINGS = (b"warn", b"error", b"dpanic", b"panic", b"fatal")
@@ -39,6 +44,7 @@ class Line(NamedTuple):
     member: str
     warns: bool
     raw: bytes
+    plain: bool = False  # a command's output, which need not be JSON
 
 
 class Shown(NamedTuple):
@@ -65,13 +71,13 @@ class Logs:
         ranks: dict[tuple[str, str], int] = {}
         first = bisect_left(self.lines, start_ns, key=_at)
         for line in self.lines[first : bisect_right(self.lines, end_ns, key=_at)]:
-            said = self._text(line.raw)
+            said = self._text(line)
             alike = line.member, _COUNTED.sub("", said)
             if alike in found:
                 found[alike] = found[alike]._replace(times=found[alike].times + 1)
                 continue
             found[alike] = Shown(line.at_ns, line.member, line.warns, said, 1)
-            ranks[alike] = 0 if _TELLING.search(line.raw) else 1 if line.warns else 2
+            ranks[alike] = 0 if _TELLING.search(line.raw) else 1 if line.warns or line.plain else 2
         chosen = sorted(found, key=lambda alike: (ranks[alike], found[alike].at_ns))[:most]
         return sorted(found[alike] for alike in chosen)
 
@@ -91,11 +97,18 @@ class Logs:
         for (member, piece), lines in sorted(pieces.items()):
             first = min(lines, key=lambda line: (not _TELLING.search(line.raw), not line.warns, line.at_ns))
             warnings = sum(line.warns for line in lines)
-            members[member].append([piece, len(lines), warnings, self._text(first.raw)[:110]])
+            members[member].append([piece, len(lines), warnings, self._text(first)[:110]])
         return {"width_us": width / 1000, "members": members}
 
-    def _text(self, raw: bytes) -> str:
+    def last(self, process: str, most: int) -> list[Shown]:
+        lines = [line for line in self.lines if line.member == process][-most:]
+        return [Shown(line.at_ns, process, line.warns, self._text(line), 1) for line in lines]
+
+    def _text(self, logged: Line) -> str:
         """The message and what belongs to it, with names in place of ids."""
+        raw = logged.raw
+        if logged.plain:
+            return readable(raw[: 4 * LONGEST_LINE].decode(errors="replace"))[:LONGEST_LINE]
         try:
             line = json.loads(raw)
         except ValueError:  # half a line, of a member that was killed as it wrote
@@ -115,16 +128,24 @@ class Logs:
 _at = attrgetter("at_ns")
 
 
-def read_logs(run: Path, members: Mapping[str, Any]) -> Logs:
-    """Of a run directory; `members`: the content of members.json."""
+def read_logs(run: Path, members: Members) -> Logs:
     logs = Logs({path.stem: path for path in _files(run) if path.stat().st_size})
-    begin = ((members.get("machine") or {}).get("begin") or {}).get("at")
-    if not isinstance(begin, str):
+    begin = members.machine.get("begin")
+    if not (begin and begin.at):
         return logs
-    zero = datetime.fromisoformat(begin)
+    zero = datetime.fromisoformat(begin.at)
     for name, path in logs.files.items():
-        if name in (members.get("versions") or {}):
+        if name in members.versions:
             _read(logs, name, path, zero)
+    for name in dict.fromkeys(each.process for each in members.exits):
+        if (path := log_of(run, name)).is_file():
+            logs.files[name] = path
+            printed = read_output(path, MOST_OUTPUT)
+            logs.lines += (Line(at, name, bool(_COMPLAINT.search(raw)), raw, True) for at, raw in printed)
+    logs.lines += (
+        Line(each.at_ns, each.process, each.failed, f"gauntlet: {each}".encode(), True)
+        for each in members.exits
+    )
     logs.lines.sort(key=_at)
     return logs
 

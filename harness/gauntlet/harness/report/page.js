@@ -12,10 +12,7 @@ function readColours() {
   const style = getComputedStyle(root), known = {};
   css = new Proxy({}, { get: (_, name) => known[name] ??= style.getPropertyValue("--" + name).trim() });
 }
-function setTheme(dark) { root.dataset.theme = dark ? "dark" : "light"; drawAll(); }
-const media = matchMedia("(prefers-color-scheme: dark)");
-media.addEventListener("change", event => setTheme(event.matches));
-document.getElementById("theme").addEventListener("click", () => setTheme(root.dataset.theme !== "dark"));
+addEventListener("themechange", () => drawAll());
 
 // ---- words -------------------------------------------------------------------------------------------------------
 const counted = us => Math.round(us / 1000);  // lines or events, of a history without clock times
@@ -425,7 +422,7 @@ if (happened.length) {
     function (x, y) { return hitLanes(x, y, this.width, view, ofRun); }, happened.map(f => `${f.words} from ${seconds(f.from)}`).slice(0, 20).join(", ")));
 }
 if (data.leaders.length) stacked.push(chart(run, "Leader", 24, drawLeaders, hitLeaders, data.leaders.map(s => `${s.member || "nobody"} from ${seconds(s.from)}`).slice(0, 20).join(", ")));
-if (data.logs) stacked.push(chart(run, "Log lines of the members; orange where there are warnings", Object.keys(data.logs.members).length * LOG_ROW, drawLogs, hitLogs, "their most telling lines stand with the faults below"));
+if (data.logs) stacked.push(chart(run, "Log lines by process; orange where there are warnings", Object.keys(data.logs.members).length * LOG_ROW, drawLogs, hitLogs, "their most telling lines stand with the faults below"));
 if (!data.unit) stacked.push(chart(run, "Operations ended per second", 110, drawRate, hitRate, "by outcome"));
 for (const one of stacked) zoomable(one, view, whole, () => stacked.forEach(each => each.paint()));
 

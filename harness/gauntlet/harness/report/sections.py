@@ -8,14 +8,16 @@ from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import quote
 
+from gauntlet.checkers.guarantees import active
 from gauntlet.checkers.story import what_was_due
+from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.report.about import drawn
 from gauntlet.harness.report.data import COUNTED_NS, Record, RunFiles, leader_spans
 from gauntlet.harness.report.html import chip, facts, fold, table, text
 from gauntlet.harness.report.logs import Shown
-from gauntlet.harness.report.timeline import active_faults, contradicting, describe
-from gauntlet.harness.report.words import evidence, lasted, lead, machine_words, moment, seconds
-from gauntlet.harness.rundir import RunDirectory
+from gauntlet.harness.report.timeline import contradicting
+from gauntlet.harness.report.words import lasted, lead, machine_words, moment, seconds
+from msgspec import to_builtins
 
 MOST_LOG_LINES = 24  # around the contradiction
 AROUND_NS = 200_000_000  # before and after it
@@ -24,6 +26,7 @@ AROUND_NS = 200_000_000  # before and after it
 def banner(run: RunFiles) -> str:
     """Verdict, the one sentence, what stands behind it folded, numbers, the command, the files."""
     said = lead(run)
+    word = "failed" if run.results.failed_command else said.verdict
     explanation = run.explanation() if said.verdict == "invalid" else None
     label = chip(str(explanation.get("label")), "invalid") if explanation else ""
     whole = explanation.get("text") if explanation and explanation.get("headline") else None
@@ -32,35 +35,46 @@ def banner(run: RunFiles) -> str:
         more += "<p>The run was interrupted; this is what it had recorded by then.</p>"
     if said.verdict == "unknown" and machine_words(run):
         more += f"<p>{text(machine_words(run))}</p>"
-    if whole:
+    if whole and run.results.parts and run.results.parts.blamed == "application":  # it ends with the fix
+        more += f"<p>{text(whole)}</p>"
+    elif whole:
         more += fold("What the check saw", f"<p>{text(whole)}</p>")
     return (
         f'<section class="banner {text(said.verdict)}" id="verdict"><p class="verdict">'
-        f'<strong class="word">{text(said.verdict)}</strong> <span>{text(said.meaning)}</span> {label}</p>'
-        f"<h1>{text(said.sentence)}</h1>{more}{_numbers(run)}{_command(run)}{_files(run)}</section>"
+        f'<strong class="word">{text(word)}</strong> <span>{text(said.meaning)}</span> {label}</p>'
+        f"<h1>{text(said.sentence)}</h1>{more}{_parts(run)}{_numbers(run)}{_command(run)}{_files(run)}</section>"
     )
 
 
+def _parts(run: RunFiles) -> str:
+    if (parts := run.results.parts) is None:
+        return ""
+    rows = [
+        [f"<b>{name}</b>", chip(word, part.verdict), text(part.summary)]
+        for name, word, part in parts.listed()
+    ]
+    notes = "".join(f'<p class="note">Note: {text(note)}</p>' for note in run.results.notes)
+    return table(["Part", "Verdict", "Why"], rows) + notes
+
+
 def _numbers(run: RunFiles) -> str:
-    log, probes = run.history, (run.results.get("stats") or {}).get("probes")
+    log, probes = run.history, run.results.stats.get("probes")
     numbers = [
         (f"{len(log):,}", f"operations, {probes:,} of them probes" if probes else "operations"),
         (f"{log.outcome.count(0):,}", "answered"),
         (f"{len(log.clients.known):,}", "clients in all"),
         (f"{len(log.keys.known):,}", "keys"),
     ]
-    states = [evidence(fault)[0] for fault in run.faults]
-    done = len(states) - states.count("refused")
-    if done:
+    if done := sum(not fault.evidence.refused for fault in run.faults):
         numbers += [
             (f"{done}", "fault" if done == 1 else "faults"),
-            (f"{states.count('yes')}", "took effect"),
+            (f"{sum(fault.evidence.took_effect for fault in run.faults)}", "took effect"),
         ]
     if run.unit:
         numbers.append((f"{run.end_ns // COUNTED_NS:,}", f"{run.unit}s"))
     else:
         numbers.append((f"{run.end_ns / 1e9:.1f} s", "recorded"))
-    outage = ((run.results.get("stats") or {}).get("service") or {}).get("outage_seconds")
+    outage = (run.results.stats.get("service") or {}).get("outage_seconds")
     if outage:
         numbers.append((f"{outage:.1f} s", "out of service"))
     items = "".join(f"<li><b>{value}</b> <span>{text(name)}</span></li>" for value, name in numbers)
@@ -68,7 +82,7 @@ def _numbers(run: RunFiles) -> str:
 
 
 def _command(run: RunFiles) -> str:
-    command = run.results.get("command") or run.plan.get("command")
+    command = run.results.command or run.plan.get("command")
     if not command:
         return ""
     return (
@@ -153,10 +167,12 @@ def _card(run: RunFiles, number: int, record: Record) -> str:
         ("key", record.get("key")),
     ]
     if run.faults:
-        rows.append(("faults then", ", ".join(active_faults(run, record["call_ns"], stop)) or "none"))
+        rows.append(
+            ("faults then", ", ".join(active(to_builtins(run.faults), record["call_ns"], stop)) or "none")
+        )
     return (
         f'<div class="cardlet"><p class="what"><span class="number">{number}</span>'
-        f"{text(describe(record))}</p>{facts(rows)}</div>"
+        f"{text(record['text'])}</p>{facts(rows)}</div>"
     )
 
 
@@ -180,7 +196,7 @@ def _in_order(run: RunFiles, named: list[Record]) -> str:
     shown = sorted(event for event in events if start <= event.at_ns <= end)
     if len(shown) <= len(named):
         return ""
-    logs = " and the most telling lines of the members' logs" if logged else ""
+    logs = " and the most telling lines of the logs" if logged else ""
     return (
         f'<h3>In the order it happened</h3><p class="note">With faults, leaders{logs}.</p>'
         + f'<ol class="log">{"".join(map(_row, shown))}</ol>'
@@ -189,17 +205,17 @@ def _in_order(run: RunFiles, named: list[Record]) -> str:
 
 def _operations(named: list[Record]) -> Iterator[_Event]:
     for number, record in enumerate(named, 1):
-        what = f'<span class="number">{number}</span>{text(describe(record))}'
+        what = f'<span class="number">{number}</span>{text(record["text"])}'
         yield _Event(record["call_ns"], 2, "op", str(record.get("member") or ""), what)
 
 
 def _faults(run: RunFiles) -> Iterator[_Event]:
     for fault in run.faults:
-        if evidence(fault)[0] == "refused":
+        if fault.evidence.refused:
             continue
-        yield _Event(fault["start_ns"], 0, "fault", "fault", f"{text(fault['words'])}: begins")
-        if isinstance(fault.get("end_ns"), int):
-            yield _Event(fault["end_ns"], 1, "fault", "fault", f"{text(fault['words'])}: healed")
+        yield _Event(fault.start_ns, 0, "fault", "fault", f"{text(fault.words)}: begins")
+        if fault.end_ns is not None:
+            yield _Event(fault.end_ns, 1, "fault", "fault", f"{text(fault.words)}: healed")
 
 
 def _leaders(run: RunFiles) -> Iterator[_Event]:

@@ -3,42 +3,56 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from gauntlet.harness.promises import meaning
-from gauntlet.harness.report.about import certificate_of, cost
-from gauntlet.harness.report.data import OUTCOMES, Record, RunFiles
+from gauntlet.checkers.registry import CHECKERS
+from gauntlet.checkers.verdict import CheckResult
+from gauntlet.harness.analysis.liveness import recovery_seconds
+from gauntlet.harness.analysis.member_checks import MEMBER_CHECKS
+from gauntlet.harness.plan import NO_WORKLOAD, UNLIMITED
+from gauntlet.harness.records.schema import FaultRecord
+from gauntlet.harness.report.about import cost
+from gauntlet.harness.report.data import OUTCOMES, RunFiles
 from gauntlet.harness.report.html import chip, facts, fold, table, text
-from gauntlet.harness.report.sections import log_lines
-from gauntlet.harness.report.words import clock, evidence, machine_facts, seconds
+from gauntlet.harness.report.sections import link, log_lines
+from gauntlet.harness.report.words import clock, machine_facts, seconds
 
 MOST_FAULTS = 400
 MOST_CODES, MOST_MEMBERS = 20, 9  # in the table of errors
+OUTPUT_LINES = 200
 FAULT_LOG_LINES = 12
 BEFORE_NS, AFTER_NS = 100_000_000, 500_000_000  # of a fault's log window
 _ADDRESS = re.compile(r"(?:ipv[46]:)?(?:\d+(?:\.\d+){3}|\[[0-9a-f:]*\]|localhost):\d+")
-_TOOK_EFFECT = {
-    "yes": ("took effect", "valid"),
-    "no": ("no effect seen", "unknown"),
-    "refused": ("not done", ""),
-}
 
 
 def tables(run: RunFiles) -> str:
-    return "".join((_checks(run), _counts(run), _faults(run), _plan(run)))
+    return "".join((_output(run), _checks(run), _counts(run), _faults(run), _plan(run)))
+
+
+def _output(run: RunFiles) -> str:
+    copies = "".join(
+        fold(
+            f"The last lines of {name}",
+            f'{log_lines(run.logs.last(name, OUTPUT_LINES))}<p class="note">From {link(run, path)}.</p>',
+        )
+        for name, path in run.logs.files.items()
+        if any(each.process == name for each in run.members.exits)
+    )
+    return copies and f'<section id="output"><h2>Output of the command</h2>{copies}</section>'
 
 
 def _checks(run: RunFiles) -> str:
-    checks = run.results.get("checks") or []
+    checks = run.results.checks
     if not checks:
         return ""
     rows, behind = [], []
     for check in checks:
-        name, verdict = f"<b>{text(check.get('name'))}</b>", str(check.get("verdict"))
-        rows.append([name, chip(verdict, verdict), text(check.get("summary", ""))])
-        found = certificate_of(check)
+        name, verdict = f"<b>{text(check.name)}</b>", check.verdict.value
+        rows.append([name, chip(verdict, verdict), text(check.summary)])
+        found = check.details.get("certificate") or {}
         if found or cost(check):
             behind.append([name, text(found.get("text", "")), text(cost(check))])
     folded = fold("Evidence and cost", table(["Check", "What stands behind it", "Cost"], behind))
@@ -48,25 +62,16 @@ def _checks(run: RunFiles) -> str:
     )
 
 
-def _promises(checks: Sequence[Mapping[str, Any]]) -> str:
+def _promises(checks: Sequence[CheckResult]) -> str:
     rows = []
     for check in checks:
-        name = str(check.get("name"))
-        for promise, found in ((check.get("details") or {}).get("guarantees") or {}).items():
+        name, declared = check.name, (CHECKERS | MEMBER_CHECKS).get(check.name)
+        for promise, found in check.details.get("guarantees", {}).items():
             state = {"valid": "kept", "invalid": "broken"}.get(found["state"], found["state"])
-            said = meaning(name, promise).replace("`", "")
+            said = declared.guarantee(promise).text if declared else ""
             rows.append([*map(text, (f"{name}: {promise}", state, f"{found['checked']:,}", said))])
     heads = ["Promise", "State", "Times tried", "What it says"]
     return fold("Promise by promise", table(heads, rows)) if rows else ""
-
-
-def _stats(run: RunFiles) -> Mapping[str, Any]:
-    for check in run.results.get("checks") or []:
-        if check.get("name") == "stats" and isinstance(check.get("details"), Mapping):
-            found: Mapping[str, Any] = check["details"]
-            return found
-    stats = run.results.get("stats")
-    return stats if isinstance(stats, Mapping) else {}
 
 
 def _counts(run: RunFiles) -> str:
@@ -80,7 +85,7 @@ def _counts(run: RunFiles) -> str:
         for op, by_outcome in sorted(counts.items())
     ]
     counted = table(["Operation", "ok", "failed", "unknown", "all"], rows, (1, 2, 3, 4))
-    stats = _stats(run)
+    stats = next((each.details for each in run.results.checks if each.name == "stats"), run.results.stats)
     return (
         '<section id="operations"><h2>Operations</h2><div class="columns">'
         f"<div><h3>Outcomes</h3>{counted}</div>{_latencies(stats)}{_availability(stats)}{_errors(run)}</div></section>"
@@ -146,27 +151,30 @@ def _errors(run: RunFiles) -> str:
 def _faults(run: RunFiles) -> str:
     if not run.faults:
         return "" if run.source else '<section id="faults"><h2>Faults</h2><p class="lead">None.</p></section>'
-    items = "".join(_fault(run, fault) for fault in run.faults[:MOST_FAULTS])
+    recovery = recovery_seconds(run.faults)
+    items = "".join(_fault(run, fault, recovery.get(fault.id)) for fault in run.faults[:MOST_FAULTS])
     rest = len(run.faults) - MOST_FAULTS
     more = f'<p class="note">And {rest:,} more, in faults.jsonl.</p>' if rest > 0 else ""
     return f'<section id="faults"><h2>Faults</h2><ol class="faults">{items}</ol>{more}</section>'
 
 
-def _fault(run: RunFiles, fault: Record) -> str:
-    state, how = evidence(fault)
-    name, start, end = str(fault.get("name", "")), fault["start_ns"], fault.get("end_ns")
-    when = f"{seconds(start)} to {seconds(end) if isinstance(end, int) else 'the end'}"
-    about = f"{str(fault['about']).removesuffix('.')} ({name})." if fault.get("about") else f"{name}."
-    how = f" Known by: {how}." if how and state != "refused" else f" {how}" if how else ""
-    lines = (
-        run.logs.window(start - BEFORE_NS, (end or run.end_ns) + AFTER_NS, FAULT_LOG_LINES)
-        if state != "refused"
-        else []
-    )
-    logged = fold("What the members logged", log_lines(lines)) if lines else ""
+def _fault(run: RunFiles, fault: FaultRecord, recovery: float | None) -> str:
+    start, end, evidence = fault.start_ns, fault.end_ns, fault.evidence
+    about = f"{fault.about.removesuffix('.')} ({fault.name})." if fault.about else f"{fault.name}."
+    when, how, state, logged = "", f" {evidence.refused}", chip("not done", ""), ""
+    if not evidence.refused:
+        when = f"{seconds(start)} to {'the end' if end is None else seconds(end)}"
+        how = (known := evidence.proof or evidence.error) and f" Known by: {known}."
+        how += (
+            "" if recovery is None else f" Every member served {recovery:.1f} s after its phase was healed."
+        )
+        state = chip("took effect", "valid") if evidence.took_effect else chip("no effect seen", "unknown")
+        if lines := run.logs.window(start - BEFORE_NS, (end or run.end_ns) + AFTER_NS, FAULT_LOG_LINES):
+            logged = fold(
+                f"What the members {'and the command ' * bool(run.members.exits)}logged", log_lines(lines)
+            )
     return (
-        f'<li><span class="when">{"" if state == "refused" else when}</span><div>'
-        f"<p><b>{text(fault['words'])}</b> {chip(*_TOOK_EFFECT[state])}</p>"
+        f'<li><span class="when">{when}</span><div><p><b>{text(fault.words)}</b> {state}</p>'
         f'<p class="note">{text(about)}{text(how)}</p>{logged}</div></li>'
     )
 
@@ -177,21 +185,30 @@ def _plan(run: RunFiles) -> str:
         return ""
     clients, nodes, limit = plan.get("clients"), plan.get("nodes"), plan.get("timeout")
     rate, duration = plan.get("rate"), plan.get("duration")
+    if plan.get("workload") == NO_WORKLOAD:
+        clients = rate = limit = None
     planned = [
         ("target", plan.get("target")),
         ("members", nodes),
+        ("command", shlex.join(plan.get("application") or ())),
         ("workload", plan.get("workload")),
         ("faults", plan.get("faults")),
         ("seed", plan.get("seed")),
-        ("load", f"{duration:g} s, at most {rate:g} operations/s" if rate and duration else None),
+        (
+            "load",
+            f"{duration:g} s, at most {rate:g} operations/s"
+            if rate and duration and duration < UNLIMITED
+            else None,
+        ),
         (
             "clients",
             f"{clients}; others watch everything, and read every key at the end" if clients else None,
         ),
-        ("keys", plan.get("keys")),
+        ("keys", clients and plan.get("keys")),
         ("time-out", f"{limit:g} s for an operation" if limit else None),
         ("flags", ", ".join(plan.get("flags") or ()) or None),
         ("environment", ", ".join(plan.get("env") or ()) or None),
+        ("lock delays", ", ".join(plan.get("delayed_at") or ()) or None),
         ("Toxiproxy", plan.get("toxiproxy")),
         ("begun", clock(plan.get("started"))),
         ("state", plan.get("state")),

@@ -11,7 +11,6 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Mapping
 
-from gauntlet.checkers.story import active
 from gauntlet.harness.report.data import COUNTED_NS, Log, Record, RunFiles
 
 MOST_BARS = 2_500
@@ -23,11 +22,6 @@ LEAST_MARGIN_NS = 2_000_000
 NEAR_NS = 60_000_000
 
 
-def describe(record: Record) -> str:
-    """An operation and its answer in words."""
-    return str(record["text"])
-
-
 def contradicting(run: RunFiles) -> list[Record]:
     """The operations that the explanation names, first called first."""
     return [run.history.record(index) for index in named(run)]
@@ -37,11 +31,6 @@ def named(run: RunFiles) -> list[int]:
     """Where they stand in the history; the first of very many."""
     explanation = run.explanation()
     return run.history.indices((explanation or {}).get("operations") or [])[:MOST_NAMED]
-
-
-def active_faults(run: RunFiles, start: int, end: int) -> list[str]:
-    """Names of the faults that were on at any moment of [start, end]."""
-    return active(run.faults, start, end)
 
 
 def timeline(run: RunFiles) -> Record | None:
@@ -101,7 +90,7 @@ def _bar(
         "outcome": record["outcome"],
         "member": str(record.get("member") or ""),
         "key": "" if record.get("key") is None else str(record["key"])[:LONGEST_TEXT],
-        "text": said if len(said := describe(record)) <= LONGEST_TEXT else f"{said[: LONGEST_TEXT - 3]}...",
+        "text": said if len(said := record["text"]) <= LONGEST_TEXT else f"{said[: LONGEST_TEXT - 3]}...",
         "same": log.key[index] in keys,
         "number": number,
         "small": log.id[index] in shrunk,

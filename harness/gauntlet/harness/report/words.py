@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from datetime import datetime
 from typing import NamedTuple
 
-from gauntlet.harness.report.data import COUNTED_NS, Record, RunFiles
+from gauntlet.harness.records.schema import Results
+from gauntlet.harness.report.data import COUNTED_NS, RunFiles
 from gauntlet.harness.report.html import sentence
 
 OF_A_HISTORY = {
@@ -32,52 +32,44 @@ class Lead(NamedTuple):
 
 
 def lead(run: RunFiles) -> Lead:
-    if not run.results:
+    results, explanation = run.results, run.explanation()
+    if results == Results():
         return Lead("unknown", "", "Nobody has judged this run yet.", [])
-    verdict = str(run.results.get("verdict") or "unknown")
-    meaning = (OF_A_HISTORY if run.source else MEANING).get(verdict, verdict)
-    checks = [check for check in run.results.get("checks") or [] if isinstance(check, Mapping)]
-    explanation = run.explanation()
+    verdict = results.verdict.value
+    meaning = (OF_A_HISTORY if run.source else MEANING)[verdict]
+    if results.failed_command:
+        return Lead(verdict, "The command failed.", f"{results.failed_command}.", [])
+    if results.parts and results.parts.blamed == "application":
+        meaning = "The application uses the store incorrectly."
     if verdict == "invalid" and explanation is not None:
         said = explanation.get("headline") or explanation.get("text") or explanation.get("label")
         return Lead(verdict, meaning, sentence(str(said)), [])
     if verdict == "valid":
-        proving = [check for check in checks if check.get("name") not in NOT_PROOFS]
-        names = ", ".join(str(check["name"]) for check in proving)
+        names = ", ".join(check.name for check in results.checks if check.name not in NOT_PROOFS)
+        meaning = sentence(f"no new violation; {results.suppressed}") if results.suppressed else meaning
         return Lead(verdict, "", meaning, [f"Judged by {names}."] if names else [])
-    undecided = run.results.get("undecided")
-    if undecided:
-        advice = [f"Try {each}." for each in undecided.get("advice") or ()]
-        return Lead(verdict, meaning, sentence(str(undecided["reason"])), advice)
-    reasons = [sentence(str(check["summary"])) for check in checks if check.get("verdict") == verdict]
+    if undecided := results.undecided:
+        return Lead(
+            verdict, meaning, sentence(undecided.reason), [f"Try {each}." for each in undecided.advice]
+        )
+    reasons = [sentence(check.summary) for check in results.checks if check.verdict is results.verdict]
     return Lead(verdict, meaning, reasons[0] if reasons else meaning, reasons[1:])
 
 
 def machine_words(run: RunFiles) -> str:
     """What the machine had to do besides; empty where nobody wrote it down."""
-    begin, end = _machine(run)
-    if not begin:
+    if not (begin := run.members.machine.get("begin")):
         return ""
-    load = f"load average {begin['load'][0]:.1f} at the begin"
-    load += f", {end['load'][0]:.1f} at the end" if end else ""
-    return f"The machine: {begin['cores']} core{'' if begin['cores'] == 1 else 's'}, {load}."
+    load = ", ".join(f"{each.load[0]:.1f} at the {when}" for when, each in run.members.machine.items())
+    return f"The machine: {begin.cores} core{'' if begin.cores == 1 else 's'}, load average {load}."
 
 
 def machine_facts(run: RunFiles) -> list[tuple[str, object]]:
-    begin, end = _machine(run)
-    if not begin:
-        return []
-    loads = [", ".join(f"{value:.1f}" for value in moment.get("load", ())) for moment in (begin, end or {})]
-    return [
-        ("cores", begin.get("cores")),
-        ("load at the begin", f"{loads[0]} (1, 5, 15 minutes)"),
-        ("load at the end", loads[1]),
-    ]
-
-
-def _machine(run: RunFiles) -> tuple[Record, Record]:
-    found = run.members.get("machine") or {}
-    return found.get("begin") or {}, found.get("end") or {}
+    facts: dict[str, object] = {}
+    for when, each in run.members.machine.items():
+        load = ", ".join(f"{value:.1f}" for value in each.load)
+        facts |= {"cores": each.cores, f"load at the {when}": f"{load} (1, 5, 15 minutes)"}
+    return list(facts.items())
 
 
 def clock(stamp: object) -> str:
@@ -99,13 +91,3 @@ def seconds(time_ns: float) -> str:
 
 def lasted(time_ns: float) -> str:
     return f"{time_ns / 1e9:.2f} s" if time_ns >= 1e9 else f"{time_ns / 1e6:.1f} ms"
-
-
-def evidence(fault: Record) -> tuple[str, str]:
-    """(yes, no or refused; how it is known) in words for the table."""
-    found = fault.get("evidence")
-    if not isinstance(found, Mapping):
-        return "no", "nothing was recorded"
-    if found.get("refused"):
-        return "refused", str(found["refused"])
-    return ("yes" if found.get("took_effect") else "no"), str(found.get("proof") or found.get("error") or "")

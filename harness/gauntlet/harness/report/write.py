@@ -5,9 +5,10 @@ from __future__ import annotations
 import json
 from html import escape
 from pathlib import Path
-from string import Template
 from typing import Any
 
+from gauntlet.harness.plan import load_of
+from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.report import sections, tables
 from gauntlet.harness.report.about import about
 from gauntlet.harness.report.data import (
@@ -21,12 +22,12 @@ from gauntlet.harness.report.data import (
     points,
     rates,
 )
+from gauntlet.harness.report.shell import document, fill
 from gauntlet.harness.report.timeline import named, timeline
 from gauntlet.harness.report.words import clock, lead
-from gauntlet.harness.rundir import RunDirectory
+from gauntlet.harness.spec import TargetSpec
 
 MOST_SPANS = 2_000
-_HERE = Path(__file__).parent
 
 
 def write_report(run_dir: Path) -> Path:
@@ -78,34 +79,28 @@ def _page(run: RunFiles, around: Record | None, share: int) -> str:
     }
     said, plan, source = lead(run), run.plan, run.source
     seed = f"seed {plan.get('seed')}" if plan else None
-    # Of a program's path only its name.
-    target = str(plan.get("target", "")).rpartition("/")[2]
+    target = TargetSpec.parse(str(plan.get("target", ""))).short
     if plan.get("mutant"):
         target += f", mutant {plan['mutant']}"
-    parts = [target, plan.get("workload"), seed, clock(plan.get("started"))]
+    if "instrumented" in (plan.get("versions") or {}):
+        target += ", instrumented"
+    parts = [target, load_of(plan), seed, clock(plan.get("started"))]
     title = f"{said.verdict}: {said.sentence}"
     footer = f"From the run directory {run.path.name}. Judge it again: gauntlet recheck {run.path}"
     if source:
         parts = [source.get("file"), source.get("model")]
         footer = f"Judge it again: {source.get('command')}"
     subtitle = " \N{MIDDLE DOT} ".join(str(part) for part in parts if part)
-    return Template(read_part("page.html")).substitute(
-        title=escape(title),
-        subtitle=escape(subtitle),
-        style=read_part("page.css"),
-        script=read_part("page.js"),
+    body = fill(
+        "page.html",
         banner=sections.banner(run),
         story=sections.story(run, around),
         tables=tables.tables(run),
         about=about(run),
         heading="The history" if source else "The run",
-        footer=escape(footer),
         data=_embedded(data),
     )
-
-
-def read_part(name: str) -> str:
-    return (_HERE / name).read_text(encoding="utf-8")
+    return document("report", title, subtitle, body, escape(footer))
 
 
 def _embedded(data: dict[str, Any]) -> str:

@@ -15,16 +15,18 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Protocol, Self
 
 from gauntlet.harness.confinement.terms import PREFIX
-from gauntlet.harness.targets import http
+from gauntlet.harness.spec import Kind, TargetSpec
 from gauntlet.harness.targets.failpoints import Failpoints
 from gauntlet.harness.targets.links import Links
-from gauntlet.harness.tls import Tls
 from gauntlet.harness.tools.cache import ToolError
 from gauntlet.harness.tools.spawn import tail
+from gauntlet.harness.transport import http
+from gauntlet.harness.transport.tls import Tls
 
 if TYPE_CHECKING:
-    from gauntlet.harness.channel import Channel, Dial
     from gauntlet.harness.client import EtcdClient
+    from gauntlet.harness.instrumented.build import Binary
+    from gauntlet.harness.transport.channel import Channel, Dial
 
 # What a target lets us do. Client links are always ours to break.
 NETWORK = "network"
@@ -46,10 +48,12 @@ FAILPOINTS = "failpoints"  # members can end or wait at named places of their co
 FEW_FILES = 1024  # that a process may open under systemd and in most shells, until it asks for more
 DIRECT_DIAL_SECONDS = 10.0  # past the links no fault swallows a dial, and a busy machine can make it slow
 PATIENCE = 4  # times its time, for what is slow but gets on
+DELAYED_SECONDS = 3.0  # of a recovery, after which lock delays are lifted for the rest of it
 WATCHED_SECONDS = 3.0  # to see whether a member gets on
 
 # Lines of ours in a member's log. Between them it may refuse its files as loudly as it likes.
 DAMAGED, MENDED = "gauntlet: a file of this member is damaged", "gauntlet: that fault is over"
+RESTORED = "gauntlet: the cluster was restored, and its terms begin again"
 # How a newcomer ends whose list of members is not the cluster's, or who gets no list or version from it.
 TURNED_AWAY = re.compile(
     "error validating peerURLs|cannot fetch cluster info|incompatible with current running cluster"
@@ -71,6 +75,10 @@ class TargetSpecError(TargetError):
 
 class NotServing(TargetError):
     """A member does not serve, or does not do what it was asked, although it was waited for."""
+
+    def __init__(self, message: str = "", detail: str = "", member: str = "") -> None:
+        super().__init__(message, detail)
+        self.member = member
 
 
 class MemberDied(TargetError):
@@ -105,6 +113,10 @@ class TargetOptions:
     start_timeout: float = 60.0  # seconds until every member serves
     say: Callable[[str], None] = _silent
     prefix: str = PREFIX  # health checks read a key below it
+    relayed: bool = False  # a relay will ask for the advertised client addresses
+    lock_delays: str = ""  # a share of etcd's lock sites, or their names
+    interleaving: int = 0  # beside the seed, it decides how simulated etcd schedules its goroutines
+    coverage: bool = False  # etcd counts the statements that it reaches
 
     def flags_of(self, member: str) -> list[str]:
         return [*self.flags, *self.member_flags.get(member, ())]
@@ -132,9 +144,11 @@ class Member:
         self.name = name
         self.endpoint = endpoint  # HOST:PORT through the client link
         self.direct = direct  # HOST:PORT past it
+        self.advertised = ""  # HOST:PORT that it names to clients, where that is kept free for a relay
         self.log = log
         self.tls: Tls | None = None  # what it asks of who connects
         self.version = ""
+        self.damaged_file = ""  # by the last `flip_bit` or `tear_file`, where the name is known
         self.peer_url = ""  # a spare's, by which it is added to the cluster
         self.log_entries: int | None = None  # that it keeps at most for others that are behind, if we know
 
@@ -287,10 +301,8 @@ class Member:
     async def wall_clock(self) -> float:
         """Seconds since 1970, as the member reads them: by its answers, to the second. OSError when it does
         not say."""
-        host, _, port = self.direct.rpartition(":")
-        date = parsedate_tz(
-            (await http.request(host.strip("[]"), int(port), "/version", 3.0, tls=self.tls)).date
-        )
+        answer = await http.request(self.direct, "GET", "/version", timeout=3.0, tls=self.tls)
+        date = parsedate_tz(answer.headers.get("date", ""))
         if date is None:
             raise ConnectionError(f"{self.name} does not say what time it is")
         return float(mktime_tz(date))
@@ -305,10 +317,10 @@ class Member:
     async def is_healthy(self, timeout: float = 3.0, through_link: bool = False) -> bool:
         """Answers /health with true: it has a leader and completes a linearizable read. A member whose
         quota a workload has used up still serves."""
-        host, _, port = (self.endpoint if through_link else self.direct).rpartition(":")
+        address = self.endpoint if through_link else self.direct
         try:
             for path in ("/health", "/health?exclude=NOSPACE"):
-                answer = await http.request(host.strip("[]"), int(port), path, timeout, tls=self.tls)
+                answer = await http.request(address, "GET", path, timeout=timeout, tls=self.tls)
                 if b"NOSPACE" not in answer.body:
                     break
             body = json.loads(answer.body)
@@ -332,18 +344,16 @@ class Member:
 
     async def metric(self, name: bytes) -> int:
         """The value of a metric, summed over all labels; 0 when it does not say."""
-        host, _, port = self.direct.rpartition(":")
         try:
-            page = (await http.request(host.strip("[]"), int(port), "/metrics", 3.0, tls=self.tls)).body
+            page = (await http.request(self.direct, "GET", "/metrics", timeout=3.0, tls=self.tls)).body
         except OSError:
             return 0
         return round(sum(map(float, re.findall(rb"^%b\S* (\S+)$" % name, page, re.MULTILINE))))
 
     async def ask_version(self) -> str:
         """Empty when it does not say."""
-        host, _, port = self.direct.rpartition(":")
         try:
-            answer = await http.request(host.strip("[]"), int(port), "/version", 3.0, tls=self.tls)
+            answer = await http.request(self.direct, "GET", "/version", timeout=3.0, tls=self.tls)
             return str(json.loads(answer.body).get("etcdserver", ""))
         except (OSError, ValueError, AttributeError):
             return ""
@@ -354,6 +364,7 @@ class Target(ABC):
 
     def __init__(self, name: str, options: TargetOptions) -> None:
         self.name = name  # as on the command line
+        self.spec = TargetSpec.parse(name)
         self.options = options
         self.members: dict[str, Member] = {}
         self.spares: dict[str, Member] = {}
@@ -362,13 +373,24 @@ class Target(ABC):
         self.whole = True  # has it all of etcd's API? Known once it is started
         self.passes_http = True  # False where a proxy keeps clients from the members' HTTP
         self._links: Links | None = None
+        self._delaying = False
+
+    def configure(self, options: TargetOptions) -> None:
+        """Before the start: other flags and spares, which depend on the faults that it allows."""
+        self.options = options
+
+    @property
+    def etcd_versions(self) -> list[str]:
+        """Once it is started: the versions of etcd itself, not of other stores, that members run or may be
+        given. They decide which known bugs apply."""
+        return sorted({*self.versions.values()}) if self.spec.kind in (Kind.DOCKER, Kind.ENDPOINTS) else []
 
     @property
     def dial(self) -> Dial:
         """Makes the channels of its clients, with what members ask for. Those that go past the links are
         the harness's own, and use our wire: grpcio hands over one message in several turns of the loop, so
         that a watch of the whole store would fall behind the clients who write."""
-        from gauntlet.harness.channel import GrpcChannel, wire_channel  # grpcio; lists of faults do without
+        from gauntlet.harness.transport.channel import GrpcChannel, wire_channel  # loads grpcio
 
         def dial(endpoint: str, tls: Tls | None = None) -> Channel:
             there = (*self.members.values(), *self.spares.values())
@@ -416,7 +438,7 @@ class Target(ABC):
     @property
     def endpoints(self) -> dict[str, str]:
         """`HOST:PORT` by member name, through the links that faults break."""
-        return {name: member.endpoint for name, member in self.members.items()}
+        return {name: member.advertised or member.endpoint for name, member in self.members.items()}
 
     @property
     def direct_endpoints(self) -> dict[str, str]:
@@ -468,6 +490,23 @@ class Target(ABC):
         """Whom to ask who leads: these clients of the members, unless the target can look inside."""
         return clients
 
+    @property
+    def instrumented(self) -> list[Binary]:
+        """Once it is started: those of its programs that Gauntlet has built with hooks."""
+        return []
+
+    def write_logs(self) -> None:
+        """Brings the members' log files up to date, where the logs are kept in memory."""
+        return
+
+    def delay_locks(self, on: bool) -> None:
+        """Turns the lock delays of instrumented members on or off."""
+        self._delaying = on
+
+    def dump_goroutines_after(self, seconds: float) -> None:
+        """Writes the stacks of simulated etcd members beside their logs then."""
+        raise TargetError(f"{self.name} has no simulated etcd")
+
     async def members_changed(self) -> None:
         """Called by members when their processes change; the switchboard must know the pids."""
         return
@@ -475,8 +514,16 @@ class Target(ABC):
     async def wait_healthy(self, timeout: float) -> None:
         """Every member serves, directly and through its client link; TargetError after so many seconds. A
         member that is catching up then gets more."""
-        began = asyncio.get_running_loop().time()
-        await asyncio.gather(*(self._wait_member(member, began, timeout) for member in self.members.values()))
+        loop = asyncio.get_running_loop()
+        began = loop.time()
+        lift = loop.call_later(DELAYED_SECONDS, self.delay_locks, False) if self._delaying else None
+        try:
+            await asyncio.gather(*(self._wait_member(each, began, timeout) for each in self.members.values()))
+        finally:
+            if lift:
+                lift.cancel()
+        if lift:
+            self.delay_locks(True)
 
     async def _wait_member(self, member: Member, began: float, timeout: float) -> None:
         loop, allowed = asyncio.get_running_loop(), timeout
@@ -494,6 +541,7 @@ class Target(ABC):
                         raise NotServing(
                             f"{self.name}: {member.name} does not serve{where} after {allowed:.0f} s",
                             detail="\n".join(member.log_tail()),
+                            member=member.name,
                         )
         finally:
             self.waiting.discard(member.name)
@@ -501,6 +549,8 @@ class Target(ABC):
     async def _catches_up(self, member: Member) -> bool:
         """Does it carry entries out, seconds behind another member? One that keeps up has no excuse. One
         that was started again says nothing until it has caught up, but it writes its log."""
+        if len(self.members) == 1:
+            return False
         furthest = max(await asyncio.gather(*(each.applied_index() for each in self.members.values())))
         applied, mark = await member.applied_index(), member.log_mark()
         if applied and applied >= furthest:

@@ -15,11 +15,23 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
-from gauntlet.harness.tls import Tls
+from gauntlet.harness.transport.tls import Tls
 
 _DAY = datetime.timedelta(days=1)
 _HOSTS = ("localhost",)
 _ADDRESSES = ("127.0.0.1", "::1")
+# Strict clients, such as Python's since 3.13, require this and the key identifiers.
+_SIGNS_CERTIFICATES = x509.KeyUsage(
+    False,
+    False,
+    False,
+    False,
+    False,
+    key_cert_sign=True,
+    crl_sign=True,
+    encipher_only=False,
+    decipher_only=False,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,6 +41,10 @@ class Certificates:
     authority: Path
     certificate: Path
     key: Path
+
+    @classmethod
+    def within(cls, folder: Path) -> Certificates:
+        return cls(folder / "ca.pem", folder / "cert.pem", folder / "key.pem")
 
     def tls(self) -> Tls:
         """For a client."""
@@ -51,20 +67,24 @@ class Certificates:
 def make_certificates(folder: Path) -> Certificates:
     """Good from yesterday on for ten years, so that clocks may be wrong."""
     folder.mkdir(parents=True, exist_ok=True)
-    made = Certificates(folder / "ca.pem", folder / "cert.pem", folder / "key.pem")
+    made = Certificates.within(folder)
     authority_key, key = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
     authority_name = _named("Gauntlet's authority")
     authority = (
         _unsigned(authority_name, authority_name, authority_key)
         .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(authority_key.public_key()), critical=False)
+        .add_extension(_SIGNS_CERTIFICATES, critical=True)
         .sign(authority_key, hashes.SHA256())
     )
     names = [*map(x509.DNSName, _HOSTS), *(x509.IPAddress(ipaddress.ip_address(each)) for each in _ADDRESSES)]
     uses = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
+    issued_by = x509.AuthorityKeyIdentifier.from_issuer_public_key(authority_key.public_key())
     certificate = (
         _unsigned(_named("Gauntlet"), authority_name, key)
         .add_extension(x509.SubjectAlternativeName(names), critical=False)
         .add_extension(x509.ExtendedKeyUsage(uses), critical=False)
+        .add_extension(issued_by, critical=False)
         .sign(authority_key, hashes.SHA256())
     )
     made.authority.write_bytes(authority.public_bytes(serialization.Encoding.PEM))

@@ -31,6 +31,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from gauntlet.harness.targets.base import TargetError
+from gauntlet.harness.targets.proc import may_trace_children
 
 # Machine code, of which tests/harness/targets/clock.s is the source. Before it come four numbers (_SETTING).
 _CODE: Final = bytes.fromhex(
@@ -45,7 +46,6 @@ _CODE: Final = bytes.fromhex(
 _SETTING: Final = struct.Struct("<qqqq")
 _FUNCTIONS: Final = {"__vdso_clock_gettime": 0x20, "__vdso_gettimeofday": 0x95, "__vdso_time": 0xB9}
 _JUMP: Final = struct.Struct("<Bi")
-_SCOPE: Final = Path("/proc/sys/kernel/yama/ptrace_scope")
 _SECONDS: Final = 5.0  # until all threads stand still
 
 
@@ -84,8 +84,7 @@ def _vdso() -> _Vdso | None:
 
 def can_set_clock() -> bool:
     """Of processes that we have started."""
-    scope = int(_SCOPE.read_text()) if _SCOPE.exists() else 0
-    return scope <= (2 if os.geteuid() == 0 else 1) and _vdso() is not None
+    return may_trace_children() and _vdso() is not None
 
 
 class Clock:

@@ -18,13 +18,15 @@ import os
 import re
 import shutil
 import signal
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from random import Random
 from typing import TYPE_CHECKING
 
+from gauntlet.harness.instrumented.build import Binary
+from gauntlet.harness.instrumented.settings import COUNTERS, SWITCH, counters_file, delay_environment
 from gauntlet.harness.targets.base import (
     CLOCK,
     DAMAGED,
@@ -73,22 +75,26 @@ from gauntlet.harness.targets.programs import (
     Program,
     as_spelled,
     check_together,
+    successor,
 )
 from gauntlet.harness.targets.short_log import short_log
 from gauntlet.harness.targets.switchboard_client import SwitchboardClient
 from gauntlet.harness.tasks import shielded
-from gauntlet.harness.tls import Tls
+from gauntlet.harness.tools.machine import require_linux
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.spawn import Child, spawn, tail
+from gauntlet.harness.tools.watchdog import guard_directory
 from gauntlet.harness.toxiproxy.launch import OURS, ToxiproxyServer, ToxiproxySpecError, start_toxiproxy
 from gauntlet.harness.toxiproxy.launch import check_spec as check_toxiproxy
+from gauntlet.harness.transport.tls import Tls
 
 if TYPE_CHECKING:
-    from gauntlet.harness.channel import Dial
     from gauntlet.harness.targets.certificates import Certificates
+    from gauntlet.harness.transport.channel import Dial
 
 _HOST = "127.0.0.1"
 _ATTEMPTS = 3
+_DELAYING = "locks-delay"
 _PORT_TAKEN = "address already in use"
 
 
@@ -114,7 +120,7 @@ class LocalMember(Member):
         self.died: str | None = None  # how it ended by itself, if it did
         self._cluster = cluster
         self._child: Child | None = None
-        self._log_start = 0
+        self._log_start = self._lives = 0
         self._paused = False
         self._told_to_end = False
         self._may_crash = False  # at a failpoint
@@ -164,6 +170,11 @@ class LocalMember(Member):
             environment |= settings
         if self.plan.failpoint_port is not None:
             environment[VARIABLE] = f"{_HOST}:{self.plan.failpoint_port}"
+        self._lives += 1
+        if options.lock_delays:
+            environment |= {**delay_environment(options.lock_delays, options.seed), SWITCH: _DELAYING}
+        if options.coverage:
+            environment[COUNTERS] = counters_file(self.name, self._lives)
         environment |= options.env_of(self.name)
         command = [*self.runs.command(self.plan), *flags]
         assert self.log is not None
@@ -263,16 +274,18 @@ class LocalMember(Member):
 
     async def tear_file(self, which: str) -> str:
         if which == "log":
+            self.damaged_file = ""
             return tear_log(self.plan.data, self._random)
         return self._damaged(cut_short(self.plan.data, which, self._random))
 
     def _damaged(self, damage: Damage | None) -> str:
+        self.damaged_file = damage.file.name if damage else ""
         if damage is not None:
             self._damage, self._excused = damage, True
-            self._note(DAMAGED)
+            self.note(DAMAGED)
         return str(damage or "")
 
-    def _note(self, line: str) -> None:
+    def note(self, line: str) -> None:
         assert self.log is not None
         with self.log.open("a", encoding="utf-8") as log:
             log.write(f"{line}\n")
@@ -282,7 +295,7 @@ class LocalMember(Member):
         self._excused = False
         damage, self._damage = self._damage, None
         if damage is not None:
-            self._note(MENDED)
+            self.note(MENDED)
         return damage is None or self.pid is not None or damage.undo()
 
     async def slow_disk(self, ms: int) -> None:
@@ -370,6 +383,7 @@ class LocalCluster(Target):
         self._switchboard: SwitchboardClient | None = None
         self._ports: PortPool | None = None
         self._local: dict[str, LocalMember] = {}
+        self._unguard: Callable[[], None] = lambda: None
 
     @property
     def capabilities(self) -> frozenset[str]:
@@ -394,8 +408,12 @@ class LocalCluster(Target):
         return frozenset(name for name, offered in there.items() if offered)
 
     @property
+    def etcd_versions(self) -> list[str]:
+        return sorted({program.version for program in self._programs.values() if program.is_etcd})
+
+    @property
     def gateway(self) -> Dial | None:
-        from gauntlet.harness.gateway import GatewayChannel  # and grpcio; lists of faults do without
+        from gauntlet.harness.transport.gateway import GatewayChannel  # loads grpcio
 
         return None if self.options.tls else GatewayChannel
 
@@ -409,13 +427,19 @@ class LocalCluster(Target):
 
     def program_for(self, member: LocalMember, name: str) -> Program:
         """TargetError when the member cannot go on with it, beside the others as they are."""
-        program = self._programs.get(name)
-        if program is None:
-            raise TargetError(f"{name} is none of the programs of {self.name}")
-        check_together((member.runs, program))
         others = (self._local[each].runs for each in self.members if each != member.name)
-        check_together((program, *others))
-        return program
+        return successor(member.runs, name, self._programs, others, self.name)
+
+    @property
+    def instrumented(self) -> list[Binary]:
+        return [program.binary for program in self._programs.values() if program.binary]
+
+    def delay_locks(self, on: bool) -> None:
+        super().delay_locks(on)
+        if on:
+            (self.options.directory / _DELAYING).touch()
+        else:
+            (self.options.directory / _DELAYING).unlink(missing_ok=True)
 
     def prepare(self) -> None:
         """Finds the programs."""
@@ -432,8 +456,11 @@ class LocalCluster(Target):
                 raise MemberDied(member.died, detail="\n".join(member.log_tail()))
 
     async def start(self) -> None:
+        if self.options.proxied:  # the switchboard asks Linux which member has dialed
+            require_linux(self.name)
         self.options.directory.mkdir(parents=True, exist_ok=True)
         await asyncio.to_thread(self.prepare)
+        self._unguard = guard_directory(self.options.directory, shorten_data)
         for attempt in range(1, _ATTEMPTS + 1):
             try:
                 await self._start()
@@ -449,6 +476,7 @@ class LocalCluster(Target):
         try:
             await shielded(self._halt(grace=2.0))
         finally:
+            self._unguard()
             shorten_data(self.options.directory)
 
     def reserved_addresses(self, count: int) -> Sequence[str]:
@@ -520,8 +548,7 @@ class LocalCluster(Target):
                 f"{server.url} is on another machine; it cannot reach members on this one's loopback"
             )
         self._switchboard = SwitchboardClient(directory / "switchboard.log")
-        prefix = "" if server.child is not None else f"gauntlet-{os.getpid()}-"
-        self._links = Links(server.client(), self._switchboard, prefix, tls)
+        self._links = Links(server.client(), self._switchboard, server.new_prefix(), tls)
         links = self._links
         for name in names:
             await links.create(CLIENT, "client", name, clients[name], f"{_HOST}:{ports.take()}")

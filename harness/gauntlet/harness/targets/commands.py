@@ -27,13 +27,14 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from gauntlet.harness.spec import TargetSpec
 from gauntlet.harness.targets.base import FILES, LOCAL_FILES, TargetOptions, TargetSpecError
 from gauntlet.harness.targets.cluster import LocalCluster, LocalMember
 from gauntlet.harness.targets.foreign import Foreign
 from gauntlet.harness.targets.programs import MemberPlan, Program
 
 if TYPE_CHECKING:
-    from gauntlet.harness.channel import Dial
+    from gauntlet.harness.transport.channel import Dial
 
 _FIELD = re.compile(r"\{([a-z_]+)\}")
 _FIELDS = ("name", "data", "port", "peer_port", "cluster", "state", "flags")
@@ -98,7 +99,7 @@ class CommandCluster(LocalCluster):
     member_kind = CommandMember
 
     def __init__(self, name: str, options: TargetOptions) -> None:
-        self._command = Command(name.partition(":")[2])
+        self._command = Command(TargetSpec.parse(name).argument)
         if options.tls:
             raise TargetSpecError("--tls is for programs that take etcd's flags: --target etcd:PATH")
         super().__init__(name, options, [self._command] * options.nodes)
@@ -128,7 +129,7 @@ class CommandCluster(LocalCluster):
     def dial(self) -> Dial:
         if not self._speaks_json:
             return super().dial
-        from gauntlet.harness.gateway import GatewayChannel
+        from gauntlet.harness.transport.gateway import GatewayChannel
 
         return GatewayChannel
 

@@ -18,13 +18,16 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import shutil
+import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from http import HTTPStatus
 from pathlib import Path
 from typing import Any, TypeVar
+from urllib.parse import urlsplit
 
 from gauntlet.harness.targets.base import (
     NETWORK,
@@ -44,7 +47,7 @@ from gauntlet.harness.tasks import shielded
 from gauntlet.harness.tools.cache import is_program
 from gauntlet.harness.tools.find import etcd_version_in, find_toxiproxy
 from gauntlet.harness.tools.ports import PortPool
-from gauntlet.harness.toxiproxy.adapter import Toxiproxy, ToxiproxyError
+from gauntlet.harness.toxiproxy.adapter import Toxiproxy, ToxiproxyUnreachable
 
 T = TypeVar("T")
 
@@ -89,7 +92,10 @@ class ContainerMember(Member):
         self._watch = asyncio.create_task(self._until_ended(), name=f"container of {self.name}")
 
     async def _until_ended(self) -> None:
-        ended = await asyncio.to_thread(self._container.wait, timeout=None)
+        thread = ThreadPoolExecutor(1)  # its own: a few members would use up the loop's pool
+        waiting = thread.submit(self._container.wait, timeout=None)
+        thread.shutdown(wait=False)
+        ended = await asyncio.wrap_future(waiting)
         self._state = None
         if not self._told_to_end:
             self.died = f"{self.name} ended by itself with exit code {ended['StatusCode']}"
@@ -163,7 +169,7 @@ class ContainerMember(Member):
 class ContainerCluster(Target):
     def __init__(self, spec: str, options: TargetOptions) -> None:
         super().__init__(spec, options)
-        self._image = spec.partition(":")[2]
+        self._image = self.spec.argument
         if not self._image:
             raise TargetSpecError("which image? Say docker:IMAGE or docker:/path/to/etcd")
         if options.tls:
@@ -190,6 +196,7 @@ class ContainerCluster(Target):
     async def start(self) -> None:
         self.options.directory.mkdir(parents=True, exist_ok=True)
         with _in_a_line(self.name):
+            _require_local_daemon()
             await self._start()
         await self.wait_healthy(self.options.start_timeout)
         for name, member in self.members.items():
@@ -210,6 +217,7 @@ class ContainerCluster(Target):
         # Of every member: where clients come, past the link too, and where the others come, inside.
         links, direct, peers = ({name: ports.take() for name in names} for _ in range(3))
         api_port = ports.take()
+        relays = {name: f"{_HOST}:{ports.take()}" for name in names if self.options.relayed}
         inside = {_API_PORT: api_port, **{port: port for port in links.values()}}
         others = {name: [other for other in names if other != name] for name in names}
         proxy = await self._in_thread(
@@ -245,7 +253,7 @@ class ContainerCluster(Target):
                 data=Path("/tmp", f"{name}.etcd"),  # noqa: S108 - in the container, whoever its user is
                 client_url=f"http://0.0.0.0:{_CLIENT_PORT}",
                 peer_url=f"http://0.0.0.0:{_PEER_PORT}",
-                advertised_client_url=f"http://{_HOST}:{links[name]}",
+                advertised_client_url="http://" + relays.get(name, f"{_HOST}:{links[name]}"),
                 advertised_peer_url=f"http://{name}:{peers[name]}",
                 initial_cluster=cluster,
                 token=networks[names[0]].name,
@@ -268,6 +276,7 @@ class ContainerCluster(Target):
             endpoint, past = (f"{_HOST}:{port}" for port in (links[name], direct[name]))
             member = ContainerMember(name, endpoint, past, log, container)
             member.log_entries = held
+            member.advertised = relays.get(name, "")
             self.members[name] = self._contained[name] = member
             await member.begin()
 
@@ -297,6 +306,7 @@ class ContainerCluster(Target):
         from testcontainers.core.container import DockerContainer
 
         container = DockerContainer(image, entrypoint=program).with_command(list(arguments))
+        container.image = image  # without the hub prefix, which _image_of has added where it applies
         container.with_network(network).with_network_aliases(*aliases)
         for inner, outer in ports.items():
             container.ports[inner] = (_HOST, outer)
@@ -331,13 +341,27 @@ class ContainerCluster(Target):
             network._docker.client.close()  # containers close theirs, networks have no way to
 
 
+def _require_local_daemon() -> None:
+    """Members and Toxiproxy have no authentication, so their ports are published on loopback only."""
+    from testcontainers.core.docker_client import get_docker_host
+
+    host = get_docker_host() or "unix://"
+    address = urlsplit(host if "://" in host else f"tcp://{host}")
+    if not address.scheme.endswith("unix") and address.hostname not in (None, "localhost", _HOST, "::1"):
+        raise TargetError(
+            f"docker: needs a daemon on this machine, not on {address.hostname}: run Gauntlet there,"
+            " or use etcd:VERSION, etcd:/path/to/etcd or endpoints:HOST:PORT"
+        )
+
+
 def _image_of(spec: str, program: str, say: Callable[[str], None]) -> str:
     """The name of the image; of a path that of a new one, with just this file in it."""
-    if not spec.startswith(("/", ".", "~")):
-        return spec
+    from testcontainers.core.config import testcontainers_config
     from testcontainers.core.docker_client import DockerClient
     from testcontainers.core.image import DockerImage
 
+    if not spec.startswith(("/", ".", "~")):
+        return getattr(testcontainers_config, "hub_image_name_prefix", "") + spec  # older versions have none
     path = Path(spec).expanduser()
     if not is_program(path):
         raise TargetSpecError(f"docker: {path} is no executable file")
@@ -369,6 +393,8 @@ def _toxiproxy(spec: str) -> str:
         raise TargetSpecError(f"with docker: Toxiproxy is a container too: --toxiproxy {spec} cannot be one")
     if spec not in ("auto", "real"):
         return spec
+    if sys.platform != "linux":
+        raise TargetSpecError("docker: making an image of Toxiproxy needs Linux; give --toxiproxy IMAGE")
     found = find_toxiproxy()
     if found is None:
         raise TargetSpecError(
@@ -384,9 +410,11 @@ def _until_it_answers(api: Toxiproxy) -> None:
         try:
             api.version()
             return
-        except ToxiproxyError:
+        except ToxiproxyUnreachable as error:
             if time.monotonic() > deadline:
-                raise
+                raise TargetError(
+                    f"{error}; if Gauntlet runs in a container, it needs --network=host"
+                ) from error
         time.sleep(0.05)
 
 

@@ -48,11 +48,11 @@ class DialerLookup:
             return None
         wanted = f"socket:[{inode}]"
         names = {pid: name for name, pid in members.items()}
-        if pid := _holder(names, wanted):
+        if pid := holder(names, wanted):
             return names[pid]
         # A member that is started by a wrapper dials from a child; members lead sessions of their own.
         children = {pid: names[leader] for pid, leader in sessions().items() if leader in names}
-        return children.get(_holder(children, wanted))
+        return children.get(holder(children, wanted))
 
     def inode(self, local: Address, remote: Address) -> int | None:
         if self._netlink is not None:
@@ -120,7 +120,7 @@ def _hex(address: Address) -> str:
     return f"{number:08X}:{address[1]:04X}"
 
 
-def _holder(pids: Iterable[int], wanted: str) -> int:
+def holder(pids: Iterable[int], wanted: str) -> int:
     """Or 0. The connection was opened just now, so its number is likely among the last. The processes are
     looked at in turn: one of them may hold thousands."""
     for turn in zip_longest(*map(descriptors, pids)):

@@ -9,34 +9,31 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import os
 import re
 import shutil
 import signal
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from random import Random
 
 from gauntlet.harness.targets import trace
 from gauntlet.harness.targets.base import DiskCounts, TargetError
 from gauntlet.harness.targets.clock import of_threads, stands
+from gauntlet.harness.targets.proc import may_trace_children
 from gauntlet.harness.targets.unsynced import in_words
-from gauntlet.harness.tools.spawn import Child, spawn
+from gauntlet.harness.tools.spawn import Child, launching, spawn
 
 _CALLS = "write,pwrite64,writev,pwritev,fsync,fdatasync,fallocate,ftruncate"
 _BEGUN = re.compile(r"^\d+ +\w+\(", re.MULTILINE)
 _HELD = 1_000_000_000  # us: longer than any fault lasts
 _SECONDS = 20.0  # for anything
 _SOON = 2.0  # until a process without syncs loses its power
-_SCOPE = Path("/proc/sys/kernel/yama/ptrace_scope")  # above 0, only root traces what it did not start
 
 
 def can_trace() -> bool:
     """Is strace there, and allowed to look at other processes of ours?"""
-    if shutil.which("strace") is None:
-        return False
-    return os.geteuid() == 0 or not _SCOPE.exists() or _SCOPE.read_text().strip() == "0"
+    return shutil.which("strace") is not None and may_trace_children()
 
 
 class Disk:
@@ -96,19 +93,20 @@ class Disk:
         await self.undisturbed()
         record = self._trace.with_suffix(".power")
         record.unlink(missing_ok=True)
+        await child.begun()
         child.signal(signal.SIGSTOP)
         await _until(lambda: stands(child.pid), f"process {child.pid} does not stand still")
         kill = f"inject=fsync,fdatasync:signal=KILL:when={syncs + 1}+"
         files = self._files()
         await self._attach(child.pid, files, *trace.OPTIONS, "-e", kill, "-o", str(record))
-        written = await asyncio.to_thread(trace.Files.of, child.pid, files)
-        child.signal(signal.SIGCONT)
-        with suppress(TimeoutError):
-            await child.wait(_SOON)
-        child.signal(signal.SIGKILL)
-        await child.wait(_SECONDS)
-        await self.undisturbed()
-        fates = await asyncio.to_thread(written.lose_power, record.read_text(encoding="ascii"), random)
+        with closing(await asyncio.to_thread(trace.Files.of, child.pid, files)) as written:
+            child.signal(signal.SIGCONT)
+            with suppress(TimeoutError):
+                await child.wait(_SOON)
+            child.signal(signal.SIGKILL)
+            await child.wait(_SECONDS)
+            await self.undisturbed()
+            fates = await asyncio.to_thread(written.lose_power, record.read_text(encoding="ascii"), random)
         return in_words(fates)
 
     def counts(self) -> DiskCounts:
@@ -133,6 +131,7 @@ class Disk:
         holds = f"strace does not take hold of process {pid}"
         async with self._changing:
             await self._detach()
+            await _until(lambda: not launching(pid), holds)  # the launcher first has to permit it
             started = self._strace = spawn([strace, "-p", str(pid), *options, *_only(files)], self._trace)
             await _until(lambda: started.returncode is not None or _is_traced(pid), holds)
         if started.returncode is not None and _lives(pid):  # else it has ended of its first write

@@ -8,12 +8,10 @@ credentials.py finds certificates.
 from __future__ import annotations
 
 import os
-import re
 import ssl
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from gauntlet.harness.credentials import Credentials
 from gauntlet.harness.targets.base import (
     COMMANDS,
     NETWORK,
@@ -27,15 +25,15 @@ from gauntlet.harness.targets.foreign import Foreign
 from gauntlet.harness.targets.links import CLIENT, Links
 from gauntlet.harness.targets.packets import can_lose_packets
 from gauntlet.harness.tasks import shielded
-from gauntlet.harness.tls import Tls
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.toxiproxy.launch import OURS, ToxiproxyServer, start_toxiproxy
 from gauntlet.harness.toxiproxy.launch import check_spec as check_toxiproxy
+from gauntlet.harness.transport.credentials import Credentials
+from gauntlet.harness.transport.tls import Tls
 
 if TYPE_CHECKING:
-    from gauntlet.harness.channel import Channel, Dial, Metadata
+    from gauntlet.harness.transport.channel import Channel, Dial, Metadata
 
-_ENDPOINT = re.compile(r"(?:https?://)?(?P<address>(?:[\w.-]+|\[[\w:.%]+\]):(?P<port>[0-9]{1,5}))/?")
 _LOGIN = "/etcdserverpb.Auth/Authenticate"
 
 
@@ -43,33 +41,17 @@ class RemoteMember(Foreign):
     """A member that we can only talk to."""
 
 
-def parse_endpoints(spec: str) -> list[str]:
-    """The `HOST:PORT` of each endpoint of a list, as etcdctl takes or prints it; TargetSpecError names the
-    one that is none."""
-    found = []
-    for part in re.split(r"\s*,\s*|\s+", spec.strip()):
-        parsed = _ENDPOINT.fullmatch(part)
-        if parsed is None or not 0 < int(parsed["port"]) < 65536:
-            raise TargetSpecError(
-                f"{part!r} is not HOST:PORT, nor its http or https URL (in --target endpoints:...)"
-            )
-        if parsed["address"] in found:
-            raise TargetSpecError(f"{parsed['address']} is given twice")
-        found.append(parsed["address"])
-    return found
-
-
 class EndpointsTarget(Target):
     def __init__(self, spec: str, options: TargetOptions) -> None:
         super().__init__(spec, options)
-        addresses = spec.removeprefix("endpoints:")
-        self._addresses = parse_endpoints(addresses)
-        encrypted = addresses.count("https://")
-        if encrypted not in (0, len(self._addresses)):
-            raise TargetSpecError(f"{spec}: either all or none are https")
+        try:
+            self._addresses = self.spec.endpoints
+        except ValueError as error:
+            raise TargetSpecError(str(error)) from error
+        schemes = {*self._addresses.values()}
         self._credentials = Credentials.read(options.credentials)
-        self._tls = self._credentials.tls or (Tls() if encrypted else None)
-        if addresses.count("http://") == len(self._addresses):  # as etcdctl, whatever the environment says
+        self._tls = self._credentials.tls or (Tls() if "https" in schemes else None)
+        if schemes == {"http"}:  # as etcdctl, whatever the environment says
             self._tls = None
         check_toxiproxy(options.toxiproxy)
         self.toxiproxy: ToxiproxyServer | None = None
@@ -134,8 +116,7 @@ class EndpointsTarget(Target):
         self.options.directory.mkdir(parents=True, exist_ok=True)
         server = await start_toxiproxy(self.options.toxiproxy, self.options.directory / "toxiproxy.log")
         self.toxiproxy = server
-        prefix = "" if server.child is not None else f"gauntlet-{os.getpid()}-"
-        self._links = Links(server.client(), None, prefix, self._tls)
+        self._links = Links(server.client(), None, server.new_prefix(), self._tls)
         if server.child is not None:
             self._links.processes = [os.getpid(), server.child.pid]
         self._ports = PortPool()

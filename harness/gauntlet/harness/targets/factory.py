@@ -2,64 +2,35 @@
 
 from __future__ import annotations
 
-import importlib
+from pkgutil import resolve_name
 
-from gauntlet.harness.errors import unknown
-from gauntlet.harness.targets.base import Target, TargetError, TargetOptions, TargetSpecError
+from gauntlet.harness.spec import Kind, TargetSpec
+from gauntlet.harness.targets.base import Target, TargetOptions, TargetSpecError
 from gauntlet.harness.targets.cluster import LocalCluster
 from gauntlet.harness.targets.commands import CommandCluster
 from gauntlet.harness.targets.containers import ContainerCluster
 from gauntlet.harness.targets.endpoints import EndpointsTarget
-from gauntlet.harness.targets.programs import REFERENCE, Reference, parse_programs
+from gauntlet.harness.targets.programs import programs_of
 from gauntlet.harness.targets.proxies import ProxiedTarget
-
-SIMULATED = "gauntlet.simulation.target"
 
 
 def create_target(spec: str, options: TargetOptions) -> Target:
-    """`reference`, `simulated`, `etcd:VERSION`, `etcd:/path/to/etcd`, `command:...`,
+    """`reference`, `simulated`, `simulated:etcd:...`, `etcd:VERSION`, `etcd:/path/to/etcd`, `command:...`,
     `docker:IMAGE`, `proxy:TARGET`, `endpoints:HOST:PORT,...`; nothing starts yet."""
-    if spec == REFERENCE:
-        return LocalCluster(spec, options, [Reference(options.mutant)] * options.nodes)
-    if spec == "simulated":
-        return _simulated(spec, options)
-    kind, colon, rest = spec.partition(":")
-    if colon and kind == "endpoints":
-        return EndpointsTarget(spec, options)
-    if colon and kind == "command":
-        return CommandCluster(spec, options)
-    if colon and kind == "docker":
-        return ContainerCluster(spec, options)
-    if colon and kind == "proxy":
-        return ProxiedTarget(spec, options, create_target)
-    if colon and kind == "etcd":
-        return LocalCluster(spec, options, parse_programs(rest, options.nodes))
-    if kind in ("http", "https") or rest.partition(",")[0].isdigit():  # a URL, or HOST:PORT
-        raise TargetSpecError(unknown("target", spec, [f"endpoints:{spec}"]))
-    raise TargetSpecError(unknown("target", spec, _like(rest)))
-
-
-def _like(rest: str) -> list[str]:
-    """The forms of a target; with `rest`, the one that somebody gave, where it goes."""
-    return [
-        "reference",
-        "simulated",
-        f"etcd:{rest or 'VERSION'}",
-        "etcd:/path/to/etcd",
-        "command:PROGRAM ... {port} ... {data}",
-        "docker:IMAGE",
-        "proxy:TARGET",
-        f"endpoints:{rest or 'HOST:PORT,...'}",
-    ]
-
-
-def _simulated(spec: str, options: TargetOptions) -> Target:
-    """By name, because the simulator runs the node, which the harness does not know."""
-    try:
-        module = importlib.import_module(SIMULATED)
-    except ModuleNotFoundError as error:
-        raise TargetError(
-            f"the simulated target is not installed: there is no module {error.name}"
-        ) from error
-    target: Target = module.SimulatedTarget(spec, options)
-    return target
+    parsed = TargetSpec.parse(spec)
+    if parsed.mistake:
+        raise TargetSpecError(parsed.mistake)
+    if parsed.proxy:
+        return ProxiedTarget(spec, options, create_target(parsed.members, options))
+    match parsed.kind:
+        case Kind.SIMULATED:  # by name, because the simulator runs the node, which the harness does not know
+            name = "etcd.target:SimulatedEtcd" if parsed.simulated_etcd else "target:SimulatedTarget"
+            target: Target = resolve_name(f"gauntlet.simulation.{name}")(spec, options)
+            return target
+        case Kind.ENDPOINTS:
+            return EndpointsTarget(spec, options)
+        case Kind.COMMAND:
+            return CommandCluster(spec, options)
+        case Kind.DOCKER:
+            return ContainerCluster(spec, options)
+    return LocalCluster(spec, options, programs_of(parsed, options))

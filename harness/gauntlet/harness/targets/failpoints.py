@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from gauntlet.harness.targets import http
+from gauntlet.harness.transport import http
 
 VARIABLE: Final = "GOFAIL_HTTP"  # tells a member where to offer them
 PANIC: Final = "failpoint panic: "  # in the log of a member that has ended at one, before the point's name
@@ -37,7 +37,6 @@ class Failpoints:
         """Also of one that is not armed."""
         await self._ask("DELETE", name)
 
-    async def _ask(self, method: str, path: str, body: str = "") -> http.Answer:
-        return await http.request(
-            self.host, self.port, f"/{path}", _SECONDS, method=method, body=body.encode()
-        )
+    async def _ask(self, method: str, path: str, body: str = "") -> http.HttpAnswer:
+        address = f"{self.host}:{self.port}"
+        return await http.request(address, method, f"/{path}", body.encode() or None, timeout=_SECONDS)

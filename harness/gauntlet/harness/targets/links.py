@@ -25,14 +25,14 @@ import functools
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
-from gauntlet.harness.targets import http
 from gauntlet.harness.targets.switchboard_client import LinkCount, SwitchboardClient
-from gauntlet.harness.tls import Tls
 from gauntlet.harness.toxiproxy.adapter import ProxyState, Toxiproxy, ToxiproxyError, ToxiproxyRefused
 from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
+from gauntlet.harness.transport import http
+from gauntlet.harness.transport.tls import Tls
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -114,7 +114,7 @@ class Links:
     @_job
     def create(self, kind: str, dialer: str, target: str, upstream: str, listen: str) -> Link:
         """Makes the proxy. Port 0 lets the server choose."""
-        name = self._prefix + (f"client-{target}" if kind == CLIENT else f"peer-{dialer}-{target}")
+        name = self._prefix + (f"{dialer}-{target}" if kind == CLIENT else f"peer-{dialer}-{target}")
         state = self._api.create(name, upstream, listen)
         host, _, port = state.listen.rpartition(":")
         link = Link(name, kind, dialer, target, (listen.rpartition(":")[0] or host, int(port)))
@@ -127,6 +127,12 @@ class Links:
         """Leads the link to another HOST:PORT, which asks for `tls`. Its connections are closed."""
         self._api.update(link.name, upstream=upstream)
         self._redirected[link.name] = tls
+
+    @_job
+    def move(self, link: Link, port: int) -> None:
+        """Makes the link listen on another port. Its connections are closed."""
+        self._api.update(link.name, listen=f"{link.listen[0]}:{port}")
+        self._links[link.name] = replace(link, listen=(link.listen[0], port))
 
     async def close(self, delete: bool = False) -> None:
         """Ends our use of the server; `delete` takes our proxies away, for a server that lives on."""
@@ -143,9 +149,9 @@ class Links:
         self._links.clear()
         self._api.close()
 
-    def client(self, member: str) -> Link:
+    def client(self, member: str, dialer: str = CLIENT) -> Link:
         """The link from clients to this member. KeyError if there is none."""
-        return self._links[f"{self._prefix}client-{member}"]
+        return self._links[f"{self._prefix}{dialer}-{member}"]
 
     def peer(self, dialer: str, target: str) -> Link:
         """The link for connections that member `dialer` opens to `target`. KeyError if there is none."""
@@ -268,10 +274,10 @@ class Links:
         of the answer."""
         now = asyncio.get_running_loop().time
         begin = now()
+        address, tls = "{}:{}".format(*link.listen), self._redirected.get(link.name, self._tls)
         try:
-            answer = await http.request(
-                *link.listen, "/version", timeout, close=False, tls=self._redirected.get(link.name, self._tls)
-            )
+            # Keep-alive: if the server closed the connection, a stalled link would look closed.
+            answer = await http.request(address, "GET", "/version", timeout=timeout, tls=tls, close=False)
             result: dict[str, Any] = {"result": "answered", "bytes": len(answer.body)}
         except TimeoutError:
             result = {"result": "stalled"}

@@ -7,6 +7,21 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
+_PTRACE_SCOPE = Path("/proc/sys/kernel/yama/ptrace_scope")
+_OWN_STATUS = Path("/proc/self/status")
+_CAP_SYS_PTRACE = 1 << 19
+
+
+def may_trace_children() -> bool:
+    """Does Yama let us and our strace attach to what we have spawned? Under scope 1 the launcher permits it.
+    Scope 2 requires a capability that root lacks in most containers, and 3 permits nothing."""
+    try:
+        scope = int(_PTRACE_SCOPE.read_text())
+    except OSError:
+        return True
+    capabilities = int(_OWN_STATUS.read_bytes().partition(b"CapEff:")[2].split()[0], 16)
+    return scope <= (2 if capabilities & _CAP_SYS_PTRACE else 1)
+
 
 def sessions() -> dict[int, int]:
     """Every process, with the leader of its session."""

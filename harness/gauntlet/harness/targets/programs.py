@@ -13,23 +13,24 @@ Rules:
 from __future__ import annotations
 
 import importlib.util
-import re
 import sys
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from gauntlet.harness.targets.base import TargetError, TargetSpecError
+from gauntlet.harness.instrumented.build import Binary, Build, is_checkout
+from gauntlet.harness.spec import Kind, TargetSpec, Version
+from gauntlet.harness.targets.base import TargetError, TargetOptions, TargetSpecError
 from gauntlet.harness.tools.build import WITH_FAILPOINTS, check_version, install_with_failpoints
 from gauntlet.harness.tools.cache import ToolError, cached
-from gauntlet.harness.tools.find import find_etcd
+from gauntlet.harness.tools.find import find_etcd, is_etcd
 
 if TYPE_CHECKING:
     from gauntlet.harness.targets.certificates import Certificates
 
-REFERENCE = "reference"
+REFERENCE = Kind.REFERENCE.value
 MODULE = "gauntlet.reference.server.main"
 _MUTANTS = "gauntlet.reference.mutants"
 _FAILPOINTS = "gauntlet.reference.failpoints"
@@ -51,6 +52,18 @@ class MemberPlan:
     state: str = "new"  # of the cluster, when the member comes to it
     certificates: Certificates | None = None
     failpoint_port: int | None = None
+    force_new_cluster: bool = False
+
+    def restore_flags(self) -> list[str]:
+        """Those of its flags that `etcdutl snapshot restore` takes."""
+        names = (
+            "name",
+            "data-dir",
+            "initial-advertise-peer-urls",
+            "initial-cluster",
+            "initial-cluster-token",
+        )
+        return [flag for flag in self.etcd_flags() if flag[2:].partition("=")[0] in names]
 
     def etcd_flags(self) -> list[str]:
         """Flags that every etcd since 3.4 knows, and whatever claims to be one."""
@@ -64,6 +77,7 @@ class MemberPlan:
             f"--initial-cluster={self.initial_cluster}",
             f"--initial-cluster-token={self.token}",
             f"--initial-cluster-state={self.state}",
+            *(["--force-new-cluster"] if self.force_new_cluster else []),
         ]
         return flags if self.certificates is None else [*flags, *self.certificates.etcd_flags()]
 
@@ -75,8 +89,10 @@ class Program(ABC):
     def __init__(self, name: str, version: str = "") -> None:
         self.name = name
         self.version = version
+        self.is_etcd = False  # and no other store that takes its flags; known after `find`
         self.executable: Sequence[str] = ()  # what takes etcd's arguments, if anything; known after `find`
         self.etcdutl: Sequence[str] = ()  # the same for those of etcdutl
+        self.binary: Binary | None = None  # if Gauntlet has instrumented it; known after `find`
 
     @abstractmethod
     def find(self, say: Callable[[str], None]) -> None:
@@ -97,8 +113,8 @@ class Program(ABC):
 
 def release(version: str) -> tuple[int, int] | None:
     """(3, 7) of version 3.7.4."""
-    found = re.match(r"(\d+)\.(\d+)\.", version)
-    return (int(found[1]), int(found[2])) if found else None
+    found = Version.find(version)
+    return found and found[:2]
 
 
 class Reference(Program):
@@ -141,7 +157,9 @@ class Etcd(Program):
     def find(self, say: Callable[[str], None]) -> None:
         found = find_etcd(self.name, say)
         self.executable, self.version = [str(found.path)], found.version
-        if (beside := found.path.with_name("etcdutl")).exists():
+        self.is_etcd = Version.find(self.name) is not None or is_etcd(found.path)
+        tool = "etcdctl" if self.release == (3, 4) else "etcdutl"
+        if (beside := found.path.with_name(tool)).exists():
             self.etcdutl = [str(beside)]
 
     def take_failpoints(self, say: Callable[[str], None]) -> None:
@@ -153,31 +171,61 @@ class Etcd(Program):
         return [*self.executable, *plan.etcd_flags()]
 
 
-def parse_programs(text: str, members: int) -> list[Program]:
-    """One for each member, then those that stand by. text: what follows `etcd:`.
+class Instrumented(Etcd):
+    """A release or a checkout of etcd that Gauntlet builds with its hooks."""
+
+    def __init__(self, build: Build) -> None:
+        super().__init__(build.source)
+        self._build = build
+
+    def find(self, say: Callable[[str], None]) -> None:
+        self.binary = self._build.binary(say)
+        if not (self._build.simulated or self._build.checkout):
+            super().find(say)  # for etcdutl
+        self.executable, self.version, self.is_etcd = [str(self.binary.path)], self.binary.version, True
+
+    def take_failpoints(self, say: Callable[[str], None]) -> None:
+        raise TargetSpecError("--failpoints needs a release, or a binary that was built with gofail")
+
+
+def programs_of(spec: TargetSpec, options: TargetOptions) -> list[Program]:
+    """One for each member, then those that stand by.
 
     TargetSpecError for words that are no program, and for releases that cannot be together.
     """
-    words = [word.strip() for word in text.split(",")]
+    words, members = spec.programs, options.nodes
     if 1 < len(words) < members:
         raise TargetSpecError(
-            f"etcd:{text} names {len(words)} programs for {members} members: one for all, or one for each"
+            f"{spec.text} names {len(words)} programs for {members} members: one for all, or one for each"
         )
-    known = {word: _program(word) for word in words}
+    known = {word: program(word, options.mutant) for word in words}
+    if spec.simulated or options.lock_delays or options.coverage:
+        known |= {word: Instrumented(Build(word, spec.simulated, options.coverage)) for word in spec.etcds}
     found = [known[word] for word in words] if len(words) > 1 else [known[words[0]]] * members
     check_together(found[:members])
     return found
 
 
-def _program(word: str) -> Program:
+def program(word: str, mutant: str = "") -> Program:
     if word == REFERENCE:
-        return Reference()
+        return Reference(mutant)
     if "/" in word:
-        return Etcd(word)
+        return Instrumented(Build(word)) if is_checkout(word) else Etcd(word)
     try:
         return Etcd(check_version(word))
     except ToolError as error:
         raise TargetSpecError(f"--target etcd:VERSION: {error}") from error
+
+
+def successor(
+    running: Program, name: str, programs: Mapping[str, Program], others: Iterable[Program], target: str
+) -> Program:
+    """TargetError when a member cannot go on with it, beside members that run the others."""
+    if name not in programs:
+        raise TargetError(f"{name} is none of the programs of {target}")
+    check_together((running, programs[name]))
+    check_together((programs[name], *others))
+    return programs[name]
 
 
 def check_together(programs: Iterable[Program]) -> None:

@@ -13,19 +13,16 @@ members, not proxies. The harness's own observers bypass the proxies, and spare 
 from __future__ import annotations
 
 import asyncio
-import re
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import AsyncExitStack, closing
 from dataclasses import replace
-from difflib import get_close_matches
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
 
 from gauntlet.api.errors import PERMISSION_DENIED, USER_EMPTY, RpcError
 from gauntlet.harness.confinement.terms import probe_key
-from gauntlet.harness.errors import unknown
-from gauntlet.harness.target_spec import PROXY, without_proxy
+from gauntlet.harness.instrumented.build import Binary
 from gauntlet.harness.targets.base import (
     NETWORK,
     Member,
@@ -33,20 +30,18 @@ from gauntlet.harness.targets.base import (
     Target,
     TargetError,
     TargetOptions,
-    TargetSpecError,
 )
-from gauntlet.harness.targets.programs import REFERENCE, parse_programs
+from gauntlet.harness.targets.programs import program
 from gauntlet.harness.tasks import shielded
-from gauntlet.harness.tls import Tls
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.spawn import Child, spawn, tail
+from gauntlet.harness.transport.tls import Tls
 
 if TYPE_CHECKING:
-    from gauntlet.harness.channel import Channel, Dial
+    from gauntlet.harness.transport.channel import Channel, Dial
 
 _HOST = "127.0.0.1"
 _GRACE_SECONDS = 3.0
-_KINDS = ("grpc", "gateway")
 LEASING = "--experimental-leasing-prefix="  # the proxy then has keys and a lease of its own
 # Flags that go to the gRPC proxies. A limit on a client's connection belongs where that connection ends.
 _OWN_FLAGS = (
@@ -57,33 +52,36 @@ _OWN_FLAGS = (
 
 
 class ProxiedTarget(Target):
-    def __init__(
-        self, name: str, options: TargetOptions, create: Callable[[str, TargetOptions], Target]
-    ) -> None:
-        """`create` makes the target behind the proxies."""
+    def __init__(self, name: str, options: TargetOptions, behind: Target) -> None:
         super().__init__(name, options)
-        spec, behind = PROXY.match(name), without_proxy(name)
-        if behind == "simulated":
-            raise TargetSpecError(f"{name}: simulated members have no address that a proxy could dial")
-        if spec is None or not behind or PROXY.match(behind):
-            raise TargetSpecError(
-                f"{name!r} is not proxy:TARGET, proxy:KIND:TARGET or proxy:KIND@VERSION:TARGET,"
-                " where KIND is grpc or gateway, and TARGET is not itself a proxy"
-            )
-        kind = re.split("[:@]", behind)[0]
-        if not spec["kind"] and get_close_matches(kind, _KINDS):
-            raise TargetSpecError(unknown("kind of proxy", kind, _KINDS))
-        self.passes_http = spec["kind"] == "gateway"
-        self._flags = [flag for flag in options.flags if flag.startswith(_OWN_FLAGS) and not self.passes_http]
-        others = tuple(flag for flag in options.flags if flag not in self._flags)
-        self._behind = create(behind, replace(options, flags=others))
+        self.passes_http = self.spec.proxy == "gateway"
+        self._behind = behind
+        self.configure(options)
         self.members, self.spares = self._behind.members, self._behind.spares
         self.versions, self.waiting = self._behind.versions, self._behind.waiting
-        (self._proxy,) = parse_programs(spec["program"] or REFERENCE, 1)
+        self._proxy = program(self.spec.proxy_program)
         self._addresses: dict[str, str] = {}
         self._tls: dict[str, Tls | None] = {}  # for clients, by the addresses that lead to a proxy
         self._children: dict[str, Child] = {}
         self._started = AsyncExitStack()
+
+    def configure(self, options: TargetOptions) -> None:
+        self.options = options
+        self._flags = [flag for flag in options.flags if flag.startswith(_OWN_FLAGS) and not self.passes_http]
+        others = tuple(flag for flag in options.flags if flag not in self._flags)
+        self._behind.configure(replace(options, flags=others))
+
+    @property
+    def etcd_versions(self) -> list[str]:
+        return self._behind.etcd_versions
+
+    @property
+    def instrumented(self) -> list[Binary]:
+        return self._behind.instrumented
+
+    def delay_locks(self, on: bool) -> None:
+        super().delay_locks(on)
+        self._behind.delay_locks(on)
 
     @property
     def dial(self) -> Dial:
@@ -134,7 +132,7 @@ class ProxiedTarget(Target):
 
     async def start(self) -> None:
         """The members first: etcd's gRPC proxy exits if it finds none."""
-        from gauntlet.harness.gateway import GatewayChannel  # and grpcio; lists of faults do without
+        from gauntlet.harness.transport.gateway import GatewayChannel  # loads grpcio
 
         await asyncio.to_thread(self._proxy.find, self.options.say)
         await self._started.enter_async_context(self._behind)

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 from random import Random
-from typing import Final
+from typing import BinaryIO, Final
 
 from gauntlet.harness.targets.unsynced import File
 
@@ -38,7 +39,7 @@ class Files:
 
     files: dict[Path, File]
     positions: dict[int, int]  # of what is open, by its number
-    inodes: dict[Path, int]
+    held: dict[Path, BinaryIO]  # open, so that a file that replaces one cannot get its inode number
 
     @classmethod
     def of(cls, pid: int, paths: Iterable[Path]) -> Files:
@@ -46,9 +47,12 @@ class Files:
         positions = {}
         for opened in Path(f"/proc/{pid}/fdinfo").iterdir():
             positions[int(opened.name)] = int(opened.read_text().split()[1])
-        there = [*paths]
-        inodes = {path: path.stat().st_ino for path in there}
-        return cls({path: File(path.read_bytes()) for path in there}, positions, inodes)
+        held: dict[Path, BinaryIO] = {path: path.open("rb") for path in paths}
+        return cls({path: File(file.read()) for path, file in held.items()}, positions, held)
+
+    def close(self) -> None:
+        for file in self.held.values():
+            file.close()
 
     def follow(self, record: str) -> None:
         """record: what strace wrote with OPTIONS until the process ended. A call that never ended is left
@@ -72,9 +76,11 @@ class Files:
         self.follow(record)
         fates: Counter[str] = Counter()
         for path, file in self.files.items():
+            if not path.exists() or not os.path.samestat(path.stat(), os.fstat(self.held[path].fileno())):
+                continue  # replaced, as by a defragmentation
             before = fates.total()
             file.lose_power(random, fates)
-            if fates.total() > before and path.exists() and path.stat().st_ino == self.inodes[path]:
+            if fates.total() > before:
                 with path.open("r+b") as disk:
                     disk.write(file.data)
                     disk.truncate(len(file.data))  # zeros come behind it, and take no space

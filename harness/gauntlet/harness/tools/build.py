@@ -1,4 +1,4 @@
-"""Builds upstream programs through Go's module proxy into the cache.
+"""Builds upstream programs through Go's module proxy into the cache, unless releases.py downloads them.
 
 `go install module@version` refuses modules with replace directives, and etcd has them; so etcd is built from
 a wrapper module of our own that requires it. Toxiproxy and h2spec install directly.
@@ -17,6 +17,7 @@ from pathlib import Path
 
 from gauntlet.harness.errors import unknown
 from gauntlet.harness.tools.cache import ToolError, building, cached
+from gauntlet.harness.tools.releases import download, should_download
 
 Say = Callable[[str], None]
 
@@ -61,7 +62,9 @@ def install_etcd(version: str, say: Say) -> Path:
     if (found := cached("etcd", version, "etcd")) is not None:
         say(f"etcd {version} is there already: {found}")
         return found
-    if version.startswith(("2.", "3.0.", "3.1.", "3.2.", "3.3.", "3.4.")):
+    if should_download(has_module(version)):
+        return download("etcd", version, say)
+    if not has_module(version):
         raise ToolError(
             f"etcd {version} cannot be built: no module of it is served before 3.5. "
             "Give a binary with etcd:/path/to/etcd (Debian's package etcd-server is 3.4.23)"
@@ -69,6 +72,11 @@ def install_etcd(version: str, say: Say) -> Path:
     queries = [f"go.etcd.io/etcd/{part}/v3@v{version}" for part in _ETCD_PARTS.values()]
     packages = {program: f"go.etcd.io/etcd/{part}/v3" for program, part in _ETCD_PARTS.items()}
     return _build_in_wrapper("etcd", version, queries, packages, say)
+
+
+def has_module(version: str) -> bool:
+    """Can Go build this etcd?"""
+    return not version.startswith(("2.", "3.0.", "3.1.", "3.2.", "3.3.", "3.4."))
 
 
 def install_with_failpoints(version: str, say: Say) -> Path:
@@ -84,7 +92,7 @@ def install_with_failpoints(version: str, say: Say) -> Path:
         _wrapper(go, [f"{server}@v{version}", GOFAIL], purpose, say) as module,
     ):
         copy = module / "server"
-        source = _run([go, "list", "-m", "-f", "{{.Dir}}", server], module, purpose).strip()
+        source = run_go([go, "list", "-m", "-f", "{{.Dir}}", server], module, purpose).strip()
         shutil.copytree(source, copy, copy_function=shutil.copyfile)
         for each in (copy, *copy.rglob("*/")):
             each.chmod(0o700)  # Go keeps its modules read-only
@@ -92,9 +100,9 @@ def install_with_failpoints(version: str, say: Say) -> Path:
         if not marked:
             raise ToolError(f"etcd {version} has no failpoints")
         say(f"{purpose}: building")
-        _run([go, "run", GOFAIL, "enable", *marked], module, purpose)
-        _run([go, "mod", "edit", f"-replace={server}={copy}"], module, purpose)
-        _run([go, "build", "-trimpath", "-o", str(folder / "etcd"), server], module, purpose)
+        run_go([go, "run", GOFAIL, "enable", *marked], module, purpose)
+        run_go([go, "mod", "edit", f"-replace={server}={copy}"], module, purpose)
+        run_go([go, "build", "-trimpath", "-o", str(folder / "etcd"), server], module, purpose)
     return _built(WITH_FAILPOINTS, version, "etcd", say)
 
 
@@ -129,7 +137,7 @@ def _build_in_wrapper(
     with building(tool, version) as folder, _wrapper(go, queries, purpose, say) as module:
         for program, package in packages.items():
             say(f"{purpose}: building {program}")
-            _run([go, "build", "-trimpath", "-o", str(folder / program), package], module, purpose)
+            run_go([go, "build", "-trimpath", "-o", str(folder / program), package], module, purpose)
     return _built(tool, version, next(iter(packages)), say)
 
 
@@ -138,14 +146,17 @@ def _wrapper(go: str, queries: list[str], purpose: str, say: Say) -> Iterator[Pa
     """The folder of a module of our own that requires these, which are named as `go get` takes them."""
     with tempfile.TemporaryDirectory(prefix="gauntlet-build-") as work:
         say(f"{purpose}: fetching the modules")
-        _run([go, "mod", "init", "gauntlet.invalid/build"], Path(work), purpose)
-        _run([go, "get", *queries], Path(work), purpose)
+        run_go([go, "mod", "init", "gauntlet.invalid/build"], Path(work), purpose)
+        run_go([go, "get", *queries], Path(work), purpose)
         yield Path(work)
 
 
 def install_toxiproxy(version: str, say: Say) -> Path:
+    version = check_version(version)
+    if should_download() and cached("toxiproxy", version, "toxiproxy-server") is None:
+        return download("toxiproxy", version, say)
     module = "github.com/Shopify/toxiproxy/v2/cmd/server"
-    return _install_program("toxiproxy", check_version(version), module, "server", "toxiproxy-server", say)
+    return _install_program("toxiproxy", version, module, "server", "toxiproxy-server", say)
 
 
 def install_h2spec(version: str, say: Say) -> Path:
@@ -185,7 +196,7 @@ def _install_program(
     go = find_go(f"{tool} {version}")
     with building(tool, version) as folder, tempfile.TemporaryDirectory(prefix="gauntlet-build-") as work:
         say(f"{tool} {version}: building {program}")
-        _run(
+        run_go(
             [go, "install", "-trimpath", f"{module}@v{version}{suffix}"],
             Path(work),
             f"{tool} {version}",
@@ -203,7 +214,7 @@ def _built(tool: str, version: str, program: str, say: Say) -> Path:
     return found
 
 
-def _run(command: list[str], folder: Path, purpose: str, **more: str) -> str:
+def run_go(command: list[str], folder: Path, purpose: str, **more: str) -> str:
     environment = {**os.environ, "CGO_ENABLED": "0", "GOFLAGS": "-mod=mod", **more}
     try:
         result = subprocess.run(
@@ -225,6 +236,7 @@ def _run(command: list[str], folder: Path, purpose: str, **more: str) -> str:
     if any(words in text for words in _NO_SUCH_VERSION):
         raise ToolError(f"there is no {purpose}: the Go modules know no such version")
     lines = [line for line in text.splitlines() if line.strip()]
+    words = " ".join([Path(command[0]).name, *command[1:3]])
     raise ToolError(
-        f"building {purpose} failed: {' '.join(command[:3])}: {lines[-1] if lines else 'no output'}"
+        f"building {purpose} failed: {words}: {lines[-1] if lines else 'no output'}", "\n".join(lines[-20:-1])
     )

@@ -7,6 +7,7 @@ Rule: a folder VERSION is there only when everything in it is; it is built elsew
 
 from __future__ import annotations
 
+import fcntl
 import os
 import shutil
 import subprocess
@@ -47,6 +48,20 @@ def versions(tool: str) -> list[str]:
 
 def is_program(path: Path) -> bool:
     return path.is_file() and os.access(path, os.X_OK)
+
+
+@contextmanager
+def one_at_a_time(tool: str, version: str) -> Iterator[None]:
+    """Makes parallel runs wait for one build."""
+    parent = cache_folder() / tool
+    try:
+        parent.mkdir(parents=True, exist_ok=True)
+        lock = (parent / f".{version}.lock").open("w")
+    except OSError as error:
+        raise ToolError(f"cannot write to the cache {parent}: {error.strerror}") from error
+    with lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
 
 
 @contextmanager

@@ -14,6 +14,7 @@ import signal
 import sys
 
 _PR_SET_PDEATHSIG = 1
+_PR_SET_PTRACER = 0x59616D61
 
 
 def end_with(parent: int) -> None:
@@ -26,8 +27,16 @@ def end_with(parent: int) -> None:
             sys.exit("the harness ended before its child began")
 
 
+def allow_tracing(parent: int) -> None:
+    """Lets the harness's other children, strace among them, attach under Yama's ptrace_scope=1. That lasts
+    through exec. Without Yama the call fails, and is not needed."""
+    if sys.platform == "linux":
+        ctypes.CDLL(None).prctl(_PR_SET_PTRACER, ctypes.c_ulong(parent), 0, 0, 0)
+
+
 def main(parent: int, files: int, command: list[str]) -> None:
     end_with(parent)
+    allow_tracing(parent)
     if files:
         soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
         resource.setrlimit(resource.RLIMIT_NOFILE, (min(files, soft), hard))

@@ -7,7 +7,8 @@ Rules:
    SIGKILL on the harness leaves an orphan. Therefore start children on the thread that lives for the run.
 3. The signal is asked for by launcher.py, which then becomes the program by exec: a preexec_fn is not safe in
    a process with threads, and grpc has threads.
-4. Whatever is left at exit is killed with its whole process group.
+4. Whatever is left at exit is killed with its whole process group; after SIGKILL, by watchdog.py. That
+   includes a program that a wrapper script started without exec.
 """
 
 from __future__ import annotations
@@ -23,6 +24,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import ClassVar
 
+from gauntlet.harness.tools.watchdog import guard_group, signal_group
+
 _LOOK = 64 * 1024  # bytes of a log that are read at either end
 _LAUNCHER = Path(__file__).with_name("launcher.py")
 
@@ -36,7 +39,7 @@ class Child:
         self._process = process
         self._loop = loop
         self._ended: asyncio.Future[int] = loop.create_future()
-        self._watch: asyncio.Task[None] | None = None
+        self._unguard = guard_group(process.pid)
         self._pidfd: int | None = None
         Child._all.add(self)
         self._begin_watch()
@@ -62,7 +65,7 @@ class Child:
 
     async def begun(self) -> None:
         """Until the launcher has become the program, or has ended."""
-        while self.returncode is None and _launching(self.pid):  # noqa: ASYNC110
+        while self.returncode is None and launching(self.pid):  # noqa: ASYNC110
             await asyncio.sleep(0.002)
 
     async def wait(self, timeout: float) -> int:
@@ -75,9 +78,20 @@ class Child:
             self.signal(signal.SIGCONT)
             self.signal(signal.SIGTERM)
             with contextlib.suppress(TimeoutError):
-                await self.wait(grace)
+                async with asyncio.timeout(grace):
+                    await asyncio.shield(self._ended)
+                    await self._rest_of_group()
         self.signal(signal.SIGKILL)
         await self.wait(10.0)
+
+    async def _rest_of_group(self) -> None:
+        """A wrapper script ends before its program. Waits for that too, and kills it when cancelled."""
+        try:
+            while signal_group(self.pid, 0):  # noqa: ASYNC110 - they are not our children
+                await asyncio.sleep(0.02)
+        except asyncio.CancelledError:
+            signal_group(self.pid, signal.SIGKILL)
+            raise
 
     def kill_now(self) -> None:
         """Without an event loop: at exit."""
@@ -86,6 +100,7 @@ class Child:
                 os.killpg(self._process.pid, signal.SIGKILL)
                 self._process.wait()
         Child._all.discard(self)
+        self._unguard()
 
     def _begin_watch(self) -> None:
         opener = getattr(os, "pidfd_open", None)
@@ -97,12 +112,14 @@ class Child:
         if self._pidfd is not None:
             self._loop.add_reader(self._pidfd, self._has_ended)
         else:
-            self._watch = self._loop.create_task(self._poll())
+            self._poll()
 
-    async def _poll(self) -> None:
-        while self._process.poll() is None:  # noqa: ASYNC110 - the kernel offers no event here
-            await asyncio.sleep(0.02)
-        self._has_ended()
+    def _poll(self) -> None:
+        """By timer: an interrupted loop cancels its tasks while their cleanup still waits for children."""
+        if self._process.poll() is None:
+            self._loop.call_later(0.02, self._poll)
+        else:
+            self._has_ended()
 
     def _has_ended(self) -> None:
         if self._pidfd is not None:
@@ -111,11 +128,12 @@ class Child:
             self._pidfd = None
         code = self._process.wait()
         Child._all.discard(self)
+        self._unguard()
         if not self._ended.done():
             self._ended.set_result(code)
 
 
-def _launching(pid: int) -> bool:
+def launching(pid: int) -> bool:
     """In the middle of an exec, also of the launcher's own, a process has no command line; nor has one whose
     first thread has ended."""
     try:

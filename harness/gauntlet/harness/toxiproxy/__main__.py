@@ -8,8 +8,8 @@ import signal
 import sys
 from random import Random
 
+from gauntlet.api.wire.http1 import HttpServerProtocol
 from gauntlet.harness.toxiproxy.api import VERSION, Api
-from gauntlet.harness.toxiproxy.http import HttpConnection
 
 
 async def serve(host: str, port: int, seed: str | None, metrics: bool) -> None:
@@ -19,7 +19,7 @@ async def serve(host: str, port: int, seed: str | None, metrics: bool) -> None:
     for number in (signal.SIGINT, signal.SIGTERM):
         loop.add_signal_handler(number, stop.set)
     api = Api(Random(seed), metrics)
-    server = await loop.create_server(lambda: HttpConnection(api.handle), host, port)
+    server = await loop.create_server(lambda: HttpServerProtocol(api.handle), host, port)
     print(f"embedded toxiproxy {VERSION} on {host}:{server.sockets[0].getsockname()[1]}", flush=True)
     await stop.wait()
     server.close()

@@ -18,6 +18,7 @@ import importlib.util
 import itertools
 import json
 import math
+import re
 import sys
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
@@ -26,6 +27,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.tools.find import OLDEST_TOXIPROXY
 from gauntlet.harness.toxiproxy.toxics import check_attributes, check_stream, check_toxicity, check_type
 
 if TYPE_CHECKING:
@@ -38,6 +40,10 @@ class ToxiproxyError(HarnessError):
 
 class ToxiproxyUnreachable(ToxiproxyError):
     """No answer in time."""
+
+
+class ToxiproxyTooOld(ToxiproxyError):
+    """The server is older than OLDEST_TOXIPROXY."""
 
 
 class ToxiproxyRefused(ToxiproxyError):
@@ -183,8 +189,14 @@ class Toxiproxy:
                 del sys.modules[module]
 
     def version(self) -> str:
-        body = _object(self._consumer.get("/version"))
-        return str(body.get("version", ""))
+        response = self._consumer.get("/version")
+        # Plain text up to 2.5; in 2.6, JSON followed by a backslash and an n.
+        if old := re.fullmatch(r'(git\S*|v?\d+\.\d+\S*)|\{"version": "(\S*)"\}\\n', response.text.strip()):
+            raise ToxiproxyTooOld(
+                f"the Toxiproxy at {self.host}:{self.port} is too old (version {old[1] or old[2]}):"
+                f" use {OLDEST_TOXIPROXY} or later, or --toxiproxy embedded"
+            )
+        return str(_object(response).get("version", ""))
 
     def proxies(self) -> dict[str, ProxyState]:
         return {name: _proxy_state(value) for name, value in _object(self._consumer.get("/proxies")).items()}

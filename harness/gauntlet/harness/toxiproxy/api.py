@@ -6,17 +6,19 @@ Where the real server takes attributes that it cannot carry out, and dies of som
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
 import posixpath
 import struct
 from collections.abc import Awaitable, Callable, Mapping
 from random import Random
-from typing import Any
+from typing import Any, NamedTuple
+from urllib.parse import quote
 
+from gauntlet.api.wire.http_types import NO_SNIFF, TEXT_PLAIN, HttpRequest, HttpResponder, send_error
 from gauntlet.harness.toxiproxy import gojson
 from gauntlet.harness.toxiproxy.connection import ActiveToxic
 from gauntlet.harness.toxiproxy.gojson import BadBody, Field
-from gauntlet.harness.toxiproxy.http import Request, Response
 from gauntlet.harness.toxiproxy.proxy import AddressError, Proxy, toxic_json
 from gauntlet.harness.toxiproxy.toxics import (
     STREAMS,
@@ -29,7 +31,7 @@ from gauntlet.harness.toxiproxy.toxics import (
 VERSION = "2.12.0"
 
 _JSON = "application/json"
-_TEXT = "text/plain; charset=utf-8"
+_MAX_BODY = 16 << 20
 _PROXY_FIELDS = {
     field.name: field
     for field in (
@@ -70,7 +72,15 @@ _PROXY_WORDS = ("Proxy.", "value of type toxiproxy.Proxy")
 _TOXIC_WORDS = ("ToxicWrapper.", "value of type toxics.ToxicWrapper")
 _NEW_TOXIC = "ToxicWrapper.attributes of type toxics.NoopToxic"
 
-Action = Callable[[Request, list[str]], Awaitable[Response]]
+
+class Response(NamedTuple):
+    status: int
+    body: bytes = b""
+    content_type: str = ""
+    location: str = ""
+
+
+Action = Callable[[bytes, list[str]], Awaitable[Response]]
 
 
 class ApiError(Exception):
@@ -95,6 +105,8 @@ class Api:
         self._random = random
         self._metrics = metrics
         self._lock = asyncio.Lock()
+        self._request_ids = itertools.count(1)
+        self._tasks: set[asyncio.Task[None]] = set()
         self._routes: list[tuple[tuple[str, ...], dict[str, Action]]] = [
             (("reset",), {"POST": self._reset}),
             (("proxies",), {"GET": self._list, "POST": self._create}),
@@ -118,7 +130,30 @@ class Api:
         if metrics:
             self._routes.append((("metrics",), {"GET": self._show_metrics}))
 
-    async def handle(self, request: Request) -> Response:
+    def handle(self, request: HttpRequest, responder: HttpResponder) -> None:
+        """A complete request is carried out even if its client has gone."""
+
+        def start(payload: bytes) -> None:
+            task = asyncio.create_task(self._respond(request, payload, responder))
+            self._tasks.add(task)
+            task.add_done_callback(self._tasks.discard)
+
+        request.read_body(start, _MAX_BODY)
+
+    async def _respond(self, request: HttpRequest, payload: bytes, responder: HttpResponder) -> None:
+        headers = [("X-Toxiproxy-Request-Id", f"{next(self._request_ids):020x}")]
+        try:
+            response = await self._route(request, payload)
+        except Exception:
+            send_error(responder, 500, "500 Internal Server Error", headers)
+            raise  # the loop prints it
+        if response.content_type.startswith("text/plain"):
+            headers.append(NO_SNIFF)
+        if response.location:
+            headers.append(("Location", quote(response.location, safe="/$&+,:;=@")))
+        responder.send(response.status, response.body, response.content_type, headers)
+
+    async def _route(self, request: HttpRequest, payload: bytes) -> Response:
         path = request.path
         clean = posixpath.normpath("/" + path.lstrip("/")) + (
             "/" if path.endswith("/") and path != "/" else ""
@@ -133,14 +168,14 @@ class Api:
             if action is None:
                 return Response(405)
             if request.headers.get("user-agent", "").startswith("Mozilla/"):
-                return Response(403, b"User agent not allowed\n", _TEXT)
+                return Response(403, b"User agent not allowed\n", TEXT_PLAIN)
             names = [part for part, wanted in zip(parts, pattern, strict=True) if wanted == "*"]
             try:
                 async with self._lock:
-                    return await action(request, names)
+                    return await action(payload, names)
             except ApiError as error:
-                return Response(error.status, _dump(error.as_json()) + b"\n", _TEXT)
-        return Response(404, b"404 page not found\n", _TEXT)
+                return Response(error.status, _dump(error.as_json()) + b"\n", TEXT_PLAIN)
+        return Response(404, b"404 page not found\n", TEXT_PLAIN)
 
     def close(self) -> None:
         for proxy in self.proxies.values():
@@ -148,12 +183,12 @@ class Api:
 
     # Proxies.
 
-    async def _list(self, _request: Request, _names: list[str]) -> Response:
+    async def _list(self, _payload: bytes, _names: list[str]) -> Response:
         return _ok({name: self.proxies[name].as_json() for name in sorted(self.proxies)})
 
-    async def _create(self, request: Request, _names: list[str]) -> Response:
+    async def _create(self, payload: bytes, _names: list[str]) -> Response:
         try:
-            given = gojson.fill(gojson.decode(request.body), _PROXY_FIELDS, *_PROXY_WORDS)
+            given = gojson.fill(gojson.decode(payload), _PROXY_FIELDS, *_PROXY_WORDS)
         except BadBody as error:
             raise _bad_body(error) from error
         for name in ("name", "upstream"):
@@ -171,11 +206,11 @@ class Api:
         self.proxies[proxy.name] = proxy
         return proxy
 
-    async def _populate(self, request: Request, _names: list[str]) -> Response:
+    async def _populate(self, payload: bytes, _names: list[str]) -> Response:
         made: list[Proxy] = []
         error: ApiError | None = None
         try:
-            for given in self._populate_input(request.body):
+            for given in self._populate_input(payload):
                 made.append(await self._make_or_keep(given))
         except ApiError as caught:
             error = caught
@@ -183,9 +218,9 @@ class Api:
         body["proxies"] = [proxy.as_json() for proxy in made] or None
         return _ok(body, error.status if error is not None else 201)
 
-    def _populate_input(self, body: bytes | bytearray) -> list[dict[str, Any]]:
+    def _populate_input(self, body: bytes) -> list[dict[str, Any]]:
         try:
-            items = gojson.decode(bytes(body))
+            items = gojson.decode(body)
             if items is None:
                 items = []
             if not isinstance(items, list):
@@ -215,13 +250,13 @@ class Api:
             existing.stop()
         return await self._make(given)
 
-    async def _show(self, _request: Request, names: list[str]) -> Response:
+    async def _show(self, _payload: bytes, names: list[str]) -> Response:
         return _ok(self._proxy(names[0]).as_json())
 
-    async def _update(self, request: Request, names: list[str]) -> Response:
+    async def _update(self, payload: bytes, names: list[str]) -> Response:
         proxy = self._proxy(names[0])
         try:
-            given = gojson.fill(gojson.decode(request.body), _PROXY_FIELDS, *_PROXY_WORDS)
+            given = gojson.fill(gojson.decode(payload), _PROXY_FIELDS, *_PROXY_WORDS)
         except BadBody as error:
             raise _bad_body(error) from error
         try:
@@ -234,12 +269,12 @@ class Api:
             raise ApiError(500, str(error)) from error
         return _ok(proxy.as_json())
 
-    async def _delete(self, _request: Request, names: list[str]) -> Response:
+    async def _delete(self, _payload: bytes, names: list[str]) -> Response:
         self._proxy(names[0]).stop()
         del self.proxies[names[0]]
         return Response(204)
 
-    async def _reset(self, _request: Request, _names: list[str]) -> Response:
+    async def _reset(self, _payload: bytes, _names: list[str]) -> Response:
         for proxy in self.proxies.values():
             await _started(proxy)
             for toxic in proxy.all_toxics():
@@ -248,14 +283,14 @@ class Api:
 
     # Toxics.
 
-    async def _toxics(self, _request: Request, names: list[str]) -> Response:
+    async def _toxics(self, _payload: bytes, names: list[str]) -> Response:
         return _ok([toxic_json(toxic) for toxic in self._proxy(names[0]).all_toxics()])
 
-    async def _add_toxic(self, request: Request, names: list[str]) -> Response:
+    async def _add_toxic(self, payload: bytes, names: list[str]) -> Response:
         proxy = self._proxy(names[0])
         try:
             given = gojson.fill(
-                gojson.decode(request.body),
+                gojson.decode(payload),
                 _TOXIC_FIELDS,
                 "ToxicWrapper.",
                 "value of type toxics.ToxicWrapper",
@@ -284,14 +319,14 @@ class Api:
         proxy.add_toxic(toxic)
         return _ok(toxic_json(toxic))
 
-    async def _show_toxic(self, _request: Request, names: list[str]) -> Response:
+    async def _show_toxic(self, _payload: bytes, names: list[str]) -> Response:
         return _ok(toxic_json(self._toxic(names)))
 
-    async def _update_toxic(self, request: Request, names: list[str]) -> Response:
+    async def _update_toxic(self, payload: bytes, names: list[str]) -> Response:
         toxic = self._toxic(names)
         try:
             fields = {name: _TOXIC_FIELDS[name] for name in ("attributes", "toxicity")}
-            given = gojson.fill(gojson.decode(request.body), fields, ".", f"value of type {_UPDATE_TYPE}")
+            given = gojson.fill(gojson.decode(payload), fields, ".", f"value of type {_UPDATE_TYPE}")
         except BadBody as error:
             raise _bad_body(error) from error
         attributes = _attributes(
@@ -305,16 +340,16 @@ class Api:
         )
         return _ok(toxic_json(toxic))
 
-    async def _remove_toxic(self, _request: Request, names: list[str]) -> Response:
+    async def _remove_toxic(self, _payload: bytes, names: list[str]) -> Response:
         self._proxy(names[0]).remove_toxic(self._toxic(names))
         return Response(204)
 
     # The rest.
 
-    async def _version(self, _request: Request, _names: list[str]) -> Response:
+    async def _version(self, _payload: bytes, _names: list[str]) -> Response:
         return Response(200, f'{{"version": "{VERSION}"}}\n'.encode(), "application/json;charset=utf-8")
 
-    async def _show_metrics(self, _request: Request, _names: list[str]) -> Response:
+    async def _show_metrics(self, _payload: bytes, _names: list[str]) -> Response:
         lines = []
         for what in ("received", "sent"):
             metric = f"toxiproxy_proxy_{what}_bytes_total"

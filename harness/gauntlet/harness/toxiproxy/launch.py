@@ -1,6 +1,6 @@
 """Starts a Toxiproxy server for a run, or takes the one whose address was given.
 
-auto       the real server when it is found on PATH or in the cache, else the embedded one
+auto       the real server when a recent one is on PATH or in the cache, else the embedded one
 real       the real server; ToxiproxySpecError says how to get it when there is none
 embedded   ours (embedded.py), a process of its own
 URL        http://HOST:PORT of a server that runs already; it is used, never stopped
@@ -9,6 +9,7 @@ URL        http://HOST:PORT of a server that runs already; it is used, never sto
 from __future__ import annotations
 
 import asyncio
+import secrets
 import sys
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -16,10 +17,15 @@ from urllib.parse import urlsplit
 
 from gauntlet.harness.errors import unknown
 from gauntlet.harness.tools.cache import ToolError
-from gauntlet.harness.tools.find import find_toxiproxy
+from gauntlet.harness.tools.find import OLDEST_TOXIPROXY, find_toxiproxy
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.spawn import Child, spawn, tail
-from gauntlet.harness.toxiproxy.adapter import Toxiproxy, ToxiproxyError, ToxiproxyUnreachable
+from gauntlet.harness.toxiproxy.adapter import (
+    Toxiproxy,
+    ToxiproxyError,
+    ToxiproxyTooOld,
+    ToxiproxyUnreachable,
+)
 
 _LOOPBACK = ("127.0.0.1", "localhost", "::1")
 
@@ -50,6 +56,10 @@ class ToxiproxyServer:
     def is_local(self) -> bool:
         return self.host in _LOOPBACK
 
+    def new_prefix(self) -> str:
+        """For the names of one cluster's proxies: on a shared server they must differ from all others."""
+        return "" if self.child is not None else f"gauntlet-{secrets.token_hex(6)}-"
+
     def client(self, timeout: float = 10.0) -> Toxiproxy:
         return Toxiproxy(self.host, self.port, timeout)
 
@@ -65,7 +75,8 @@ def check_spec(spec: str) -> str:
     if spec in OURS:
         if spec == "real" and find_toxiproxy() is None:
             raise ToxiproxySpecError(
-                "there is no toxiproxy-server on PATH or in the cache; run `gauntlet tools install toxiproxy`"
+                f"there is no toxiproxy-server on PATH or in the cache that is {OLDEST_TOXIPROXY} or later;"
+                " run `gauntlet tools install toxiproxy`"
             )
         return spec
     if spec.isalpha():
@@ -93,8 +104,10 @@ async def start_toxiproxy(spec: str, log: Path, timeout: float = 60.0) -> Toxipr
     server = ToxiproxyServer(kind, "127.0.0.1", port, "", log, child, ports)
     try:
         server.version = await _version("127.0.0.1", port, timeout, child, log)
-    except BaseException:
+    except BaseException as error:
         await server.stop()
+        if spec == "auto" and isinstance(error, ToxiproxyTooOld):
+            return await start_toxiproxy("embedded", log, timeout)
         raise
     return server
 

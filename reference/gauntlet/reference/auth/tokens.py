@@ -16,6 +16,8 @@ from __future__ import annotations
 import re
 from typing import NamedTuple, Protocol
 
+from gauntlet.api import errors
+
 DEFAULT_TTL = 300.0
 LETTERS = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
 PREFIX_LENGTH = 16
@@ -105,3 +107,10 @@ class SimpleTokens:
             if self._tokens[token][1] >= now:
                 return
             del self._tokens[token]
+
+
+class NoTokens(SimpleTokens):
+    """For an empty --auth-token: nobody can log in with a password."""
+
+    def assign(self, username: str, revision: int, prefix: str, index: int, now: float) -> str:
+        raise errors.AUTH_FAILED.fresh()

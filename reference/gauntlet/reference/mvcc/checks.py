@@ -68,7 +68,11 @@ def check_txn_in_steps(request: pb.TxnRequest, max_txn_ops: int) -> Steps[None]:
 
 def is_read_only(request: pb.TxnRequest) -> bool:
     """Whether the txn reads only. One with nested txns does not count as such, whatever they do."""
-    return all(op.HasField("request_range") for op in _both(request))
+    for branch in (request.success, request.failure):  # twice as fast as generators, and every txn asks
+        for op in branch:
+            if not op.HasField("request_range"):
+                return False
+    return True
 
 
 def is_serializable(request: pb.TxnRequest) -> bool:

@@ -11,6 +11,8 @@ Rules:
 - `finishedCompactRev` is written when the walk is over. A member that stops before that begins the job again.
 - The hash is stored only if the compaction before this one had been finished when this one was asked for:
   only then has it seen every change since.
+- Nor is it stored if the compaction before left keys and this one leaves none: etcd's two ways to hash that
+  revision disagree, so either value could raise a false alarm.
 """
 
 from __future__ import annotations
@@ -41,6 +43,8 @@ class CompactionJob:
         self._end = revision.bound_after(compact_revision)
         self._hasher = Hasher(previous, compact_revision)
         self._keep_hash = keep_hash
+        self._previous_end = revision.bound_after(previous)
+        self._had_keys = self._leaves_keys = False
 
     def step(self, limit: int = 1000) -> bool:
         """Handles at most `limit` changes; returns whether this job is done."""
@@ -62,12 +66,15 @@ class CompactionJob:
             if oldest is None or rev < oldest:
                 store.backend.delete(KEY, rev)
                 dropped.add(rev)
+            if not revision.is_tombstone(rev):
+                self._had_keys |= rev < self._previous_end
+                self._leaves_keys |= rev not in dropped
         self.deleted += len(dropped)
         self._hasher.add(pairs, lambda rev, _: rev not in dropped)
         if len(pairs) == limit:
             self._start = revision.successor(pairs[-1][0])
             return
         store.backend.put(META, FINISHED, revision.key_of(self.revision))
-        if self._keep_hash:
+        if self._keep_hash and (self._leaves_keys or not self._had_keys):
             store.hashes.store(self._hasher.result())
         self.done = True

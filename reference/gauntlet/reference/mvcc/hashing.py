@@ -4,7 +4,8 @@ Rules:
 
 - CRC32C over the bucket name `key`, then key and value of every change up to the hashed revision, in order.
 - A change at or before the compaction revision counts only if the compaction keeps it, whether or not it
-  has been deleted already. If nothing at all is kept, nothing is left out.
+  has been deleted already. If no key exists at the hashed revision, those of the compaction revision count.
+  That is etcd's hash once its compaction has finished; until then etcd's keeps changing.
 - A tombstone exactly at the compaction revision never counts: older releases delete it, newer ones keep it.
 - A finished compaction leaves the hash of everything it read, hashed with the compaction revision before it.
   That is the answer to a later question for its revision, so that a member that has compacted can still be
@@ -89,7 +90,7 @@ def hash_changes(changes: Bucket, index: KeyIndex, compacted: int, hashed: int) 
     """Hashes a view of the `key` bucket up to the revision `hashed`."""
 
     def kept(rev: bytes, pair: bytes) -> bool:
-        return index.kept_for_hash(key_in(pair), hashed) == rev
+        return index.kept_for_hash(key_in(pair), compacted if nothing_kept else hashed) == rev
 
     end = revision.bound_after(hashed)
 
@@ -104,7 +105,7 @@ def hash_changes(changes: Bucket, index: KeyIndex, compacted: int, hashed: int) 
         yield
     hasher = Hasher(compacted, hashed)
     for pairs in steps():
-        hasher.add(pairs, (lambda *_: True) if nothing_kept else kept)
+        hasher.add(pairs, kept)
         yield
     return hasher.result()
 

@@ -7,10 +7,11 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from gauntlet.api.go_text import parse_duration
 from gauntlet.reference.server.config import Config, build
+from gauntlet.reference.server.default_host import with_default_host
 from gauntlet.reference.server.flags import (
     FLAGS,
     UsageError,
@@ -19,7 +20,7 @@ from gauntlet.reference.server.flags import (
 )
 from gauntlet.reference.server.log import Logger
 from gauntlet.reference.server.release import VERSION
-from gauntlet.reference.server.settings import FEATURES, LEAST_TIMEOUT
+from gauntlet.reference.server.settings import FEATURES, JOURNAL, LEAST_TIMEOUT, FlagValues
 
 DEPRECATED = {
     "max-snapshots": "--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8.",
@@ -35,17 +36,20 @@ def prepare(given: Mapping[str, str], arguments: Sequence[str]) -> tuple[Config,
     UsageError for what cannot be understood, and for a log that cannot be written.
     """
     path = given.get("config-file")
+    warnings: list[str] = []
     # The YAML and DNS libraries are a tenth of what a member loads: only who needs them waits for them.
     if path:
         from gauntlet.reference.server.config_file import read_config_file
 
-        given = read_config_file(path)
+        given = read_config_file(path, warnings.append)
+    if given.get("initial-cluster") == "default=http://localhost:2380":  # etcd's default: as if not given
+        given = {**given, "initial-cluster": ""}
     if given.get("discovery-srv"):
         from gauntlet.reference.server.srv import with_srv
 
         given = with_srv(given)
     try:
-        config = build(given)
+        config = build(with_default_host(given))
         _check_trace(config)
         log = Logger(config.log_level, config.log_outputs, config.log_format, config.log_rotation)
     except ValueError as error:
@@ -57,8 +61,24 @@ def prepare(given: Mapping[str, str], arguments: Sequence[str]) -> tuple[Config,
         f"this is gauntlet-etcd, a member in Python that follows etcd {VERSION}, not etcd itself",
         python=sys.version.split()[0],
     )
+    for warning in (*warnings, *_without_effect(given)):
+        log.warn(warning)
     tell(config, given, log, path, arguments)
     return config, log
+
+
+def _without_effect(given: Mapping[str, str]) -> Iterator[str]:
+    flags = FlagValues(given)
+    for name, flag in FLAGS.items():
+        if flag.unsupported and flags.text(name) != flag.default:
+            yield f"--{name} is ignored: {flag.unsupported}"
+    if flags.text("metrics") not in ("basic", "extensive"):
+        yield f"--metrics: {flags.text('metrics')!r} is neither basic nor extensive; using basic"
+    if JOURNAL in flags.strings("log-outputs"):
+        yield f"--log-outputs: writing to stderr instead of {JOURNAL}"
+    for prefix in ("", "peer-"):
+        if flags.truth(f"{prefix}auto-tls") and flags.text(f"{prefix}cert-file"):
+            yield f"--{prefix}cert-file is used instead of --{prefix}auto-tls"
 
 
 def _check_trace(config: Config) -> None:

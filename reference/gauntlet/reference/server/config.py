@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 from gauntlet.api.go_text import parse_bool
 from gauntlet.reference.server import settings
 from gauntlet.reference.server.flags import FLAGS, UsageError
-from gauntlet.reference.server.initial_cluster import parse_initial_cluster
+from gauntlet.reference.server.initial_cluster import lower_scheme, parse_initial_cluster
 
 SEGMENT_BYTES = 64_000_000
 MAX_RAFT_MESSAGE = 1024 * 1024
@@ -90,14 +90,12 @@ class Config:
 
 def check_together(given: Mapping[str, str]) -> None:
     """UsageError where flags need or exclude each other, or name two ways to the first members."""
-    name, state = given.get("name", ""), given.get("initial-cluster-state", "new")
+    state = given.get("initial-cluster-state", "new")
     member = given.get("proxy", "off") == "off"
     if member and "listen-client-urls" in given and "advertise-client-urls" not in given:
         raise UsageError("--advertise-client-urls is required when --listen-client-urls is set explicitly")
     if state not in ("new", "existing"):
         raise UsageError(f"--initial-cluster-state: {state!r} is neither new nor existing")
-    if not given.get("data-dir") and "/" in name:
-        raise UsageError(f"--name {name!r} cannot name the data directory; give --data-dir")
     if given.get("experimental-raft-trace") and parse_bool(given.get("pre-vote", "true")):
         raise UsageError("--experimental-raft-trace needs --pre-vote=false, which its specification lacks")
     ways = [bool(given.get(flag)) for flag in ("initial-cluster", "discovery-endpoints", "discovery-srv")]
@@ -109,7 +107,7 @@ def check_together(given: Mapping[str, str]) -> None:
 
 def split_urls(flag: str, text: str) -> tuple[str, ...]:
     """The URLs of a comma-separated flag, each with a scheme and a port. UsageError names the bad one."""
-    urls = tuple(part.strip() for part in text.split(",") if part.strip())
+    urls = tuple(dict.fromkeys(lower_scheme(part.strip()) for part in text.split(",") if part.strip()))
     for url in urls:
         parts = urlsplit(url)
         if parts.scheme not in ("http", "https", "unix", "unixs"):
@@ -176,17 +174,21 @@ def build(given: Mapping[str, str]) -> Config:
     def number(name: str) -> int:
         return int(text(name))
 
+    def nonzero(name: str) -> int:
+        return number(name) or int(FLAGS[name].default)
+
     name = text("name")
     peer_urls = split_urls("initial-advertise-peer-urls", text("initial-advertise-peer-urls"))
     heartbeat, election = number("heartbeat-interval"), number("election-timeout")
     check_timing(heartbeat, election)
     check_together(given)
-    flags.one_of("v2-deprecation", ("not-yet", "write-only", "write-only-drop-data", "gone"))
     flags.one_of("logger", ("zap",))
     tls, features = settings.tls_settings(flags), settings.feature_gates(flags)
     check_url_schemes(given, tls)
     cluster, token = first_members(name, peer_urls, given)
     quota = number("quota-backend-bytes")
+    ping_timeout = flags.seconds("grpc-keepalive-timeout")
+    level = text("log-level").lower()
     return Config(
         name=name,
         data_dir=text("data-dir") or f"{name}.etcd",
@@ -195,12 +197,14 @@ def build(given: Mapping[str, str]) -> Config:
         listen_client_urls=split_urls("listen-client-urls", text("listen-client-urls")),
         listen_metrics_urls=split_urls("listen-metrics-urls", text("listen-metrics-urls")),
         advertise_peer_urls=tuple(sorted(peer_urls)),
-        advertise_client_urls=split_urls("advertise-client-urls", text("advertise-client-urls")),
+        advertise_client_urls=tuple(
+            sorted(split_urls("advertise-client-urls", text("advertise-client-urls")))
+        ),
         initial_cluster=cluster,
         initial_cluster_token=token,
         initial_cluster_state=text("initial-cluster-state"),
-        snapshot_count=max(1, number("snapshot-count")),
-        catch_up_entries=number("snapshot-catchup-entries"),
+        snapshot_count=nonzero("snapshot-count"),
+        catch_up_entries=nonzero("snapshot-catchup-entries"),
         segment_bytes=SEGMENT_BYTES,
         max_raft_message=MAX_RAFT_MESSAGE,
         max_inflight=MAX_INFLIGHT,
@@ -211,13 +215,13 @@ def build(given: Mapping[str, str]) -> Config:
         max_snapshots=number("max-snapshots"),
         max_wals=number("max-wals"),
         max_learners=number("max-learners"),
-        max_concurrent_streams=number("max-concurrent-streams"),
+        max_concurrent_streams=nonzero("max-concurrent-streams"),
         quota_bytes=UNLIMITED_QUOTA if quota < 0 else quota or DEFAULT_QUOTA,
-        compaction_batch=number("compaction-batch-limit") or 1000,
-        progress_interval=flags.seconds("watch-progress-notify-interval") or 600.0,
-        keepalive_min_time=flags.seconds("grpc-keepalive-min-time"),
-        keepalive_interval=flags.seconds("grpc-keepalive-interval"),
-        keepalive_timeout=flags.seconds("grpc-keepalive-timeout"),
+        compaction_batch=max(0, number("compaction-batch-limit")) or 1000,
+        progress_interval=max(0.1, flags.seconds("watch-progress-notify-interval") or 600.0),
+        keepalive_min_time=flags.seconds("grpc-keepalive-min-time") or 300.0,  # the default of grpc-go
+        keepalive_interval=flags.seconds("grpc-keepalive-interval") if ping_timeout else 0.0,
+        keepalive_timeout=ping_timeout,
         pre_vote=flags.truth("pre-vote"),
         strict_reconfig=flags.truth("strict-reconfig-check"),
         force_new_cluster=flags.truth("force-new-cluster"),
@@ -228,8 +232,8 @@ def build(given: Mapping[str, str]) -> Config:
         advance_election=flags.truth("initial-election-tick-advance"),
         unsafe_no_fsync=flags.truth("unsafe-no-fsync"),
         raft_trace=text("experimental-raft-trace"),
-        log_level=text("log-level"),
-        log_outputs=tuple(text("log-outputs").split(",")),
+        log_level="warn" if level == "warning" else level,
+        log_outputs=settings.log_outputs(flags),
         log_format=text("log-format"),
         log_rotation=settings.log_rotation(flags),
         tls=tls,

@@ -165,9 +165,13 @@ class MemberDatabase:
         began = self.clock()
         with self._fatal("write"):
             commit = database.commit(changes)
+            built = self.clock()
             file.write(commit.pages, self._sync)
             file.write([commit.meta], self._sync)
-        self.tally.commit.observe(self.clock() - began)
+        ended = self.clock()
+        self.tally.commit.observe(ended - began)
+        self.tally.commit_spill.observe(built - began)
+        self.tally.commit_write.observe(ended - built)
         self._measure()
 
     def pin(self) -> tuple[Pin, Callable[[], None]]:
@@ -175,9 +179,11 @@ class MemberDatabase:
         file, database = self._opened()
         file.keep()
         pin = database.pin()
+        self.tally.open_reads += 1
 
         def let_go() -> None:
             pin.release()
+            self.tally.open_reads -= 1
             file.retire()
 
         return pin, let_go

@@ -2,16 +2,16 @@
 
 The table below is the only one: `--help` and the tables of docs/flags.md are made of it.
 
-A flag that the node does not act on is refused unless it is given its default, so that nobody believes in a
-setting that does nothing.
+A diagnostic or tuning flag that the node lacks is accepted with a warning. No security flag is among them.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+import re
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import groupby
-from typing import Final
+from typing import Final, Self
 
 from gauntlet.api.go_text import parse_bool, parse_duration
 
@@ -27,16 +27,32 @@ class Flag:
     default: str
     group: str
     words: str
-    refused: str
-    """Why nothing but the default is taken; empty where the node acts on the flag."""
+    unsupported: str
+    """Why the flag has no effect; empty where the node acts on the flag."""
 
     @property
     def variable(self) -> str:
         return "ETCD_" + self.name.upper().replace("-", "_")
 
 
+class Items(str):
+    """Comma-separated text whose `items` may contain commas."""
+
+    items: tuple[str, ...]
+
+    def __new__(cls, items: Sequence[str]) -> Self:
+        text = super().__new__(cls, ",".join(items))
+        text.items = tuple(items)
+        return text
+
+
+CLIENT_NAMES: Final = Flag("client-cert-allowed-cn", "string", "", "Security", "", "")
+"""A setting that only the configuration file has."""
+
+V2_GROUP: Final = "The v2 API of etcd 3.4"
+
 _TRACING = "traces are not exported, there is no OpenTelemetry in this node"
-_REFUSED = {
+_UNSUPPORTED = {
     "enable-distributed-tracing": _TRACING,
     "distributed-tracing-address": _TRACING,
     "distributed-tracing-service-name": _TRACING,
@@ -101,7 +117,7 @@ Member
     How etcd's database keeps track of free pages.
   backend-batch-interval duration 0s
     How long etcd's database gathers changes before it commits them.
-  backend-batch-limit int 0
+  backend-batch-limit signed 0
     How many changes etcd's database gathers at most.
   max-txn-ops int 128
     How many operations a transaction may have.
@@ -118,7 +134,7 @@ Member
     A connection between members on which nothing is heard for so long is given up; 5s at least.
   raft-write-timeout duration 5s
     A connection between members that takes nothing for so long is given up; 5s at least.
-  feature-gates string
+  feature-gates list
     Switches what is not final in etcd: Name=true,Other=false. docs/flags.md lists the names.
 
 Clustering
@@ -269,7 +285,7 @@ Distributed tracing
     What the cluster is called in traces.
   distributed-tracing-instance-id string
     What the member is called in traces.
-  distributed-tracing-sampling-rate int 0
+  distributed-tracing-sampling-rate signed 0
     How many of a million spans are sent.
 
 Features
@@ -277,7 +293,7 @@ Features
     How often the leader compares what the members store; 0s is never.
   compact-hash-check-time duration 1m0s
     How often the leader compares what compactions left, if the gate CompactHashCheck is on.
-  compaction-batch-limit int 0
+  compaction-batch-limit signed 0
     How many keys a compaction looks at in one go; 0 means 1000.
   peer-skip-client-san-verification bool false
     Lets members in whose certificate is not for the address they come from.
@@ -302,7 +318,7 @@ Unsafe
   unsafe-no-fsync bool false
     Does not wait for the disk. What was acknowledged is lost when the machine fails.
 
-The v2 API of etcd 3.4
+{V2_GROUP}
   enable-v2 bool false
     Serves the v2 API below /v2/, and keeps its data in the v3 store.
   discovery string
@@ -328,14 +344,14 @@ Gauntlet
 """
 
 
-def read_table(table: str, refused: Mapping[str, str]) -> dict[str, Flag]:
+def read_table(table: str, unsupported: Mapping[str, str]) -> dict[str, Flag]:
     """The flags of a table like the one above, by name."""
     flags = {}
     group, row = "", ""
     for line in table.splitlines():
         if line.startswith("    "):
             name, kind, *default = row.split(" ", 2)
-            flags[name] = Flag(name, kind, "".join(default), group, line.strip(), refused.get(name, ""))
+            flags[name] = Flag(name, kind, "".join(default), group, line.strip(), unsupported.get(name, ""))
         elif line.startswith("  "):
             row = line.strip()
         elif line:
@@ -350,12 +366,12 @@ def describe(table: Mapping[str, Flag]) -> list[str]:
         lines += ["", f"{group}:"]
         for flag in flags:
             lines += [f"  --{flag.name} '{flag.default}'", f"    {flag.words}"]
-            if flag.refused:
-                lines.append(f"    Only the default: {flag.refused}.")
+            if flag.unsupported:
+                lines.append(f"    Ignored with a warning: {flag.unsupported}.")
     return lines
 
 
-FLAGS: Final[dict[str, Flag]] = read_table(_TABLE, _REFUSED)
+FLAGS: Final[dict[str, Flag]] = read_table(_TABLE, _UNSUPPORTED)
 
 IGNORED: Final = frozenset(
     [
@@ -376,28 +392,46 @@ IGNORED: Final = frozenset(
         "test.outputdir",
     ]
 )
-"""Flags of the past that etcd still takes, with a value, and does nothing about."""
+"""Flags of the past that etcd still takes, and does nothing about."""
+
+
+def parse_int(text: str) -> int:
+    """An integer of 64 bits in Go's notation, where a leading zero means octal. ValueError."""
+    if re.fullmatch(r"[-+]?0[0-7_]+", text):
+        number = int(text, 8)
+    else:
+        number = int(text, 10 if text.isdigit() else 0)
+    if not -(2**63) <= number < 2**64:
+        raise ValueError(text)
+    return number
 
 
 def check(flag: Flag, text: str, origin: str) -> str:
-    """`text`, if it is a value for the flag that this node can act upon; UsageError names `origin`."""
+    """The flag's value in its usual spelling. UsageError names `origin`."""
     try:
         if flag.kind == "bool":
-            parse_bool(text)
-        elif flag.kind == "int":
-            if int(text) < 0:
+            return str(parse_bool(text)).lower()
+        if flag.kind in ("int", "signed"):
+            number = parse_int(text)
+            if number < 0 and flag.kind == "int":
                 raise ValueError(text)
-        elif flag.kind == "signed":
-            int(text)
-        elif flag.kind == "duration":
-            parse_duration(text)
+            return str(number)
+        if flag.kind == "duration":
+            length = re.sub("^[-+]", "", text).replace("\N{GREEK SMALL LETTER MU}", "u")
+            parse_duration(length)
+            return "0s" if text.startswith("-") else length
     except ValueError:
         raise UsageError(f"invalid value {text!r} for {origin}: not a {_KIND_WORDS[flag.kind]}") from None
-    if flag.refused and not _same(flag, text):
-        raise UsageError(f"{origin}: this node accepts only the default {flag.default!r}: {flag.refused}")
+    if not text and (flag.name.endswith("-urls") or flag.name in _DEFAULT_IF_EMPTY):
+        return flag.default
+    if "-allowed-" in flag.name and not text.replace(",", "").strip():
+        return Items([""])  # only the empty name is allowed, as in etcd; no name at all would admit everybody
+    if "\0" in text:
+        raise UsageError(f"invalid value {text!r} for {origin}: it contains a NUL character")
     return text
 
 
+_DEFAULT_IF_EMPTY = ("log-level", "log-format", "auto-compaction-retention")
 _KIND_WORDS = {
     "bool": "boolean",
     "int": "whole number",
@@ -405,16 +439,6 @@ _KIND_WORDS = {
     "duration": "duration",
     "string": "string",
 }
-
-
-def _same(flag: Flag, text: str) -> bool:
-    if flag.kind == "bool":
-        return parse_bool(text) == parse_bool(flag.default)
-    if flag.kind == "duration":
-        return parse_duration(text) == parse_duration(flag.default)
-    if flag.kind == "int":
-        return int(text) == int(flag.default)
-    return text == flag.default
 
 
 def unknown_variables(environment: Mapping[str, str]) -> list[str]:
@@ -430,7 +454,7 @@ def overridden(arguments: Iterable[str], environment: Mapping[str, str]) -> list
     """Variables that count for nothing because the same flag is on the command line."""
     named = {argument.lstrip("-").partition("=")[0] for argument in arguments if argument.startswith("-")}
     return sorted(
-        flag.variable for flag in FLAGS.values() if flag.name in named and flag.variable in environment
+        flag.variable for flag in FLAGS.values() if flag.name in named and environment.get(flag.variable)
     )
 
 
@@ -440,15 +464,11 @@ def parse(
     """Values of the flags that were given, by name; the command line wins over the environment.
 
     Accepts `--flag value`, `--flag=value`, `-flag value` and, for booleans, `--flag` alone, as Go does.
+    An empty variable is unset. With a configuration file, no other variable is read.
     """
     given: dict[str, str] = {}
-    for flag in table.values():
-        if flag.variable in environment and flag.name not in ("version", "help"):
-            given[flag.name] = check(
-                flag, environment[flag.variable], f"environment variable {flag.variable}"
-            )
     queue = list(arguments)
-    while queue:
+    while queue and queue != ["--"]:
         argument = queue.pop(0)
         if not argument.startswith("-") or argument in ("-", "--"):
             raise UsageError(
@@ -457,7 +477,7 @@ def parse(
         name, has_value, value = argument.lstrip("-").partition("=")
         name = "help" if name == "h" else name
         if name in IGNORED and table is FLAGS:
-            if not has_value and queue:
+            if not has_value and queue and not queue[0].startswith("-"):
                 queue.pop(0)
             continue
         known = table.get(name)
@@ -473,6 +493,17 @@ def parse(
         if known.kind == "list" and name in given:
             value = f"{given[name]},{value}"
         given[name] = check(known, value, f"flag --{name}")
+    if "true" in (given.get("version"), given.get("help")):
+        return given
+    if path := given.get("config-file") or environment.get("ETCD_CONFIG_FILE"):
+        return {**given, "config-file": path}
+    for flag in table.values():
+        if flag.variable not in environment or flag.name in (*given, "version", "help"):
+            continue
+        if text := environment[flag.variable]:
+            given[flag.name] = check(flag, text, f"environment variable {flag.variable}")
+        elif not flag.default:
+            given[flag.name] = ""
     return given
 
 

@@ -8,13 +8,19 @@ from dataclasses import replace
 from gauntlet.reference.membership import ClusterConfigError, Member, check_urls, member_id
 
 
+def lower_scheme(url: str) -> str:
+    """As Go prints the URL. A member's id is made from that text."""
+    scheme, colon, rest = url.partition(":")
+    return scheme.lower() + colon + rest
+
+
 def parse_initial_cluster(text: str) -> dict[str, list[str]]:
     """--initial-cluster: `name=url,name=url,...`; a name may come several times."""
     found: dict[str, list[str]] = {}
     for pair in text.split(","):
         name, equals, url = pair.partition("=")
         if equals and name.strip():
-            found.setdefault(name.strip(), []).append(url)
+            found.setdefault(name.strip(), []).append(lower_scheme(url))
         elif pair.strip():
             raise ClusterConfigError(f"initial cluster: {pair.strip()!r} is not of the form name=url")
     if not found:

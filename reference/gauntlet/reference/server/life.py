@@ -27,7 +27,7 @@ from gauntlet.reference.server.listeners import Listeners
 from gauntlet.reference.server.log import Logger
 from gauntlet.reference.server.log_files import standard
 from gauntlet.reference.server.member import Member
-from gauntlet.reference.server.system import real_host
+from gauntlet.reference.server.system import notify_systemd, real_host
 from gauntlet.reference.server.tls import Contexts, provisional_certificates
 
 EXIT_FAILED = 1
@@ -76,9 +76,16 @@ async def run(config: Config, log: Logger, host: Host) -> int:
     """A member's life as this process; returns the exit status."""
     stop = asyncio.Event()
 
+    def ready() -> None:
+        return_free_memory()
+        try:
+            notify_systemd()
+        except OSError as error:
+            log.warn("failed to notify systemd for readiness", error=str(error))
+
     def loaded(member: Member) -> None:
         _collect_garbage(member.node)
-        member.on_ready = return_free_memory
+        member.on_ready = ready
         # Before there is a member nothing needs to be ended in order: signals do what they always do.
         for number in (signal.SIGTERM, signal.SIGINT):
             asyncio.get_running_loop().add_signal_handler(number, stop.set)

@@ -11,8 +11,9 @@ from dataclasses import dataclass
 
 from gauntlet.api.go_text import parse_bool, parse_duration
 from gauntlet.api.wire.origin import Origin
-from gauntlet.reference.server.flags import FLAGS, Flag, UsageError
+from gauntlet.reference.server.flags import CLIENT_NAMES, FLAGS, Flag, Items, UsageError
 
+JOURNAL = "systemd/journal"
 HOUR = 3600.0
 # Seconds; as in etcd, the flags --raft-read-timeout and --raft-write-timeout can only raise them.
 LEAST_TIMEOUT = 5.0
@@ -172,6 +173,13 @@ class FlagValues:
     def strings(self, name: str) -> tuple[str, ...]:
         return tuple(part.strip() for part in self.text(name).split(",") if part.strip())
 
+    def allowed(self, name: str) -> tuple[str, ...]:
+        """The names that have access; none means no restriction."""
+        text = self._given.get(name)
+        if text is None:
+            return ()
+        return text.items if isinstance(text, Items) else self.strings(name)
+
     def one_of(self, name: str, allowed: tuple[str, ...]) -> str:
         value = self.text(name)
         if value not in allowed:
@@ -185,7 +193,7 @@ def web_settings(flags: FlagValues, http_urls: tuple[str, ...]) -> WebSettings:
         cors=flags.strings("cors"),
         hosts=flags.strings("host-whitelist"),
         gateway=flags.truth("enable-grpc-gateway"),
-        extensive_metrics=flags.one_of("metrics", ("basic", "extensive")) == "extensive",
+        extensive_metrics=flags.text("metrics") == "extensive",
     )
 
 
@@ -238,25 +246,30 @@ def _files(flags: FlagValues, prefix: str) -> TlsFiles:
         trusted_ca_file=flags.text(f"{prefix}trusted-ca-file"),
         crl_file=flags.text(crl),
         client_cert_auth=flags.truth(f"{prefix}client-cert-auth"),
-        auto=flags.truth(f"{prefix}auto-tls"),
-        allowed_names=flags.strings("peer-cert-allowed-cn") if prefix else (),
-        allowed_hosts=flags.strings(hosts),
+        auto=flags.truth(f"{prefix}auto-tls") and not flags.text(f"{prefix}cert-file"),
+        allowed_names=flags.allowed("peer-cert-allowed-cn" if prefix else CLIENT_NAMES.name),
+        allowed_hosts=flags.allowed(hosts),
         skip_address_check=bool(prefix) and flags.truth("peer-skip-client-san-verification"),
     )
+
+
+def log_outputs(flags: FlagValues) -> tuple[str, ...]:
+    outputs = ("stderr" if output == JOURNAL else output for output in flags.strings("log-outputs"))
+    return tuple(dict.fromkeys(output.removeprefix("file://") for output in outputs)) or ("default",)
 
 
 def log_rotation(flags: FlagValues) -> LogRotation | None:
     if not flags.truth("enable-log-rotation"):
         return None
-    outputs = flags.strings("log-outputs")
+    outputs = log_outputs(flags)
     files = [output for output in outputs if output not in ("default", "stderr", "stdout")]
-    if not files:
+    if not files and len(outputs) == 1:
         raise UsageError("log rotation requires exactly one file path in --log-outputs")
     if len(files) > 1:
         raise UsageError("--log-outputs requires a single file path when LogRotationConfigJSON is defined")
     text = flags.text("log-rotation-config-json")
     try:
-        raw = json.loads(text)
+        raw = {key.lower(): value for key, value in json.loads(text).items() if value is not None}
         return LogRotation(
             max_size=int(raw.get("maxsize", 100)) or 100,
             max_age=int(raw.get("maxage", 0)),
@@ -264,7 +277,7 @@ def log_rotation(flags: FlagValues) -> LogRotation | None:
             local_time=bool(raw.get("localtime", False)),
             compress=bool(raw.get("compress", False)),
         )
-    except (ValueError, TypeError, AttributeError) as error:
+    except (ValueError, TypeError, AttributeError, OverflowError, RecursionError) as error:
         raise UsageError(f"--log-rotation-config-json: {error}") from None
 
 
@@ -281,12 +294,12 @@ def upkeep_settings(flags: FlagValues, features: dict[str, tuple[str, bool]]) ->
         hash_check=features["CompactHashCheck"][1],
         hash_check_interval=hash_interval,
         warn_apply=flags.seconds("warning-apply-duration"),
-        warn_request=flags.seconds("warning-unary-request-duration"),
+        warn_request=flags.seconds("warning-unary-request-duration") or 0.3,
         lock_memory=flags.truth("memory-mlock"),
         defrag_threshold=int(flags.text("bootstrap-defrag-threshold-megabytes")) << 20,
         compaction_pause=flags.seconds("compaction-sleep-interval") or COMPACTION_PAUSE,
         commit_interval=flags.seconds("backend-batch-interval") or COMMIT_INTERVAL,
-        commit_limit=int(flags.text("backend-batch-limit")) or COMMIT_LIMIT,
+        commit_limit=max(1, int(flags.text("backend-batch-limit")) or COMMIT_LIMIT),
         downgrade_check=flags.seconds("downgrade-check-time"),
     )
 
@@ -294,6 +307,7 @@ def upkeep_settings(flags: FlagValues, features: dict[str, tuple[str, bool]]) ->
 def _retention(mode: str, text: str) -> float:
     """Revisions, or seconds: a bare number is hours. A duration in revision mode counts nanoseconds, as in
     etcd, where it is a mistake that keeps everything."""
+    text = text.removeprefix("+")
     if text.isdigit():
         return float(text) if mode == "revision" else int(text) * HOUR
     try:

@@ -11,6 +11,7 @@ import resource
 import socket
 import stat
 import struct
+import sys
 import threading
 import time
 from collections.abc import Callable
@@ -46,6 +47,14 @@ def real_host() -> Host:
     )
 
 
+def notify_systemd() -> None:
+    """Reports that the member is ready, which a unit of Type=notify waits for. OSError."""
+    if address := os.environ.get("NOTIFY_SOCKET"):
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
+            sender.setblocking(False)
+            sender.sendto(b"READY=1", "\0" + address[1:] if address.startswith("@") else address)
+
+
 def _describe_process(registry: CollectorRegistry) -> None:
     from gauntlet.reference.server.metrics.process import describe_process  # with the library, when asked for
 
@@ -59,7 +68,7 @@ class SystemFiles:
     pread = staticmethod(os.pread)
     pwrite = staticmethod(os.pwrite)
     ftruncate = staticmethod(os.ftruncate)
-    fdatasync = staticmethod(os.fdatasync)
+    fdatasync = staticmethod(getattr(os, "fdatasync", os.fsync))  # `gauntlet utl` also runs on macOS
     fsync = staticmethod(os.fsync)
     rename = staticmethod(os.rename)
     unlink = staticmethod(os.unlink)
@@ -85,18 +94,19 @@ class SystemFiles:
 
     def allocate(self, fd: int, size: int, /) -> None:
         try:
-            os.posix_fallocate(fd, 0, size)
+            if hasattr(os, "posix_fallocate"):
+                os.posix_fallocate(fd, 0, size)
         except OSError as error:
             if error.errno not in (errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS):
                 raise
-            if os.fstat(fd).st_size < size:
-                os.ftruncate(fd, size)
+        if os.fstat(fd).st_size < size:
+            os.ftruncate(fd, size)
 
     def lock(self, fd: int, /) -> None:
         """A file gets both locks that etcd knows: that on its database, and that on its log (open file
         description, Linux only)."""
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        command = getattr(fcntl, "F_OFD_SETLK", None)
+        command = getattr(fcntl, "F_OFD_SETLK", None) if sys.platform == "linux" else None
         if command is not None and not stat.S_ISDIR(os.fstat(fd).st_mode):
             fcntl.fcntl(fd, command, _WHOLE_FILE)
 

@@ -36,6 +36,11 @@ from gauntlet.reference.server.settings import TlsFiles, TlsSettings
 VERSIONS = {"TLS1.2": ssl.TLSVersion.TLSv1_2, "TLS1.3": ssl.TLSVersion.TLSv1_3}
 # OpenSSL's names of the cipher suites that can be chosen, by the names Go gives them.
 _TLS13 = ("TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256")
+# Go still knows these. They are never offered here.
+_OBSOLETE = (
+    *(f"TLS_{kind}_WITH_RC4_128_SHA" for kind in ("RSA", "ECDHE_RSA", "ECDHE_ECDSA")),
+    *(f"TLS_{kind}_WITH_3DES_EDE_CBC_SHA" for kind in ("RSA", "ECDHE_RSA")),
+)
 SUITES = {
     **{
         f"TLS_ECDHE_{kind}_WITH_{cipher.replace('-', '_')}": f"ECDHE-{kind}-{openssl}"
@@ -181,13 +186,17 @@ def _bounds(context: ssl.SSLContext, settings: TlsSettings) -> None:
         context.maximum_version = VERSIONS[settings.max_version]
     chosen = []
     for suite in settings.cipher_suites:
-        if suite in _TLS13:
+        if suite in _TLS13 or suite in _OBSOLETE:
             continue  # TLS 1.3's are not a choice, in Go neither
         if suite not in SUITES:
             raise UsageError(f'unexpected TLS cipher suite "{suite}"')
         chosen.append(SUITES[suite])
     if chosen:
         context.set_ciphers(":".join(chosen))
+    elif settings.cipher_suites:
+        if settings.max_version == "TLS1.2":
+            raise UsageError("--cipher-suites names no supported suite of TLS 1.2")
+        context.minimum_version = ssl.TLSVersion.TLSv1_3
 
 
 def _trust(context: ssl.SSLContext, path: str) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from gauntlet.reference.auth.tokens import SimpleTokens, TokenProvider
+from gauntlet.reference.auth.tokens import NoTokens, SimpleTokens, TokenProvider
 from gauntlet.reference.server.flags import UsageError
 
 
@@ -20,6 +20,8 @@ def make_tokens(option: str, simple_ttl: float, wall: Callable[[], float]) -> To
         if len(values) != 1 or name in options:
             raise UsageError(f"--auth-token: {pair!r} is not of the form name=value, or comes twice")
         options[name] = values[0]
+    if not kind:
+        return NoTokens()
     if kind == "simple":
         return SimpleTokens(simple_ttl)
     if kind == "jwt":

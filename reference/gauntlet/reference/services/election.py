@@ -104,7 +104,6 @@ class Campaign:
         request: v3electionpb.CampaignRequest,
         reply: Reply,
     ) -> None:
-        self._service = service
         self._request = request
         self._prefix = request.name + b"/"
         self._reply = reply
@@ -171,8 +170,7 @@ class Campaign:
             self._clean_up()
 
     def _clean_up(self) -> None:
-        service = self._service
-        steps = Steps(service.kv, service.leases, Context(), lambda error: None)
+        steps = self._steps.afterwards()
         resign(steps, self._key, self._revision, lambda response: None)
 
 

@@ -35,7 +35,6 @@ class Locking:
     def __init__(
         self, service: LockService, context: Context, request: v3lockpb.LockRequest, reply: Reply
     ) -> None:
-        self._service = service
         self._prefix = request.name + b"/"
         self._reply = reply
         self._key = b""
@@ -92,6 +91,5 @@ class Locking:
         """Gives up the place in the queue."""
         if self._waiting:
             self._waiting = False
-            service = self._service
-            steps = Steps(service.kv, service.leases, Context(), lambda error: None)
+            steps = self._steps.afterwards()
             steps.delete(self._key, lambda response: None)

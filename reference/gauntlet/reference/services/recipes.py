@@ -6,8 +6,8 @@ Rules (etcd 3.7, client/v3/concurrency, which upstream's server runs inside itse
   first. A caller that gives no lease gets one of 60 s.
 - Each waits for the youngest key that is older than its own to be deleted, then looks again; so a deletion
   wakes one waiter.
-- The steps are ordinary requests in the caller's name. What clean-up follows a cancelled call is done in
-  nobody's name, and comes to nothing while authentication is on; the lease then removes the key.
+- The steps are ordinary requests in the caller's name. So is the clean-up after a cancelled call, which etcd
+  does in nobody's name, and so not at all while authentication is on (its issue 13330).
 - Errors lose their code on the way: all are Unknown.
 """
 
@@ -62,6 +62,12 @@ class Steps:
         self._failed = failed
         self._watcher: Watcher | None = None
         self.over = False
+
+    def afterwards(self) -> Steps:
+        """For requests in the same name that outlive the call. Their errors are ignored."""
+        call = self._context
+        context = Context(call.metadata, call.peer, None, call.transport_info)
+        return Steps(self._kv, self._leases, context, lambda error: None)
 
     def fail(self, error: RpcError) -> None:
         if not self.over:

@@ -70,7 +70,7 @@ class DatabaseFile:
         for commit in map(database.commit, (batch, {})):
             for writes in (commit.pages, [commit.meta]):
                 write_all(_FILES, self._fd, writes)
-                os.fdatasync(self._fd)
+                _FILES.fdatasync(self._fd)
 
     def fill(self, page_bytes: int, buckets: Mapping[str, Iterable[Pair]]) -> None:
         """Makes an empty file a database with these buckets, and syncs it."""

@@ -22,11 +22,18 @@ def smoke() -> Iterator[dict[str, Any]]:
 
 
 def standard() -> Iterator[dict[str, Any]]:
-    """The same for longer, then each workload alone under everything: a quarter of an hour."""
+    """The same for longer, then each workload alone under everything: about 20 minutes."""
     for faults in GROUPS:
         yield {"faults": faults, "duration": 30}
     for kind in BUILT_IN:
         yield {"workload": kind.name(), "faults": "all", "duration": 15}
+    yield from _in_no_group(5)
+    yield {"workload": "lease", "faults": "none", "duration": 15}  # faults excuse most wrong TTLs
+
+
+def _in_no_group(duration: int) -> Iterator[dict[str, Any]]:
+    for workload, faults in (("kubernetes", "leaderless"), ("kubernetes", "disaster"), ("bulk", "none")):
+        yield {"workload": workload, "faults": faults, "duration": duration}
 
 
 def long() -> Iterator[dict[str, Any]]:
@@ -37,6 +44,7 @@ def long() -> Iterator[dict[str, Any]]:
     for kind in BUILT_IN:
         for faults in GROUPS:
             yield {"workload": kind.name(), "faults": faults, "duration": 45}
+    yield from _in_no_group(45)
 
 
 SUITES = {each.__name__: each for each in (smoke, standard, long)}

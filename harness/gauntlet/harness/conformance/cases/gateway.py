@@ -11,7 +11,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.conformance.case import case
 from gauntlet.harness.conformance.expect import Mismatch, expect, expect_in, expect_that
 from gauntlet.harness.conformance.talk import Talk
-from gauntlet.harness.http1 import HttpAnswer, HttpCall
+from gauntlet.harness.transport.http import HttpAnswer, HttpCall
 
 
 def b64(data: bytes) -> str:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.conformance.case import case, show_version
+from gauntlet.harness.conformance.case import case
 from gauntlet.harness.conformance.expect import expect, expect_in, expect_that
 from gauntlet.harness.conformance.talk import Talk
 
@@ -44,7 +44,7 @@ async def version_names_server_and_cluster(t: Talk) -> None:
     expect("status", answer.status, 200)
     expect("content-type", answer.headers.get("content-type"), "application/json")
     body = answer.json()
-    expect("etcdserver", body["etcdserver"], show_version(t.version))
+    expect("etcdserver", body["etcdserver"], str(t.version))
     expect("etcdcluster", body["etcdcluster"], f"{t.version[0]}.{t.version[1]}.0")
 
 
@@ -149,7 +149,7 @@ async def metrics_know_the_leader(t: Talk) -> None:
 
 @case("http")
 async def metrics_name_the_version(t: Talk) -> None:
-    line = f'etcd_server_version{{server_version="{show_version(t.version)}"}}'
+    line = f'etcd_server_version{{server_version="{t.version!s}"}}'
     expect("value", await value(t, line), 1.0)
 
 

@@ -7,6 +7,7 @@ refuse most other requests, so these cases use no others.
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 from gauntlet.api import errors
@@ -18,6 +19,9 @@ from gauntlet.harness.conformance.talk import Talk, Watcher
 
 COMPACT_KEY = b"compact_rev_key"  # where API servers agree on who compacts
 LARGE = 1_400_000  # bytes; objects may have 1.5 MiB as requests
+SEMANTIC_VERSION = re.compile(
+    r"v?(0|[1-9]\d*)\.(0|[1-9]\d*)\.(0|[1-9]\d*)(-[-.0-9A-Za-z]+)?(\+[-.0-9A-Za-z]+)?"
+)
 
 
 def unchanged(t: Talk, key: str, revision: int) -> pb.Compare:
@@ -211,6 +215,17 @@ async def objects_are_counted(t: Talk) -> None:
     expect_keys(found)
 
 
+@case("kubernetes")
+async def keys_are_listed_without_values(t: Talk) -> None:
+    """Since Kubernetes 1.34 an API server counts objects this way."""
+    created = await objects(t, "pods/c", "pods/b", "pods/a", "pods0")
+    await remove(t, "pods/b", created[1])
+    found = await t.get("pods/", "pods0", keys_only=True)
+    expect_keys(found, t.k("pods/a"), t.k("pods/c"))
+    expect_values(found, b"", b"")
+    expect("more and count", (found.more, found.count), (False, 2))
+
+
 # ---- watches ----
 
 
@@ -284,22 +299,33 @@ async def compact(t: Talk, revision: int) -> None:
     await t.call(pb.CompactionRequest(revision=revision))
 
 
+async def claim_compaction(t: Talk, version: int, value: bytes) -> Any:
+    mine = pb.Compare(key=COMPACT_KEY, target=pb.Compare.VERSION, result=pb.Compare.EQUAL, version=version)
+    return await t.txn([mine], [t.op_put(COMPACT_KEY, value)], [t.op_get(COMPACT_KEY)])
+
+
 @case("kubernetes")
 async def one_api_server_at_a_time_compacts(t: Talk) -> None:
     """They compare the version of one key; who raises it compacts, the others learn of it."""
-
-    async def turn(version: int, value: bytes) -> Any:
-        mine = pb.Compare(
-            key=COMPACT_KEY, target=pb.Compare.VERSION, result=pb.Compare.EQUAL, version=version
-        )
-        return await t.txn([mine], [t.op_put(COMPACT_KEY, value)], [t.op_get(COMPACT_KEY)])
-
-    answer = await turn(-1, b"")  # a version that no key has: the present one is shown
+    answer = await claim_compaction(t, -1, b"")  # a version that no key has: the present one is shown
     kvs = current(answer).kvs
     version = kvs[0].version if kvs else 0
-    expect("succeeded", (await turn(version, b"7")).succeeded, True)
-    lost = current(await turn(version, b"8"))
+    expect("succeeded", (await claim_compaction(t, version, b"7")).succeeded, True)
+    lost = current(await claim_compaction(t, version, b"8"))
     expect("version and value", (lost.kvs[0].version, lost.kvs[0].value), (version + 1, b"7"))
+
+
+@case("kubernetes", compared=False)
+async def the_compaction_key_is_read_and_watched(t: Talk) -> None:
+    """Since Kubernetes 1.34 an API server trims its cache by the revision that this key holds."""
+    found = await t.get(COMPACT_KEY)
+    watcher = await t.watch(COMPACT_KEY, start_revision=found.header.revision + 1)
+    value = b"1"
+    claimed = await claim_compaction(t, found.kvs[0].version if found.kvs else 0, value)
+    expect("succeeded", claimed.succeeded, True)
+    kv = (await watcher.event()).kv
+    expect("key and value of the event", (kv.key, kv.value), (COMPACT_KEY, value))
+    expect_values(await t.get(COMPACT_KEY), value)
 
 
 @case("kubernetes")
@@ -336,5 +362,21 @@ async def the_store_tells_its_version_and_size(t: Talk) -> None:
     """An API server looks at the version to see what it may ask for, and exports the size."""
     await create(t, "a", b"1")
     status = await t.call(pb.StatusRequest())
-    expect_that("version", status.version.count(".") >= 2, "three numbers with dots", status.version)
+    expect_that(
+        "version", semantic(status.version) >= (3, 4), "a semantic version from 3.4.0 on", status.version
+    )
     expect_that("dbSize", status.dbSize > 0, "above 0", status.dbSize)
+
+
+@case("kubernetes", since="3.5.13", compared=False)
+async def the_version_allows_progress_requests(t: Talk) -> None:
+    """With any other version an API server serves no consistent list from its cache."""
+    text = (await t.call(pb.StatusRequest())).version
+    allowed = (3, 4, 31) <= semantic(text) < (3, 5) or semantic(text) >= (3, 5, 13)
+    expect_that("version", allowed, "3.4.31 or a later 3.4, or at least 3.5.13", text)
+
+
+def semantic(version: str) -> tuple[int, ...]:
+    """Its three numbers; none if an API server cannot parse it."""
+    found = SEMANTIC_VERSION.fullmatch(version.strip())
+    return tuple(map(int, found.groups()[:3])) if found else ()

@@ -7,7 +7,7 @@ from typing import Any
 
 from gauntlet.api import errors
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.conformance.case import case, show_version
+from gauntlet.harness.conformance.case import case
 from gauntlet.harness.conformance.expect import expect, expect_in, expect_that, expect_values
 from gauntlet.harness.conformance.talk import Talk
 
@@ -22,7 +22,7 @@ SNAPSHOT = "/etcdserverpb.Maintenance/Snapshot"
 @case("maintenance")
 async def status_of_a_single_member(t: Talk) -> None:
     answer = await t.call(pb.StatusRequest())
-    expect("version", answer.version, show_version(t.version))
+    expect("version", answer.version, str(t.version))
     expect("leader", answer.leader, answer.header.member_id)
     expect("isLearner", answer.isLearner, False)
     expect("errors", list(answer.errors), [])

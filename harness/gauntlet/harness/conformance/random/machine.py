@@ -26,7 +26,7 @@ from gauntlet.harness.conformance.random.paste import case_source
 from gauntlet.harness.conformance.random.side import Side
 from gauntlet.harness.conformance.random.steps import AnyStep, is_compaction
 from gauntlet.harness.conformance.talk import ALL
-from gauntlet.harness.target_spec import without_proxy
+from gauntlet.harness.spec import TargetSpec
 from gauntlet.harness.targets.base import TargetSpecError
 from google.protobuf.message import Message
 from hypothesis import HealthCheck, Phase, Verbosity, seed, settings
@@ -257,7 +257,7 @@ def run_random(
 ) -> Found:
     """About so many steps on both targets, or fewer when a difference is found; then its shortest form."""
     for spec in (target, against):
-        if without_proxy(spec).startswith("endpoints:"):
+        if TargetSpec.parse(spec).external:
             raise TargetSpecError(f"{spec}: random steps delete everything; give a target that we start")
     arenas = (
         Arena(target, directory / "target", toxiproxy),

@@ -21,7 +21,7 @@ from gauntlet.harness.conformance.random.steps import (
     Watch,
 )
 from gauntlet.harness.conformance.talk import path_of
-from gauntlet.harness.gateway import as_json, gateway_path
+from gauntlet.harness.transport.gateway import as_json, gateway_path
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 

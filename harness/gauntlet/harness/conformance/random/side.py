@@ -10,7 +10,6 @@ from typing import Any
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services, v3electionpb
-from gauntlet.harness import http1
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.conformance.arena import PASSWORD, ROOT, Arena, clean_auth, disarm_all, revoke_all
 from gauntlet.harness.conformance.case import Needs
@@ -38,7 +37,8 @@ from gauntlet.harness.conformance.random.steps import (
 )
 from gauntlet.harness.conformance.random.watching import SENTINEL, WAIT, WatchStream
 from gauntlet.harness.conformance.talk import ALL, open_stream, path_of
-from gauntlet.harness.gateway import as_json, gateway_path
+from gauntlet.harness.transport import http as http1
+from gauntlet.harness.transport.gateway import as_json, gateway_path
 from google.protobuf.message import Message
 
 NEEDS = Needs(flags=("--bcrypt-cost=4",), group="auth")

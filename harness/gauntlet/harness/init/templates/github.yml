@@ -18,11 +18,13 @@ jobs:
           python-version: "3.13"
           cache: pip
           cache-dependency-path: chaos/requirements.txt
-      - name: Cache the programs that Gauntlet builds
+      - name: Cache the programs that Gauntlet downloads or builds
         uses: actions/cache@v4
         with:
           path: ~/.cache/gauntlet
           key: gauntlet-${{ runner.os }}-${{ runner.arch }}-${{ hashFiles('chaos/pytest.ini') }}
+      - name: Install strace, for the disk faults
+        run: command -v strace || { sudo apt-get update && sudo apt-get install -y strace; }
       - name: Install Gauntlet
         run: pip install -r chaos/requirements.txt
       # If the target is your own program or image, build it here.

@@ -15,6 +15,8 @@ gauntlet:
       - .cache/pip
       - .cache/gauntlet
   script:
+    # For the disk faults. If the job does not run as root, use an image that has strace.
+    - command -v strace || { apt-get update && apt-get install -y strace; }
     - pip install -r chaos/requirements.txt
     # If the target is your own program or image, build it here.
     - if [ "$CI_PIPELINE_SOURCE" = schedule ]; then suite=standard; else suite=smoke; fi

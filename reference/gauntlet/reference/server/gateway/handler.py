@@ -18,6 +18,7 @@ from collections.abc import Callable, Iterator, Mapping
 
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.wire.http_types import HttpRequest, HttpResponder
+from gauntlet.api.wire.json_values import JsonValues
 from gauntlet.api.wire.turns import Turns
 from gauntlet.api.wire.types import DEFECT, Answer, Context, Method, Rest, StreamReceiver
 from gauntlet.reference.server.gateway.decode import JsonError, read_message
@@ -31,7 +32,6 @@ from gauntlet.reference.server.gateway.encode import (
 from gauntlet.reference.server.gateway.metadata import call_metadata, timeout
 from gauntlet.reference.server.gateway.paths import PATHS
 from gauntlet.reference.server.gateway.sockets import upgrade, wants_websocket
-from gauntlet.reference.server.gateway.values import JsonValues
 from gauntlet.reference.steps import Steps
 from google.protobuf.message import Message
 

@@ -24,8 +24,8 @@ from gauntlet.api.wire.http_types import (
     HttpResponder,
     Successor,
 )
+from gauntlet.api.wire.json_values import JsonValues
 from gauntlet.api.wire.turns import Turns
-from gauntlet.reference.server.gateway.values import JsonValues
 
 if TYPE_CHECKING:
     from gauntlet.api.wire.websocket import WebSocket

@@ -31,7 +31,6 @@ class Applies:
             "delete_range": self._delete,
             "txn": self._txn,
             "lease_grant": self._grant,
-            "lease_revoke": self._revoke,
         }
         self._succeeded: dict[str, Histogram] = {}
         self._failed: dict[str, Histogram] = {}
@@ -59,6 +58,8 @@ class Applies:
             count = self._counters.get(name)
             if count is not None:
                 count(request, result.response)
+            elif name == "lease_revoke":
+                self._revoke(result.revoked_keys)
 
     def paused(self, took: float) -> None:
         """A batch frees the index and the database together."""
@@ -104,8 +105,10 @@ class Applies:
         self._tally.leases_granted += 1
         self._tally.lease_ttls.observe(response.TTL)
 
-    def _revoke(self, request: pb.LeaseRevokeRequest, response: None) -> None:
+    def _revoke(self, keys: int) -> None:
         self._tally.leases_revoked += 1
+        self._tally.deletes += keys
+        self._tally.txns += keys > 1
 
 
 def _operation(name: str) -> str:

@@ -19,6 +19,7 @@ from gauntlet.api.wire.types import (
     StreamReceiver,
     UnaryHandler,
 )
+from gauntlet.reference.mvcc.checks import is_read_only
 from gauntlet.reference.server.metrics.tally import APPLY_BOUNDS, Histogram, RpcTally, Tally
 from gauntlet.reference.services.base import CLIENT_VERSION, is_text
 from google.protobuf.message import Message
@@ -84,6 +85,8 @@ class Calls:
                 counter = _Unary(self, path, method.unary, rpc)
                 self._unary.append(counter)
                 table[path] = replace(method, unary=counter.call)
+                if path == "/etcdserverpb.KV/Txn":
+                    table[path] = replace(method, unary=self._txn(path, method.unary, counter.call))
             else:
                 table[path] = replace(method, stream=self._stream(method, rpc))
         return table
@@ -92,6 +95,26 @@ class Calls:
         """Counts what was only written down. To be called before anybody reads the numbers."""
         for counter in self._unary:
             counter.settle()
+
+    def _txn(self, path: str, handler: UnaryHandler, write: UnaryHandler) -> UnaryHandler:
+        """A txn that only reads is a request type of its own. It is never applied, so it is counted here."""
+
+        def read(context: Context, request: pb.TxnRequest, reply: Reply) -> None:
+            def answer(result: Answer) -> None:
+                if isinstance(result, pb.TxnResponse):
+                    self.tally.ranges += len(result.responses)
+                    self.tally.txns += len(result.responses) > 1
+                reply(result)
+
+            handler(context, request, answer)
+
+        reads = _Unary(self, path, read, self.methods[path], "ReadonlyTxn")
+        self._unary.append(reads)
+
+        def call(context: Context, request: pb.TxnRequest, reply: Reply) -> None:
+            (reads.call if is_read_only(request) else write)(context, request, reply)
+
+        return call
 
     def _stream(self, method: Method, rpc: RpcTally) -> Callable[[ServerStream], StreamReceiver]:
         assert method.stream is not None
@@ -113,7 +136,8 @@ class _Unary:
     """In front of one handler. Most calls succeed: how long they took is written down, and made histograms of
     a thousand at a time."""
 
-    def __init__(self, calls: Calls, path: str, handler: UnaryHandler, rpc: RpcTally) -> None:
+    def __init__(self, calls: Calls, path: str, handler: UnaryHandler, rpc: RpcTally, name: str = "") -> None:
+        self._name = name or REQUEST_NAMES.get(path.removeprefix("/etcdserverpb."))
         self._tally, self._clock = calls.tally, calls.clock
         self._slow_after, self._on_slow = calls.slow_after, calls.on_slow
         self._path = path
@@ -166,8 +190,7 @@ class _Unary:
 
     def _histograms(self, ok: bool) -> Iterator[Histogram]:
         """Where the time of a call counts."""
-        tally, path = self._tally, self._path
-        name = REQUEST_NAMES.get(path.removeprefix("/etcdserverpb."))
+        tally, path, name = self._tally, self._path, self._name
         if self._rpc.times is not None:
             yield self._rpc.times
         if path in _OWN_TIMES:

@@ -220,6 +220,10 @@ class MemberCollector:
         yield histogram("etcd_disk_wal_write_duration_seconds", "Writing the log.", disk.write)
         yield gauge("etcd_disk_wal_write_bytes_total", "Bytes written to the log.", disk.written_bytes)
         yield histogram("etcd_disk_backend_commit_duration_seconds", "Commits.", disk.commit)
+        name = "etcd_debugging_disk_backend_commit_"
+        yield histogram(name + "spill_duration_seconds", "Building a commit's pages.", disk.commit_spill)
+        yield histogram(name + "write_duration_seconds", "Writing and syncing them.", disk.commit_write)
+        yield gauge("etcd_mvcc_db_open_read_transactions", "Readers of the database file.", disk.open_reads)
         yield gauge("etcd_disk_defrag_inflight", "Whether it is defragmented.", disk.defragmenting)
         name = "etcd_debugging_snap_save_"
         yield histogram(name + "marshalling_duration_seconds", "Encoding a snapshot.", disk.snapshot_encode)

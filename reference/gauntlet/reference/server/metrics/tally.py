@@ -90,6 +90,9 @@ class DiskTally:
         self.snapshot_fsync = Histogram()
         self.snapshot_save = Histogram()
         self.commit = Histogram()  # of the database
+        self.commit_spill = Histogram()
+        self.commit_write = Histogram()
+        self.open_reads = 0
         self.defragmenting = False
         # Of snapshots that the leader sent.
         self.received_fsync = Histogram()

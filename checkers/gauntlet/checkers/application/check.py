@@ -1,0 +1,77 @@
+"""The check `application`. It blames the application only on complete evidence from a correct store."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from gauntlet.checkers.application import fencing, watch_gaps
+from gauntlet.checkers.application.retries import repeated_writes
+from gauntlet.checkers.application.traffic import Traffic
+from gauntlet.checkers.check import checker
+from gauntlet.checkers.etcd.check import check_etcd
+from gauntlet.checkers.guarantees import Tally
+from gauntlet.checkers.history import Run
+from gauntlet.checkers.lease.check import check_leases
+from gauntlet.checkers.verdict import CheckResult
+from gauntlet.checkers.watch.check import check_watch
+from gauntlet.checkers.watch.records import order
+from porcupine.search import Verdict
+
+NAME: Final = "application"
+LOCKS: Final = "locks"  # in Run.notes: pairs of a lock or election name and the prefix that it guards
+
+
+@checker(
+    NAME,
+    "A recorded application resumes its watches without a gap, and fences its writes under a lock.",
+    resumed="a process whose watch broke continues where it stopped, or reads the keys again",
+    fenced="a write under a guarded prefix takes effect only while its process holds the lock or leads",
+)
+def check_application(run: Run, tally: Tally) -> CheckResult:
+    """Notes are the result's `remarks`; they do not change the verdict."""
+    if not run.processes:
+        return tally.result(NAME, "", {}, nothing="no application was recorded: there is nothing to check")
+    traffic = Traffic(run)
+    locks = [
+        (_bytes(name), _bytes(prefix)) for name, prefix in dict.fromkeys(map(tuple, run.notes.get(LOCKS, ())))
+    ]
+    for note in repeated_writes(traffic):
+        tally.remark(note)
+    findings = [*fencing.unfenced_writes(traffic, locks, tally), *watch_gaps.watch_gaps(traffic, tally)]
+    doubt = _store_violation(run) if findings else ""
+    for finding in findings:
+        if doubt:
+            tally.doubt(finding.guarantee, f"{finding.brief}, but {doubt}")
+        else:
+            tally.fail(finding)
+    return _result(run, tally, bool(locks))
+
+
+def _bytes(value: str | bytes) -> bytes:
+    return order(value) if isinstance(value, str) else value
+
+
+def _store_violation(run: Run) -> str:
+    """A store that breaks its guarantees can mislead a correct application."""
+    for check in (check_etcd, check_watch, check_leases):
+        if check(run).verdict is Verdict.INVALID:
+            return f"the store failed the check {check.name}, which may be the cause"
+    return ""
+
+
+def _result(run: Run, tally: Tally, declared: bool) -> CheckResult:
+    """Unlike a workload, an application need not exercise any rule to be valid."""
+    counts = [
+        f"resumed watches: {tally.checked.get(watch_gaps.GUARANTEE, 0)}",
+        f"guarded writes: {tally.checked.get(fencing.GUARANTEE, 0)}" if declared else "no lock declared",
+    ]
+    if tally.remarks:
+        counts.append(f"notes: {tally.counts['remarks']}")
+    subject = ", ".join(counts)
+    result = tally.result(NAME, subject, {}, run.faults)
+    result.exercised = True
+    if tally.unproven and not tally.findings:
+        result.summary = "; ".join(dict.fromkeys(tally.unproven.values()))
+    elif not tally.findings and not tally.known_bugs:
+        result.verdict, result.summary = Verdict.VALID, f"no mistake found ({subject})"
+    return result

@@ -1,0 +1,145 @@
+"""Who held a lock or led an election at each revision.
+
+A *claim* is a key of the lock, for as long as it exists with the same lease. There are two layouts:
+
+- one leased key, the name itself: its claim holds the lock;
+- a leased key `NAME/ID` for each contender, as the client-side recipes and the Lock and Election services
+  write them: the oldest claim holds the lock, and the others wait.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections import defaultdict
+from dataclasses import dataclass, field
+from operator import attrgetter
+from typing import Any, Final
+
+from gauntlet.checkers.application.traffic import Traffic
+from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.etcd.known import NEVER
+from gauntlet.checkers.etcd.versions import Change
+from gauntlet.checkers.history import Process
+from porcupine.history import Operation
+
+ACQUIRE: Final = ("Lock/Lock", "Election/Campaign")
+RELEASE: Final = ("Lock/Unlock", "Election/Resign")
+
+
+@dataclass(eq=False, slots=True)
+class Claim:
+    """It held the lock from revision `held` up to but excluding `ended`."""
+
+    key: bytes
+    lease: int
+    created: int
+    held: int = NEVER
+    ended: int = NEVER
+    requests: list[Operation] = field(default_factory=list)  # that wrote the key, or had a service write it
+    releases: list[Operation] = field(default_factory=list)  # that asked for its end
+    owners: set[Process] = field(default_factory=set)
+    cut_short: bool = False  # the store ended it, unasked, within a time to live that it had acknowledged
+
+    def belongs_to(self, process: Process) -> bool:
+        """A restarted copy may carry on with the lock that it had."""
+        return any(owner.name == process.name for owner in self.owners)
+
+
+class Lock:
+    """`claims`: oldest first. `holders`: those that came to hold the lock, in that order."""
+
+    def __init__(self, name: bytes, traffic: Traffic) -> None:
+        self.name = name
+        self.claims: list[Claim] = []
+        self.holders: list[Claim] = []
+        store = traffic.store
+        self._single = any(
+            key == name and kv and kv.lease for changes in store.changes.values() for key, kv in changes
+        )
+        self._replay(traffic)
+        self._attribute(traffic)
+        self.keys = {claim.key for claim in self.claims}
+
+    def holder(self, revision: int) -> Claim | None:
+        """None while the lock is free."""
+        place = bisect_right(self.holders, revision, key=attrgetter("held"))
+        return self.holders[place - 1] if place and revision < self.holders[place - 1].ended else None
+
+    def last_held(self, process: Process, revision: int) -> Claim | None:
+        """The last claim with which the process held the lock, up to that revision."""
+        place = bisect_right(self.holders, revision, key=attrgetter("held"))
+        return next((each for each in reversed(self.holders[:place]) if process in each.owners), None)
+
+    def _has(self, key: bytes) -> bool:
+        if self._single:
+            return key == self.name
+        return b"/" in key and key.rpartition(b"/")[0].rstrip(b"/") == self.name.rstrip(b"/")
+
+    def _replay(self, traffic: Traffic) -> None:
+        store = traffic.store
+        initial = sorted(store.range(*store.scope, store.first), key=lambda kv: kv.create_revision or 0)
+        queue: dict[bytes, Claim] = {}
+        for revision in (store.first, *store.changes):
+            authors = traffic.authors.get(revision, [])
+            for key, kv in store.changes.get(revision) or [Change(kv.key, kv) for kv in initial]:
+                if not self._has(key):
+                    continue
+                lease, claim = kv.lease if kv else 0, queue.get(key)
+                if claim is not None and claim.lease != lease:
+                    claim.ended, claim.releases = revision, list(authors)
+                    claim = None
+                if not lease:
+                    queue.pop(key, None)
+                    continue
+                if claim is None:  # with a new lease, a key keeps its place in the queue
+                    claim = queue[key] = Claim(key, lease, revision)
+                    self.claims.append(claim)
+                claim.requests += authors
+            first = next(iter(queue.values()), None)
+            if first is not None and first.held == NEVER:
+                first.held = revision
+                self.holders.append(first)
+
+    def _attribute(self, traffic: Traffic) -> None:
+        """A claim belongs to whoever requested it, and to whoever obtained or renewed its lease."""
+        lessees: dict[int, set[Process]] = defaultdict(set)
+        terms: dict[int, list[tuple[int, int]]] = defaultdict(list)  # by lease: (ns of a renewal, TTL in s)
+        requests: dict[bytes, list[Operation]] = defaultdict(list)
+        releases: dict[bytes | int, list[Operation]] = defaultdict(list)  # by key or by lease
+        for process, operations in traffic.calls.items():
+            for operation in operations:
+                call = operation.call
+                if isinstance(operation.response, (c.GrantAnswer, c.KeepAliveAnswer)):
+                    lessees[operation.response.id].add(process)
+                    terms[operation.response.id].append((operation.call_time_ns, operation.response.ttl or 0))
+                elif isinstance(call, c.Revoke):
+                    releases[call.id].append(operation)
+                elif isinstance(call, c.Other) and call.rpc in RELEASE:
+                    releases[_key(call.request)].append(operation)
+                elif isinstance(call, c.Other) and call.rpc in ACQUIRE:
+                    asked = b"%s/%x" % (c.data(call.request.get("name", "")), call.request.get("lease", 0))
+                    requests[_key(operation.response or {}) or asked].append(operation)
+        for claim in self.claims:
+            # A session uses the same key each time that it takes the lock.
+            since = traffic.known.shown.last_without(claim.created)
+            until = traffic.seen_ns(claim.ended) or NEVER
+            claim.requests += _overlapping(requests[claim.key], since, until)
+            claim.releases += _overlapping(releases[claim.key] + releases[claim.lease], since, until)
+            claim.cut_short = not claim.releases and any(
+                at <= until < at + ttl * 10**9 for at, ttl in terms[claim.lease]
+            )
+            requesters = filter(None, (traffic.process(each.client) for each in claim.requests))
+            claim.owners = lessees[claim.lease].union(requesters)
+
+
+def _key(message: Any) -> bytes:
+    """The key in a message of the Lock or Election service."""
+    return c.data(message.get("leader", message).get("key", ""))
+
+
+def _overlapping(operations: list[Operation], since: int, until: int) -> list[Operation]:
+    return [
+        each
+        for each in operations
+        if each.call_time_ns <= until and (each.is_unknown or (each.return_time_ns or NEVER) >= since)
+    ]

@@ -1,0 +1,204 @@
+"""Writes under a guarded prefix by a process that does not hold the lock.
+
+Revisions decide, not clocks: the writer must hold the lock in the revision before its write, or take it in
+the same transaction. Otherwise the write is
+
+- a violation, if the writer lost the lock or another holds it, and no comparison protects the write;
+- a note, if a comparison may protect it (a fencing token stored with the data, compare-and-swap), or if the
+  lock is free and the writer knows that it does not hold it (setup, cleanup), or if the store misled it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from gauntlet.checkers.application.claims import Claim, Lock
+from gauntlet.checkers.application.traffic import Traffic
+from gauntlet.checkers.codes import Code
+from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.etcd.expected import holds
+from gauntlet.checkers.etcd.observations import written_by
+from gauntlet.checkers.etcd.versions import View, within
+from gauntlet.checkers.etcd.words import text
+from gauntlet.checkers.guarantees import Finding, Tally, listed, seconds
+from gauntlet.checkers.history import Process
+from porcupine.history import Operation
+
+GUARANTEE: Final = "fenced"
+FIX: Final = (
+    "Usual fix: write in a transaction that compares the lock key's create revision with the one it had when"
+    " the lock was taken (Mutex.IsOwner in Go), and stop when that fails. Checking before the write is not"
+    " enough: the lease can expire in between."
+)
+
+
+def unfenced_writes(
+    traffic: Traffic, declared: Sequence[tuple[bytes, bytes]], tally: Tally
+) -> Iterator[Finding]:
+    """The violations, for (lock name, guarded prefix) pairs. Counts, notes and doubts go to the tally."""
+    locks = {name: Lock(name, traffic) for name, _ in declared}
+    lock_keys = {key for lock in locks.values() for key in lock.keys}
+    for name, prefix in declared:
+        lock = locks[name]
+        if not any(claim.owners for claim in lock.holders):
+            tally.doubt(GUARANTEE, f"the application never held {text(name)}; {_leased_keys(traffic)}")
+            continue
+        written = False
+        for revision, changes in traffic.store.changes.items():
+            keys = [key for key, _ in changes if key.startswith(prefix) and key not in lock_keys]
+            authors = traffic.authors[revision] if keys else []
+            processes = [process for each in authors if (process := traffic.process(each.client))]
+            if not authors or len(processes) < len(authors):
+                continue
+            written = True
+            if not traffic.known.tells(revision):
+                tally.doubt(GUARANTEE, f"the holder of {text(name)} at revision {revision} is not known")
+                break
+            tally.saw(GUARANTEE)
+            holders = [each for each in (lock.holder(revision - 1), lock.holder(revision)) if each]
+            if any(holder.belongs_to(process) for holder in holders for process in processes):
+                continue
+            for key in keys:
+                writes = [
+                    _Write(traffic, lock, revision, key, *each)
+                    for each in zip(authors, processes, strict=True)
+                ]
+                if not (excuse := next(filter(None, (each.excuse() for each in writes)), "")):
+                    yield writes[-1].finding(FIX)
+                    break
+            else:
+                tally.remark(writes[-1].finding(excuse))
+        if not written:
+            tally.doubt(GUARANTEE, f"the application wrote no key that begins with {text(prefix)}")
+
+
+def _leased_keys(traffic: Traffic) -> str:
+    """A hint for a misspelled name."""
+    leases = {
+        each.response.id
+        for calls in traffic.calls.values()
+        for each in calls
+        if isinstance(each.response, c.GrantAnswer)
+    }
+    changes = (change for each in traffic.store.changes.values() for change in each)
+    keys = dict.fromkeys(text(key) for key, kv in changes if kv and kv.lease in leases)
+    return f"its leased keys are {listed(keys)}" if keys else "it has no leased key"
+
+
+@dataclass
+class _Write:
+    """A change of `key` at `revision`, by a process that did not hold the lock then."""
+
+    traffic: Traffic
+    lock: Lock
+    revision: int
+    key: bytes
+    operation: Operation
+    process: Process
+
+    def __post_init__(self) -> None:
+        self.before = View(self.traffic.store, self.revision - 1)
+        self.holder = self.lock.holder(self.revision - 1)
+        self.own = self.lock.last_held(self.process, self.revision)
+
+    def excuse(self) -> str:
+        """Why the application may be correct anyway; empty if it is not."""
+        if self._granted_out_of_turn():
+            return "The store had told it that it held the lock."
+        if self.own is not None and self.own.cut_short:
+            return f"The store had taken the lock away before its lease was due. {FIX}"
+        if self.holder is None and (self.own is None or self._released(self.own)):
+            return "That is harmless for setup and cleanup. Otherwise take the lock first."
+        written = self.traffic.store.get(self.key, self.revision)
+        if self.holder is not None and written is not None and written.lease == self.holder.lease:
+            return "It wrote with the holder's lease, so it may act for the holder."
+        if any(map(self._may_protect, _conditions(self.before, self.operation.call, self.key))):
+            return "The write was conditional. Check that its comparison alone makes it safe."
+        return ""
+
+    def _granted_out_of_turn(self) -> bool:
+        """Did the Lock or Election service last grant it a claim that has not reached the queue's head?"""
+        grants = [
+            claim
+            for claim in self.lock.claims
+            if self.process in claim.owners
+            and any(isinstance(each.call, c.Other) and self._follows(each) for each in claim.requests)
+        ]
+        return bool(grants) and grants[-1].held > self.revision
+
+    def _released(self, claim: Claim) -> bool:
+        return any(
+            self.traffic.process(each.client) == self.process
+            and each.call_time_ns < self.operation.call_time_ns
+            for each in claim.releases
+        )
+
+    def _follows(self, other: Operation) -> bool:
+        return other.is_ok and (other.return_time_ns or 0) <= self.operation.call_time_ns
+
+    def _may_protect(self, compare: c.Compare) -> bool:
+        """A comparison is proven useless only when a takeover has not changed its result."""
+        if self.own is None or (compare.result == "=" and within(self.key, compare.key, compare.end)):
+            return True
+        if holds(self.before, compare) != holds(View(self.traffic.store, self.own.ended - 1), compare):
+            return True
+        if self.holder is not None and within(self.holder.key, compare.key, compare.end):
+            return False
+        # A token that is stored with the data takes effect with the successor's first write.
+        if not self._overwritten():
+            return True
+        # An equality with a key that has changed since may come from a new read.
+        keys = self.traffic.store.keys(compare.key, compare.end)
+        changed = max((self.traffic.store.changed(key, self.revision - 1) or 0 for key in keys), default=0)
+        return compare.result == "=" and changed > self.own.ended
+
+    def _overwritten(self) -> list[Operation]:
+        """The write of a later holder that this one replaces, if there is one."""
+        last = self.traffic.store.changed(self.key, self.revision - 1) or 0
+        holder = self.lock.holder(last)
+        if holder is None or self.own is None or last < self.own.ended:
+            return []
+        authors = self.traffic.authors.get(last, [])
+        return [each for each in authors if self.traffic.process(each.client) in holder.owners][-1:]
+
+    def finding(self, advice: str) -> Finding:
+        """The write, with the operations by which the lock changed hands."""
+        own, holder, name = self.own, self.holder, text(self.lock.name)
+        others = sorted({each.name for each in holder.owners}) if holder else ["nobody"]
+        how = "after losing" if own else "without holding"
+        brief = (
+            f"{self.process.name} wrote {text(self.key)} {how} {name},"
+            f" while {listed(others) or 'another client'} held it"
+        )
+        sentences = [f"{brief}."]
+        if own is not None:
+            when = seconds(self.traffic.seen_ns(own.ended))
+            sentences.append(
+                f"It held the lock with the key {text(own.key)} until revision {own.ended} ({when})."
+            )
+        overwritten = self._overwritten()
+        sentences.append(
+            f"The write{'' if self.operation.is_ok else ' got no response, but'} took effect at revision"
+            f" {self.revision}{' and replaced what a later holder had written' if overwritten else ''}."
+        )
+        acquired = [claim.requests[0] for claim in (own, holder) if claim and claim.requests]
+        return Finding.of(
+            GUARANTEE,
+            Code.WRITE_UNDER_LOST_LOCK if own else Code.WRITE_WITHOUT_LOCK,
+            " ".join((*sentences, advice)),
+            *{each.id: each for each in (*acquired, *overwritten, self.operation)}.values(),
+            part=name,
+            revision=self.revision,
+            brief=brief,
+            late_ns=self.traffic.seen_ns(self.revision) - self.traffic.seen_ns(own.ended) if own else 0,
+        )
+
+
+def _conditions(view: View, call: object, key: bytes) -> Iterator[c.Compare]:
+    """The comparisons that led the call to write this key."""
+    if isinstance(call, c.Txn) and key in written_by(call, (key,)):
+        yield from call.compare
+        for each in call.success if all(holds(view, each) for each in call.compare) else call.failure:
+            yield from _conditions(view, each, key)

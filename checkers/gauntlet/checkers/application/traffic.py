@@ -1,0 +1,78 @@
+"""Which process of the application made each call, and each revision of the store."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Hashable, Iterator
+from functools import cached_property
+
+from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.etcd.answers import same
+from gauntlet.checkers.etcd.check import known_store
+from gauntlet.checkers.etcd.expected import carry_out
+from gauntlet.checkers.etcd.observations import deletes, puts
+from gauntlet.checkers.etcd.versions import View
+from gauntlet.checkers.history import Process, Run
+from porcupine.history import Operation
+
+
+class Traffic:
+    """`calls`: the operations of each process, in the order in which it sent them."""
+
+    def __init__(self, run: Run) -> None:
+        self.run = run
+        self.known = known_store(run)
+        self.store = self.known.store
+        self.calls: dict[Process, list[Operation]] = defaultdict(list)
+        for operation in run.history:
+            if (process := self.process(operation.client)) is not None:
+                self.calls[process].append(operation)
+
+    def process(self, client: Hashable) -> Process | None:
+        """None for Gauntlet's own clients."""
+        return self.run.processes.get(client)
+
+    def seen_ns(self, revision: int) -> int:
+        """When any client first saw the store at this revision or a later one."""
+        seen = self.known.shown.first(revision)
+        return 0 if seen is None else seen[0]
+
+    @cached_property
+    def authors(self) -> dict[int, list[Operation]]:
+        """By revision: the acknowledged write that made it, or else every unanswered one that may have.
+
+        Empty where a lease may have ended, and for the writes of the Lock and Election services.
+        """
+        acknowledged = {}
+        unanswered: dict[bytes, list[Operation]] = defaultdict(list)
+        for operation in self.run.history:
+            if operation.is_ok and c.effective(answer := c.answer_of(operation)):
+                acknowledged[answer.revision] = [operation]
+            elif operation.is_unknown:
+                for key in set(self._writable(operation)):
+                    unanswered[key].append(operation)
+        found = {}
+        for revision, changes in self.store.changes.items():
+            candidates = [] if self._may_be_expiry(revision) else unanswered.get(changes[0].key, [])
+            found[revision] = [
+                each for each in acknowledged.get(revision, candidates) if self._explains(each, revision)
+            ]
+        return found
+
+    def _writable(self, operation: Operation) -> Iterator[bytes]:
+        yield from (put.key for put in puts(operation.call))
+        for key, end in deletes(operation.call):
+            yield from self.store.keys(key, end)
+
+    def _may_be_expiry(self, revision: int) -> bool:
+        return all(
+            kv is None and (before := self.store.get(key, revision - 1)) is not None and before.lease
+            for key, kv in self.store.changes[revision]
+        )
+
+    def _explains(self, operation: Operation, revision: int) -> bool:
+        if operation.call_time_ns > self.seen_ns(revision):
+            return False
+        view = View(self.store, revision - 1)
+        carry_out(view, c.call_of(operation))
+        return not view.refused and same(view.changes, self.store.changes[revision])

@@ -1,0 +1,201 @@
+"""What may have been true of the cluster when it responded. Whatever the run cannot rule out is possible."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections import defaultdict
+from collections.abc import Iterator
+from functools import cached_property
+from typing import Any, Final, cast
+
+from gauntlet.checkers.auth import ROOT, USER, Rights
+from gauntlet.checkers.codes import Code
+from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.etcd.check import known_store
+from gauntlet.checkers.etcd.observations import each_of, puts
+from gauntlet.checkers.history import Failure, Fields, Run
+from gauntlet.checkers.presence import NEVER, Presence
+from gauntlet.checkers.responses.requests import too_deep, txn_size
+from gauntlet.checkers.restarts import Restarts
+from gauntlet.checkers.stats import Windows
+from gauntlet.checkers.watch.history import compactions_of
+from porcupine.history import Operation
+
+FLAGS: Final = "flags"  # in Run.notes: those of all members; None where they are configured elsewhere
+SETTLE: Final = 10_000_000_000  # ns for which a fault may still cause errors
+ENVELOPE: Final = 256  # bytes that a member adds to a request, at most, besides the user's name
+LONGEST_NAME: Final = 32768  # bytes: a user or role is a key of the database
+PAGES: Final = 32768  # bytes by which a put grows the database, at most, besides its own
+
+Wrong = Iterator[tuple[Code, Operation, str]]
+"""With what the response has that it should not."""
+
+
+class Conditions:
+    def __init__(self, run: Run) -> None:
+        self.run = run
+        self.restarts = Restarts(run)
+        self._faults = Windows(run.faults)
+        self._compactions = compactions_of(run.history)
+        flags = run.notes.get(FLAGS)
+        self._flags = None if flags is None else " ".join(flags).lower().replace("_", "-")
+        self._requests: dict[str, list[tuple[int, Fields]]] = defaultdict(list)
+        for each in run.history:
+            if isinstance(each.call, c.Other) and (each.is_ok or each.is_unknown):
+                self._requests[each.call.rpc].append((each.call_time_ns, each.call.request))
+
+    def requested(self, rpc: str, before: int, **fields: object) -> bool:
+        """May such a request have taken effect by then? A member that lags may not know what undid it."""
+        return not self.run.alone or any(
+            at <= before and all(request.get(name) == value for name, value in fields.items())
+            for at, request in self._requests[rpc]
+        )
+
+    def disturbed(self, call: int, back: int) -> bool:
+        """May a member have been stopped or cut off?"""
+        return self._faults.touches(call - SETTLE, back) or self.requested("Cluster/MemberRemove", back)
+
+    # ---- members ----
+
+    @cached_property
+    def listed(self) -> list[tuple[Operation, Fields]]:
+        """Every member of every list of members."""
+        return [
+            (each, member)
+            for each in self.run.history
+            if each.is_ok and isinstance(each.call, c.Other) and each.call.rpc.startswith("Cluster/")
+            for member in cast(Fields, each.response).get("members", ())
+        ]
+
+    @cached_property
+    def first_seen(self) -> dict[int, int]:
+        """By member ID: when a header or a list first had it."""
+        seen = [(each.return_time_ns or NEVER, member.get("ID", 0)) for each, member in self.listed]
+        seen += [(each.back, each.member_id) for each in self.run.headers]
+        return {number: at for at, number in sorted(seen, reverse=True)}
+
+    def learner(self, member: int, back: int) -> bool:
+        """May it have joined as a learner? A voter never becomes one."""
+        return self.requested(
+            "Cluster/MemberAdd", self.first_seen[member] if member else back, isLearner=True
+        )
+
+    def restarted(self, member: int, since: int, until: int) -> bool:
+        return not self.run.alone or self.restarts.between(member, since, until)
+
+    # ---- revisions ----
+
+    def compacted(self, failure: Failure) -> bool:
+        # A stream and a hash fix the current revision first, and a compaction can overtake them.
+        later = failure.rpc in ("KV/RangeStream", "Maintenance/HashKV", "KV/Compact")
+        revisions = [each for each in _revisions(failure) if each or later]
+        if not revisions:
+            return False
+        if min(revisions) < 0 or self.run.others_compact or known_store(self.run).store.first > 1:
+            return True
+        least = min(revisions) + failure.rpc.startswith(("KV/Range", "KV/Txn"))
+        return any(each.revision >= least and each.call_ns <= failure.back for each in self._compactions)
+
+    def future(self, failure: Failure) -> bool:
+        local = isinstance(failure.call, c.Other) or c.is_serializable(failure.call)
+        shown = None if local else known_store(self.run).shown.before(failure.called)
+        return any(each > (shown[1] if shown else 0) for each in _revisions(failure))
+
+    # ---- limits and alarms ----
+
+    def _limit(self, flag: str, default: int) -> int:
+        """The least that any member has; 0 where that is not known."""
+        if self._flags is None:
+            return 0
+        return min([default, *(int(each or 0) for each in re.findall(rf"{flag}[= ]*(\d*)", self._flags))])
+
+    @cached_property
+    def _accepted(self) -> dict[Any, tuple[int, int]]:
+        """By member: the most operations and bytes of a request that it served."""
+        most: dict[Any, tuple[int, int]] = defaultdict(lambda: (0, 0))
+        for each in self.run.history if self.run.direct else ():
+            if isinstance(each.response, (c.PutAnswer, c.TxnAnswer)):
+                operations, size = most[member := each.tags.get("member")]
+                written = sum(len(put.key) + len(put.value) for put in puts(each.call))
+                most[member] = max(operations, txn_size(each.call)), max(size, written)
+        return most
+
+    def too_many_operations(self, failure: Failure) -> bool:
+        return too_deep(failure.call) or txn_size(failure.call) > max(
+            self._limit("max-txn-ops", 128), self._accepted[failure.member][0]
+        )
+
+    def too_large(self, failure: Failure) -> bool:
+        at_most = len(json.dumps([failure.request, failure.tags.get("user")])) + ENVELOPE
+        at_most += self.run.omitted.get(failure.id, 0)
+        if failure.rpc.startswith("Auth/") and at_most > LONGEST_NAME:
+            return True
+        return at_most > max(self._limit("max-request-bytes", 1536 << 10), self._accepted[failure.member][1])
+
+    @cached_property
+    def _may_be_full(self) -> bool:
+        written = (len(put.key) + len(put.value) for each in self.run.history for put in puts(each.call))
+        at_most = (32 << 20) + sum(4 * size + PAGES for size in written) + 4 * sum(self.run.omitted.values())
+        return at_most > self._limit("quota-backend-bytes", 2 << 30)
+
+    def full(self, failure: Failure) -> bool:
+        return self._may_be_full or self._raised("NOSPACE", failure)
+
+    def corrupt(self, failure: Failure) -> bool:
+        """Whether members that compare their hashes were right to raise it is for the check `cluster`."""
+        compare = self._flags is None or "corrupt" in self._flags or "hash" in self._flags
+        return compare or self._raised("CORRUPT", failure)
+
+    def _raised(self, alarm: str, failure: Failure) -> bool:
+        return self.requested("Maintenance/Alarm", failure.back, action="ACTIVATE", alarm=alarm)
+
+    # ---- users ----
+
+    @cached_property
+    def _rights(self) -> Rights:
+        return Rights(self.run.history)
+
+    def auth(self, failure: Failure) -> bool:
+        return "user" in failure.tags or self.requested("Auth/AuthEnable", failure.back)
+
+    def stale_identity(self, failure: Failure) -> bool:
+        """A certificate names a user even with authentication off, at the revision of the users and roles."""
+        certified = self._flags is None or "client-cert-auth" in self._flags
+        changes = [rpc for rpc in self._requests if re.match("Auth/(User|Role)(?!Get|List)", rpc)]
+        return self.auth(failure) or (certified and any(self.requested(rpc, failure.back) for rpc in changes))
+
+    def denied(self, failure: Failure) -> bool:
+        """root may use every key. The rights of other users are for the check `auth`."""
+        times = failure.called, failure.back
+        root = failure.tags.get("user") == ROOT and failure.tags.get("token")
+        if not (root and isinstance(failure.call, c.REQUESTS)) or c.is_serializable(failure.call):
+            return self.auth(failure)
+        changing = self.disturbed(*times) or self.requested("Auth/AuthDisable", failure.back)
+        return changing or not self._rights.certain(ROOT, None, *times)
+
+    def _named(self, kind: str, failure: Failure) -> Presence:
+        name = failure.request.get(kind, failure.request.get("name", ""))
+        if kind != USER and failure.rpc.startswith("Auth/User"):  # `name` is the user's
+            name = failure.request.get(kind, "")
+        return self._rights.names.get((kind, name), Presence())
+
+    def exists(self, kind: str, failure: Failure) -> bool:
+        """May the user or role that the request names have existed?"""
+        return not self.run.alone or self._named(kind, failure).possible(failure.called, failure.back)
+
+    def absent(self, kind: str, failure: Failure) -> bool:
+        """May it have been missing? Or the caller, whose name can also come from a certificate."""
+        root = failure.tags.get("user") == ROOT and failure.tags.get("token")
+        surely_root = root and not self.requested("Auth/AuthDisable", failure.back)
+        if kind == USER and self.auth(failure) and not surely_root:
+            return True
+        there = self.run.alone and self._named(kind, failure).certain(failure.called, failure.back)
+        return failure.rpc.startswith("Auth/") and not there
+
+
+def _revisions(failure: Failure) -> list[int]:
+    """Those that the request names."""
+    if isinstance(failure.call, c.Txn):
+        return [each.revision for each in each_of(failure.call) if isinstance(each, c.Range)]
+    return [failure.request.get("revision", 0)]

@@ -1,0 +1,201 @@
+"""Every error, every end of a stream and every cancellation of a watch needs a cause.
+
+1. An error in etcd's words (`CAUSES`) comes only from the RPCs that have it, and only if its cause may have
+   held. The checks `etcd`, `lease` and `auth` decide whether a key, a lease or a right was there at the time.
+2. A time-out, a lost connection, a missing leader and overload can come at any moment on a slow machine. A
+   store may also say that it does not offer something. None of these is a violation here; see `silence`.
+3. An error in other words, for keys, leases or watches: a refusal needs one of the causes of rule 1, and an
+   internal error needs a fault. So does one of a lock or an election, and a stream that ends without an
+   error while it owes responses.
+4. A watch is refused only for its request, and cancelled only by its client or a compaction, unless the
+   reason given is allowed by rule 1 or 2.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from gauntlet.checkers.auth import ROLE, USER
+from gauntlet.checkers.codes import Code
+from gauntlet.checkers.etcd.observations import puts
+from gauntlet.checkers.guarantees import Finding, Tally, seconds
+from gauntlet.checkers.history import WATCH_CANCELLED, WATCH_REFUSED, Failure
+from gauntlet.checkers.responses.conditions import Conditions
+from gauntlet.checkers.responses.requests import changes_a_key_twice, invalid_watch, needs_a_key, parts
+
+Cause = tuple[str, Callable[[Conditions, Failure], bool], str]
+"""A pattern for the RPCs that have the error; whether its cause may have held; the words for when not."""
+
+_PUTS: Final = "KV/(Put|Txn)"
+_PAST: Final = "KV/(Range|Txn|Compact)|Maintenance/HashKV"
+_AUTH_OFF: Final = "authentication was off"
+LONGEST_TTL: Final = 9_000_000_000  # seconds
+
+
+def _only(rpcs: str, *messages: str) -> dict[str, Cause]:
+    return dict.fromkeys(messages, (rpcs, lambda _conditions, _failure: True, ""))
+
+
+OF_REQUESTS: Final[Mapping[str, Cause]] = {
+    "key is not provided": (
+        "KV/",
+        lambda _, f: any(getattr(each, "key", None) == b"" for each in parts(f.call)),
+        "no key is empty",
+    ),
+    "key not found": (_PUTS, lambda _, f: needs_a_key(f.call), "the request needs no existing key"),
+    "value is provided": (
+        _PUTS,
+        lambda _, f: any(put.ignore_value and put.value for put in puts(f.call)),
+        "no put has both a value and ignore_value",
+    ),
+    "lease is provided": (
+        _PUTS,
+        lambda _, f: any(put.ignore_lease and put.lease for put in puts(f.call)),
+        "no put has both a lease and ignore_lease",
+    ),
+    "invalid sort option": ("KV/(Range|Txn)", lambda _, _f: False, "the sort options are valid"),
+    "duplicate key given in txn request": (
+        "KV/Txn",
+        lambda _, f: changes_a_key_twice(f.call),
+        "no branch changes a key twice",
+    ),
+    "too many operations in txn request": (
+        "KV/Txn",
+        Conditions.too_many_operations,
+        "it is within the limit",
+    ),
+    "request is too large": ("(?!KV/Range|Watch)", Conditions.too_large, "it is within the limit"),
+    "required revision has been compacted": (_PAST, Conditions.compacted, "it names no compacted revision"),
+    "required revision is a future revision": (_PAST, Conditions.future, "it names no future revision"),
+    "requested lease not found": (
+        f"{_PUTS}|Lease/Lease(Revoke|KeepAlive|TimeToLive)",
+        lambda _, f: f.rpc.startswith("Lease/") or any(put.lease for put in puts(f.call)),
+        "the request names no lease",
+    ),
+    "lease already exists": ("Lease/LeaseGrant", lambda _, f: bool(f.call.id), "the request names no ID"),
+    "too large lease TTL": ("Lease/LeaseGrant", lambda _, f: f.call.ttl > LONGEST_TTL, "the TTL is allowed"),
+}
+CAUSES: Final[Mapping[str, Cause]] = {
+    **OF_REQUESTS,
+    "database space exceeded": (
+        f"{_PUTS}|Lease/LeaseGrant|Lock/|Election/",
+        Conditions.full,
+        "the store was far below its quota and nobody had raised the alarm",
+    ),
+    "corrupt cluster": ("", Conditions.corrupt, "nobody had raised the alarm"),
+    "server stopped": ("", lambda x, f: x.disturbed(f.called, f.back), "nobody had stopped a member"),
+    "rpc not supported for learner": (
+        "",
+        lambda x, f: x.requested("Cluster/MemberAdd", f.back, isLearner=True),
+        "nobody had added a learner",
+    ),
+    "permission denied": ("", Conditions.denied, f"{_AUTH_OFF} or the user was root"),
+    "invalid auth token": ("", Conditions.auth, _AUTH_OFF),
+    "revision of auth store is old": ("", Conditions.stale_identity, _AUTH_OFF),
+    "user name is empty": ("", lambda x, f: x.auth(f) or f.rpc.startswith("Auth/User"), _AUTH_OFF),
+    "authentication is not enabled": (
+        "",
+        lambda x, f: x.auth(f) or f.rpc.startswith("Auth/"),
+        "none was used",
+    ),
+    "user name already exists": ("Auth/UserAdd", lambda x, f: x.exists(USER, f), "there was no such user"),
+    "role name already exists": ("Auth/RoleAdd", lambda x, f: x.exists(ROLE, f), "there was no such role"),
+    "user name not found": ("", lambda x, f: x.absent(USER, f), "no user was missing"),
+    "role name not found": ("Auth/", lambda x, f: x.absent(ROLE, f), "the role existed"),
+    **_only("Auth/AuthEnable", "root user does not exist", "root user does not have root role"),
+    **_only("Auth/Authenticate", "authentication failed, invalid user ID or password"),
+    **_only("Auth/", "role name is empty", "permission not given", "invalid auth management"),
+    **_only("Auth/", "role is not granted to the user", "permission is not granted to the role"),
+    **_only(
+        "Cluster/Member(?!List)",
+        *("member ID already exist", "Peer URLs already exists", "given member URLs are invalid"),
+        *("member not found", "too many learner members in cluster", "can only promote a learner member"),
+        "re-configuration failed due to not enough started members",
+    ),
+    **_only("Maintenance/MoveLeader", "bad leader transferee"),
+    **_only(
+        "Maintenance/Downgrade",
+        *("wrong downgrade target version format", "invalid downgrade target version"),
+        *("cluster has a downgrade job in progress", "no inflight downgrade job"),
+    ),
+}
+"""By the error's text, without what stands before its last colon."""
+
+_ANY_TIME_CODES: Final = frozenset(
+    {"UNAVAILABLE", "DEADLINE_EXCEEDED", "CANCELLED", "RESOURCE_EXHAUSTED", "ABORTED", "UNIMPLEMENTED"}
+)
+_ANY_TIME: Final = re.compile(  # for etcd, gRPC and SQL stores send these under other codes too
+    "timed? ?out|deadline|context cancel|leader|too many requests|proposal dropped|not capable|unavailable"
+    "|connect|transport|socket|stream (removed|terminated)|rst_stream|eof|from core|locked|busy|slow"
+    "|support|implement",
+    re.IGNORECASE,
+)
+_OF_RECIPES: Final = re.compile("(etcdserver|mvcc|raft|mutex|election): |lost watcher|lease|session")
+_MODELLED: Final = ("KV/", "Watch/", "Lease/")
+
+
+def judge_failures(conditions: Conditions, tally: Tally) -> None:
+    for failure in conditions.run.failures:
+        guarantee, code, did = "errors", Code.ERROR_WITHOUT_CAUSE, f"failed {failure.rpc} with {failure.code}"
+        if failure.code == WATCH_REFUSED:
+            guarantee, code, did = "streams", Code.WATCH_REFUSED_WITHOUT_CAUSE, "refused a watch"
+        elif failure.code == WATCH_CANCELLED:
+            guarantee, code, did = "streams", Code.WATCH_CANCELLED_WITHOUT_CAUSE, "cancelled a watch"
+        elif failure.code == "OK" or failure.rpc == "Watch/Watch":
+            guarantee, code, did = "streams", Code.STREAM_ENDED_WITHOUT_CAUSE, f"ended {failure.rpc}"
+        tally.saw(guarantee)
+        if why := _impossible(conditions, failure):
+            reason = f" ({failure.message[:200]!r})" if failure.message else ""
+            brief = f"{failure.member or 'A member'} {did}{reason}, but {why}"
+            text = f"{brief} (#{failure.id} in the history, at {seconds(failure.back)})."
+            tally.fail(Finding(guarantee, code, text, (), [failure.id], failure.back, brief=brief))
+
+
+def _impossible(conditions: Conditions, failure: Failure) -> str:
+    """Why it has no cause; empty if it may have one."""
+    of_a_watch = failure.code in (WATCH_REFUSED, WATCH_CANCELLED)
+    if of_a_watch and (failure.request["provoked"] or any(map(invalid_watch, failure.request["pending"]))):
+        return ""
+    text = failure.message.rpartition(": ")[2]
+    if text in OF_REQUESTS and failure.rpc.startswith(("Lock/", "Election/")):
+        return ""  # they pass on the errors of their own requests
+    if failure.rpc == "KV/Put" and "larger than max" in text and not failure.call.prev_kv:
+        text = "request is too large"  # in gRPC's words
+    if (failure.code, failure.message) == ("NOT_FOUND", "Not Found"):
+        return ""  # a JSON gateway does not offer the call
+    if text in CAUSES:
+        return _ruled_out(CAUSES[text], conditions, failure)
+    if failure.code in _ANY_TIME_CODES or _ANY_TIME.search(failure.message):
+        return ""
+    if of_a_watch:
+        return "the request was valid" if failure.code == WATCH_REFUSED else "its client had not asked for it"
+    broke = (
+        failure.rpc.startswith(("Lock/", "Election/"))
+        and failure.code in ("UNKNOWN", "INTERNAL", "DATA_LOSS")
+        and not _OF_RECIPES.search(failure.message)
+    )
+    return _in_other_words(conditions, failure) if broke or failure.rpc.startswith(_MODELLED) else ""
+
+
+def _ruled_out(cause: Cause, conditions: Conditions, failure: Failure) -> str:
+    rpcs, holds, otherwise = cause
+    if not re.match(rpcs, failure.rpc):
+        return "that error does not apply to this request"
+    return "" if holds(conditions, failure) else otherwise
+
+
+def _in_other_words(conditions: Conditions, failure: Failure) -> str:
+    """Rule 3. The JSON gateway has errors of its own, and so has a call that is cut off at once."""
+    if failure.tags.get("gateway") or failure.tags.get("hurried") or not conditions.run.alone:
+        return ""
+    if failure.code in ("PERMISSION_DENIED", "UNAUTHENTICATED") or failure.message.startswith("auth: "):
+        return "" if conditions.auth(failure) else _AUTH_OFF
+    if failure.code != "OK" and not all(
+        _ruled_out(each, conditions, failure) for each in OF_REQUESTS.values()
+    ):
+        return ""
+    if failure.code in ("OK", "UNKNOWN", "INTERNAL", "DATA_LOSS"):
+        return "" if conditions.disturbed(failure.called, failure.back) else "there was no fault"
+    return "the request was valid"

@@ -1,0 +1,68 @@
+"""The time and memory of checks, which have no clock or thread of their own."""
+
+from __future__ import annotations
+
+import ctypes
+import resource
+import signal
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import TypeVar
+
+from gauntlet.checkers.history import Run
+
+T = TypeVar("T")
+
+
+def limit(run: Run, seconds: float | None) -> None:
+    """Each check of the run gets so many seconds; None: any time."""
+    run.clock, run.seconds, run.memory, run.within = time.monotonic, seconds, peak_memory, _within
+
+
+class _OutOfTime(BaseException):
+    """No Exception, so that a check does not catch it by accident."""
+
+
+def _within(seconds: float, work: Callable[[], T]) -> T | None:
+    """A search watches the clock itself, so it gets a little longer to say how far it came."""
+    alarm = _by_signal if threading.current_thread() is threading.main_thread() else _by_thread
+    try:
+        with alarm(min(1.25 * seconds + 2, 1e8)):
+            return work()
+    except _OutOfTime:
+        return None
+
+
+@contextmanager
+def _by_signal(seconds: float) -> Iterator[None]:
+    """Also ends a sleep or a regular expression. Another alarm, such as pytest-timeout's, waits meanwhile."""
+
+    def ring(*_: object) -> None:
+        raise _OutOfTime
+
+    timer, handler = signal.setitimer(signal.ITIMER_REAL, seconds, 1), signal.signal(signal.SIGALRM, ring)
+    try:
+        yield
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, *timer)
+        signal.signal(signal.SIGALRM, handler or signal.SIG_DFL)
+
+
+@contextmanager
+def _by_thread(seconds: float) -> Iterator[None]:
+    """Takes effect at the next line of Python."""
+    here = ctypes.c_ulong(threading.get_ident()), ctypes.py_object(_OutOfTime)
+    (timer := threading.Timer(seconds, ctypes.pythonapi.PyThreadState_SetAsyncExc, here)).start()
+    try:
+        yield
+    finally:
+        timer.cancel()
+
+
+def peak_memory() -> int:
+    """The most bytes that this process has held so far. Linux counts in KiB, macOS in bytes."""
+    peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+    return peak if sys.platform == "darwin" else peak * 1024

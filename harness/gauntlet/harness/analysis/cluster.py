@@ -1,0 +1,22 @@
+"""What the checks of the harness know of a run, beside its history."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from gauntlet.checkers.verdict import CheckResult
+from gauntlet.harness.records.schema import FaultRecord, Members
+
+CLUSTER = "cluster"  # in Run.notes: a Cluster
+
+
+@dataclass(frozen=True, slots=True)
+class Cluster:
+    """`left_out`: why, by the name of the fault. `checked`: the results so far, by the name of the check."""
+
+    members: Members
+    faults: list[FaultRecord]
+    left_out: Mapping[str, str]
+    interrupted: bool
+    checked: Mapping[str, CheckResult]

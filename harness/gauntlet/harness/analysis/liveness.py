@@ -1,0 +1,99 @@
+"""The check `liveness`: the trials after the faults (`engine.liveness`), and silence in the history."""
+
+from __future__ import annotations
+
+from gauntlet.checkers.check import checker
+from gauntlet.checkers.codes import Code
+from gauntlet.checkers.guarantees import Finding, Tally
+from gauntlet.checkers.history import Run
+from gauntlet.checkers.silence import (
+    LOSSES,
+    Promptness,
+    lost_responses,
+    needless_unavailability,
+    stalled_watches,
+)
+from gauntlet.checkers.verdict import CheckResult
+from gauntlet.harness.analysis.cluster import CLUSTER, Cluster
+from gauntlet.harness.records.schema import FaultRecord, Trial
+from msgspec import to_builtins
+
+LEADERLESS = 6  # election time-outs; etcd ends streams after three or four
+
+
+@checker(
+    "liveness",
+    "After the faults every member provides every service that the workload used; nothing goes silent.",
+    serves="a healed, quiet cluster provides each service at each member, without help from other requests",
+    responds="a healthy member does not keep losing responses, or claiming to be unavailable",
+    delivers="an open watch catches up with the events that its member has sent to others",
+    require_leader="a member without a leader ends the streams that require one (fault: leaderless)",
+)
+def check_liveness(run: Run, tally: Tally) -> CheckResult:
+    cluster: Cluster = run.notes[CLUSTER]
+    members = cluster.members
+    trials = [each for each in members.trials if not each.not_owed]
+    for trial in trials:
+        _check_trial(trial, tally)
+    if members.trials and members.workload:
+        prompt, clients = Promptness(run), frozenset(members.workload.clients)
+        if run.direct:  # elsewhere one endpoint may lead to several members
+            lost_responses(run, clients, prompt, tally)
+            needless_unavailability(run, prompt, tally)
+            stalled_watches(run, frozenset(members.workload.prompt_readers), prompt, tally)
+    for fault in cluster.faults:
+        _check_leaderless(fault, run.election_ms, tally)
+    recovery = recovery_seconds(cluster.faults)
+    details = {"trials": members.trials, "recovery_seconds": recovery, "leftovers": members.leftovers}
+    subject = f"{len({each.service for each in trials})} services"
+    subject += f"; slowest recovery {max(recovery.values()):.1f} s" if recovery else ""
+    result = tally.result("liveness", subject, to_builtins(details))
+    if skipped := [f"{each.service} ({each.not_owed})" for each in members.trials if each.not_owed]:
+        result.summary += f"; not tried: {', '.join(skipped)}"
+    if members.leftovers:
+        left = (
+            f"{each.resource} of {each.member} ({each.before} to {each.after})" for each in members.leftovers
+        )
+        result.summary += f"; not back to their level: {', '.join(left)}"
+    return result
+
+
+def recovery_seconds(faults: list[FaultRecord]) -> dict[str, float]:
+    """By ID: from the end of the last fault of its phase until every member served."""
+    done = [each for each in faults if not each.evidence.refused]
+    healed = {each.served_ns: each.end_ns or 0 for each in sorted(done, key=lambda each: each.end_ns or 0)}
+    return {
+        each.id: round((each.served_ns - healed[each.served_ns]) / 1e9, 3) for each in done if each.served_ns
+    }
+
+
+def _check_trial(trial: Trial, tally: Tally) -> None:
+    tally.saw("serves")
+    tally.saw("responds", trial.requests)
+    brief = f"{trial.member} served no {trial.service} for {trial.seconds:.0f} s ({trial.error})"
+    guarantee, code = "serves", Code.SERVICE_UNAVAILABLE
+    if trial.lost >= LOSSES:
+        guarantee, code = "responds", Code.RESPONSES_LOST
+        brief = f"{trial.member} failed {trial.lost} of {trial.requests} {trial.service} requests"
+        brief += f" ({trial.error})"
+    elif trial.served:
+        return
+    elif not trial.control_healthy:
+        tally.doubt("serves", f"{brief}, but no healthy control rules out a slow machine")
+        return
+    text = (
+        f"With no fault active and no other load, {brief}. Meanwhile every member answered local reads within"
+        f" {trial.control_seconds * 1000:.0f} ms, and the leader did not change."
+    )
+    text += " It was served once the cluster was written to." * trial.helped
+    records = [to_builtins(trial)]
+    tally.fail(Finding(guarantee, code, text, records, at_ns=trial.at_ns, part=trial.member, brief=brief))
+
+
+def _check_leaderless(fault: FaultRecord, election_ms: int | None, tally: Tally) -> None:
+    if election_ms is None or (seconds := fault.measured.get("open_without_leader")) is None:
+        return
+    tally.saw("require_leader")
+    if seconds * 1000 > LEADERLESS * election_ms:
+        text = f"A stream that requires a leader stayed open while its member had none for {seconds:.0f} s."
+        tally.fail(Finding("require_leader", Code.REQUIRE_LEADER_IGNORED, text, at_ns=fault.end_ns or 0))

@@ -1,0 +1,142 @@
+"""The checks of every run that look at what became of the cluster, not at the history."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from gauntlet.checkers.check import STRICT, checker
+from gauntlet.checkers.codes import Code
+from gauntlet.checkers.guarantees import Finding, Tally
+from gauntlet.checkers.history import Run
+from gauntlet.checkers.verdict import CheckResult
+from gauntlet.harness.analysis.cluster import CLUSTER, Cluster
+from gauntlet.harness.analysis.liveness import check_liveness
+from gauntlet.harness.analysis.member_logs import check_logs
+from gauntlet.harness.confinement.terms import in_mib
+from gauntlet.harness.records import earlier
+from msgspec import to_builtins
+from porcupine.search import Verdict
+
+
+@checker("faults", "The schedule of faults was carried out to its end, and at least one took effect.")
+def check_faults(run: Run, _tally: Tally) -> CheckResult:
+    """Unknown when the schedule broke off, or no fault took effect: this is not the run that was asked
+    for."""
+    cluster: Cluster = run.notes[CLUSTER]
+    done = [each for each in cluster.faults if not each.evidence.refused]
+    refused = [each for each in cluster.faults if each.evidence.refused]
+    in_vain = [
+        {"id": each.id, "name": each.name, "evidence": whole.get("evidence", {})}
+        for each, whole in zip(cluster.faults, run.faults, strict=True)
+        if not (each.evidence.refused or each.evidence.took_effect)
+    ]
+    details = {
+        "total": len(done),
+        "took_effect": len(done) - len(in_vain),
+        "by_name": dict(Counter(sorted(each.name for each in done))),
+        "refused": [{"id": each.id, "name": each.name, "reason": each.evidence.refused} for each in refused],
+        "without_effect": in_vain,
+        "left_out": cluster.left_out,
+    }
+    details |= earlier.fault_fields(details)
+    if broke_off := cluster.members.faults_broke_off:
+        details["not_serving"] = broke_off if cluster.members.broke_off_unserved else None
+        return CheckResult(
+            "faults", Verdict.UNKNOWN, f"the schedule of faults broke off: {broke_off}", details
+        )
+    if cluster.members.ended_before_faults:
+        return CheckResult("faults", Verdict.UNKNOWN, "the application ended before the first fault", details)
+    summary = f"{details['took_effect']} of {len(done)} faults took effect" if done else "none"
+    if named := ", ".join({each.name: f"{each.name} ({each.evidence.refused})" for each in refused}.values()):
+        if not done:
+            return CheckResult("faults", Verdict.UNKNOWN, f"every fault was refused: {named}", details)
+        summary += f"; refused: {named}"
+    by_reason: dict[str, list[str]] = {}
+    for name, why in cluster.left_out.items():
+        by_reason.setdefault(why.removeprefix(f"{name} "), []).append(name)
+    if groups := [f"{', '.join(names)} ({why})" for why, names in by_reason.items()]:
+        summary += f"; left out: {', '.join(groups)}"
+    return CheckResult(
+        "faults", Verdict.UNKNOWN if done and len(in_vain) == len(done) else Verdict.VALID, summary, details
+    )
+
+
+@checker("members", "No member ended by itself, and every one served again after the faults.")
+def check_members(run: Run, tally: Tally) -> CheckResult:
+    """Invalid when a member ended by itself, unless a known bug explains it: then the run proves little.
+    Unknown when one did not serve again."""
+    cluster: Cluster = run.notes[CLUSTER]
+    members, logs = cluster.members, cluster.checked.get(check_logs.name)
+    shown = ("died", "unhealthy", "recovery_seconds", "examined")
+    details = {name: to_builtins(getattr(members, name)) for name in shown}
+    result = CheckResult("members", Verdict.UNKNOWN, "nobody looked whether all members recovered", details)
+    late = members.faults_broke_off if members.broke_off_unserved else None
+    if members.died:
+        result.summary = text = members.died[0].error
+        if logs and logs.known_bugs:
+            result.summary += f" ({', '.join(logs.known_bugs)})"
+            return result
+        result.verdict = Verdict.INVALID
+        if not (logs and logs.findings):  # else its log says why
+            details["findings"] = [Finding("", text, text, code=Code.MEMBER_CRASHED.id).to_json()]
+    elif unserved := members.unhealthy.error if members.unhealthy else late:
+        result.summary = unserved
+        finding = Finding("", Code.MEMBER_NOT_RECOVERED, unserved, part=members.unserved_member)
+        details["findings"] = [] if tally.excuses(finding) else [finding.to_json()]
+    elif members.recovery_seconds is not None:
+        result.verdict, result.summary = Verdict.VALID, "every member served at the end"
+        if members.examined and members.examined.partly:
+            result.summary = f"every endpoint served at the end; {members.examined}"
+    return result
+
+
+@checker("hashes", "All members hold the same data at the end.", STRICT)
+def check_hashes(run: Run, tally: Tally) -> CheckResult:
+    """Invalid when two members that can be compared differ; unknown when some could not be compared."""
+    cluster: Cluster = run.notes[CLUSTER]
+    hashes, examined = cluster.members.hashes, cluster.members.examined
+    if hashes is None:
+        interrupted = "the run was interrupted before the members could be compared"
+        return CheckResult("hashes", Verdict.UNKNOWN, interrupted if cluster.interrupted else "not compared")
+    at, details = f"at revision {hashes.revision}", to_builtins(hashes)
+    listed = ", ".join(
+        f"{name} {answer['hash']}" if "hash" in answer else f"{name} ({answer['error']})"
+        for name, answer in hashes.members.items()
+    )
+    by_keys = any("keys" in answer for answer in hashes.members.values())
+    if hashes.equal is None:
+        return CheckResult("hashes", Verdict.UNKNOWN, f"not comparable {at}: {listed}", details)
+    if hashes.equal:
+        equal = f"equal {at}{', compared by keys' if by_keys else ''}"
+        summary = f"all members are {equal}{f'; {examined}' if examined else ''}"
+        if examined and examined.partly:
+            summary = f"{examined}, so none were compared" if examined.members < 2 else f"{examined}: {equal}"
+        return CheckResult("hashes", Verdict.VALID, summary, details)
+    what = "the checksum of the keys" if by_keys else "HashKV"
+    text = f"After all faults were healed the members hold different stores: {what} {at} is {listed}."
+    finding = Finding("", Code.MEMBERS_DIFFER, text, brief=f"the members hold different stores {at}")
+    if tally.excuses(finding):
+        return CheckResult("hashes", Verdict.VALID, f"members differ {at}", details)
+    return CheckResult("hashes", Verdict.INVALID, f"members differ {at}", details, finding.to_json())
+
+
+@checker("guard", "On an external cluster no request had to be refused, and the run left no key or lease.")
+def check_guard(run: Run, _tally: Tally) -> CheckResult:
+    """Unknown when requests were refused: the workload that ran is then not the one that was asked for."""
+    cluster: Cluster = run.notes[CLUSTER]
+    account = cluster.members.guard
+    assert account is not None
+    kinds = "; ".join(f"{what} ({times:,})" for what, times in account.refusals.items())
+    trouble = account.trouble or (kinds and f"requests were not sent: {kinds}")
+    slowed = ", which slowed the load" if account.slowed else ""
+    summary = trouble or (
+        f"wrote {in_mib(account.written)} of a budget of {in_mib(account.budget)}{slowed};"
+        f" removed its leases and the keys below {account.prefix}/"
+    )
+    return CheckResult("guard", Verdict.UNKNOWN if trouble else Verdict.VALID, summary, to_builtins(account))
+
+
+MEMBER_CHECKS = {
+    each.name: each
+    for each in (check_logs, check_faults, check_members, check_liveness, check_hashes, check_guard)
+}

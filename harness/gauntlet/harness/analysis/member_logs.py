@@ -1,0 +1,173 @@
+"""What members' logs say about themselves: panics, fatal lines, data races and tracebacks are findings, and
+two leaders in one term.
+
+A member that somebody kills says nothing of the kind, and neither does one that is stopped. One that was
+told to end at a failpoint says that. One that joins may ask a member that is behind and knows nothing of it
+yet, or nobody answers: then it ends, and is started again. One whose disk fails has to say so, and to end.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Final
+
+from gauntlet.checkers.check import checker
+from gauntlet.checkers.codes import Code
+from gauntlet.checkers.guarantees import Finding, Tally
+from gauntlet.checkers.history import Run
+from gauntlet.checkers.verdict import CheckResult
+from gauntlet.harness.targets.base import DAMAGED, MENDED, RESTORED, TURNED_AWAY
+from gauntlet.harness.targets.failpoints import PANIC
+
+NAME: Final = "logs"
+FOLDER: Final = "logs"  # in Run.notes: where they are
+_HARNESS: Final = ("switchboard", "toxiproxy")  # whose logs lie among those of the members
+_TRACEBACK: Final = "Traceback (most recent call last)"
+_BAD: Final = re.compile(
+    r'"level":"(?:panic|fatal)"|^panic: |^fatal error: |^\[signal SIG|WARNING: DATA RACE'
+    rf'|(?:^|": ?"){re.escape(_TRACEBACK)}'
+)
+# The last of these is what a write gets that is under way when the disk is mended.
+_DISK_FAILED: Final = re.compile("(?i)no space left on device|input/output error|function not implemented")
+# Said by an etcd that is removed as it starts. Whether it had a reason to end, the check `members` asks.
+_ON_ITS_WAY_OUT: Final = '"msg":"listener failed","error":"server is stopping"'
+# The same with ETCD_VERIFY, from a newcomer that was turned away before it had a log.
+_NOTHING_TO_VERIFY: Final = re.compile(r'"Verification failed".*wal: no such file.*embed\.StartEtcd')
+_CUT: Final = "repaired WAL"
+_LEADS: Final = re.compile(r"([0-9a-f]+) became leader at term (\d+)")
+_FRAME: Final = re.compile(
+    r"^\s*(?:File \"[^\"]*/([^\"/]+\.py)\", line \d+, in (\S+)|([\w./\-]+\.\(?\*?[\w.()*]+)\()"
+)
+_AFTER: Final = 60  # lines behind a bad one in which its stack stands
+_FRAMES: Final = 4
+_CATCHERS: Final = ("runtime.", "schedule.", "zap")  # frames of those who pass a panic on
+
+
+@checker(
+    NAME,
+    "No member's log tells of a panic, a fatal error or a data race; a term has one leader.",
+    logs="no member panics, whatever it is asked",
+    one_leader="a term has one leader",
+)
+def check_logs(run: Run, tally: Tally) -> CheckResult:
+    leaders: dict[tuple[int, str], str] = {}  # restores before it, and term -> id
+    logs = sorted(run.notes[FOLDER].glob("*.log"))
+    tally.saw("logs", len(logs))
+    for log in logs:
+        with log.open(encoding="utf-8", errors="replace") as lines:
+            for finding in findings(log.stem, _elections(lines, leaders, tally)):
+                if log.stem in _HARNESS:
+                    tally.doubt("logs", f"a part of the harness failed, not the cluster: {finding.text}")
+                else:
+                    tally.fail(finding)
+    nothing = None if logs else "there are no members' logs to read"
+    return tally.result(NAME, f"{len(logs)} logs", {}, nothing=nothing)
+
+
+def _elections(lines: Iterable[str], leaders: dict[tuple[int, str], str], tally: Tally) -> Iterator[str]:
+    """The same lines; who became leader is noted."""
+    restores = 0
+    for line in lines:
+        restores += RESTORED in line
+        found = _LEADS.search(line) if "became leader" in line else None
+        if found is not None:
+            member, term = found.groups()
+            tally.saw("one_leader")
+            if leaders.setdefault((restores, term), member) != member:
+                text = f"Both {leaders[restores, term]} and {member} became leader in term {term}."
+                tally.fail(Finding("one_leader", Code.TWO_LEADERS_IN_TERM, text))
+        yield line
+
+
+def findings(member: str, lines: Iterable[str]) -> Iterator[Finding]:
+    """One for each bad line that begins a story of its own: a stack's other lines belong to it."""
+    reading = _without_refusals(lines)
+    for line in reading:
+        if not _BAD.search(line) or TURNED_AWAY.search(line) or PANIC in line or _ON_ITS_WAY_OUT in line:
+            continue
+        if _NOTHING_TO_VERIFY.search(line):
+            continue
+        said, frames = _of_a_logged_traceback(line) or _of_a_crash(line, reading)
+        if _DISK_FAILED.search(line) or _DISK_FAILED.search(said):
+            continue
+        frames = [each for each in frames if not each.startswith(_CATCHERS)][:_FRAMES]
+        where = f" (in {' < '.join(frames)})" if frames else ""
+        label = re.sub(r"0x[0-9a-f]+|-?\d+", "N", said)[:120]
+        if frames and "runtime error: " in said:  # the same words for ever so many mistakes
+            label = f"in {' < '.join(frames[:3])}: {label}"
+        code = Code.DATA_RACE if "DATA RACE" in said else Code.CRASH_IN_LOG
+        text, record = f"{member} said: {said[:400]}{where}", {"message": said[:400], "frames": frames}
+        yield Finding("logs", label, text, [record], part=member, brief=text, code=code.id)
+
+
+def _without_refusals(lines: Iterable[str]) -> Iterator[str]:
+    """etcd refuses damaged files by a fatal line or a panic. A traceback is a defect even then."""
+    for line, damaged in _with_damage(lines):
+        if not damaged or _TRACEBACK in line or not _BAD.search(line):
+            yield line
+
+
+def _with_damage(lines: Iterable[str]) -> Iterator[tuple[str, bool]]:
+    """Each line, and whether the member's files were damaged when it said that."""
+    damaged = False
+    for line in lines:
+        damaged = DAMAGED in line or (damaged and MENDED not in line)
+        yield line, damaged
+
+
+def took_damage_for_an_end(log: Path) -> bool:
+    """Has this member cut its write-ahead log while it was damaged, as it does with a write that was torn?"""
+    if not log.exists():
+        return False
+    with log.open(encoding="utf-8", errors="replace") as lines:
+        return any(damaged and _CUT in line for line, damaged in _with_damage(lines))
+
+
+def _of_a_crash(line: str, reading: Iterator[str]) -> tuple[str, list[str]]:
+    """What was said, and where; reads on."""
+    said, frames = _said(line), _frames_of(line)
+    for _, follower in zip(range(_AFTER), reading, strict=False):
+        if frame := _frame(follower):
+            frames.append(frame)
+        elif follower.startswith("panic: ") or "Error" in follower[:60]:
+            said = follower.strip()
+    return said, frames
+
+
+def _of_a_logged_traceback(line: str) -> tuple[str, list[str]] | None:
+    """The same of Python's, where all of it is a text in one line of the log."""
+    begin = line.find(f'"{_TRACEBACK}')
+    if begin < 0:
+        return None
+    try:
+        lines = json.JSONDecoder().raw_decode(line, begin)[0].splitlines()
+    except ValueError:
+        return None
+    return lines[-1], [frame for each in reversed(lines) if "File " in each and (frame := _frame(each))]
+
+
+def _frame(line: str) -> str | None:
+    found = _FRAME.match(line)
+    return found and ".".join(part for part in found.groups() if part).rpartition("/")[2]
+
+
+def _said(line: str) -> str:
+    try:
+        record = json.loads(line)
+    except ValueError:
+        return line.strip()
+    if not isinstance(record, dict):
+        return line.strip()
+    return ": ".join(str(record[name]) for name in ("msg", "error") if record.get(name))
+
+
+def _frames_of(line: str) -> list[str]:
+    """Of a line in JSON that carries its stack."""
+    try:
+        stack = json.loads(line).get("stacktrace", "")
+    except (ValueError, AttributeError):
+        return []
+    return [each.rpartition("/")[2] for each in str(stack).split("\n")[::2]]

@@ -1,0 +1,31 @@
+"""The three parts of the verdict on a run with an application: the store, its use, and the exit code."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Sequence
+from typing import Final
+
+from gauntlet.checkers.verdict import CheckResult, overall
+from gauntlet.harness.records.schema import Ending, Exit, Part, Parts
+from porcupine.search import Verdict
+
+APPLICATION: Final = "application"  # the check
+COMMAND_FAILED: Final = 4  # the exit code where nothing else is invalid
+
+
+def parts(checks: Sequence[CheckResult], required: Container[str], exits: Sequence[Exit]) -> Parts:
+    of_store = [each for each in checks if each.name != APPLICATION]
+    store = Part(overall(of_store, required), "its responses can be explained")
+    if store.verdict is not Verdict.VALID:
+        counted = (each for each in of_store if each.exercised or each.name in required)
+        store.summary = f"see {', '.join(each.name for each in counted if each.verdict is store.verdict)}"
+    use = next(each for each in checks if each.name == APPLICATION)
+    return Parts(store, Part(use.verdict, use.summary), _command(exits))
+
+
+def _command(exits: Sequence[Exit]) -> Part | None:
+    """Only a copy that ends by itself can fail: programs answer SIGTERM with all kinds of codes."""
+    if failed := [each for each in exits if each.failed]:
+        return Part(Verdict.INVALID, "; ".join(map(str, failed)))
+    ends = [str(each) for each in exits if each.ending is not Ending.KILLED]
+    return Part(Verdict.VALID, "; ".join(ends)) if exits else None

@@ -1,0 +1,231 @@
+"""From what a run left behind to its verdict: the same after the run, and at any later time, anywhere."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from gauntlet.checkers import certificates
+from gauntlet.checkers.check import Checker
+from gauntlet.checkers.guarantees import Known
+from gauntlet.checkers.history import Run, read
+from gauntlet.checkers.registry import BESIDE, UnknownCheck, apply, find
+from gauntlet.checkers.stats import LOAD, Load
+from gauntlet.checkers.verdict import EXIT_CODES, CheckResult, first_explanation, overall
+from gauntlet.harness.analysis.budget import limit
+from gauntlet.harness.analysis.cluster import CLUSTER, Cluster
+from gauntlet.harness.analysis.member_checks import MEMBER_CHECKS
+from gauntlet.harness.analysis.member_logs import FOLDER, took_damage_for_an_end
+from gauntlet.harness.analysis.parts import APPLICATION, COMMAND_FAILED, parts
+from gauntlet.harness.analysis.undecided import why_undecided
+from gauntlet.harness.known_bugs.matching import affecting, avoided, recognise
+from gauntlet.harness.plan import Plan
+from gauntlet.harness.records import earlier
+from gauntlet.harness.records.formats import RUN_FORMAT, Format
+from gauntlet.harness.records.rundir import INTERRUPTED, RunDirectory, RunDirectoryError, reading
+from gauntlet.harness.records.schema import FaultRecord, Results, Undecided, faults_of, members_of
+from gauntlet.harness.records.versions import gauntlet_version
+from gauntlet.workloads.registry import checks, subjects
+from gauntlet.workloads.workload import Workload
+from msgspec import to_builtins
+from porcupine.certificate import FORMAT as CERTIFICATE_FORMAT
+from porcupine.files import read_lines
+from porcupine.gc_paused import gc_paused
+from porcupine.history import HistoryError
+from porcupine.kernel import choose
+from porcupine.search import Verdict
+
+TRIERS = "triers"  # in Run.notes: the clients of the liveness trials
+OF_APPLICATIONS = ("etcd", "watch", "lease", APPLICATION)
+CHECK_SECONDS = 120.0  # for each check
+PER_OPERATION = 0.002  # seconds more
+
+
+def find_check(name: str) -> Checker:
+    return MEMBER_CHECKS.get(name) or find(name)
+
+
+def planned(directory: RunDirectory, stored: Mapping[str, Any]) -> tuple[Plan, list[type[Workload]]]:
+    """The plan as it is stored in the directory, and the workloads of its clients. RunDirectoryError for one
+    that is none."""
+    try:
+        plan = Plan.from_json(stored)
+        return plan, plan.client_workloads()
+    except ValueError as error:
+        raise RunDirectoryError(f"{directory.plan_file}: {error}") from error
+
+
+def planned_checks(directory: RunDirectory) -> tuple[str, ...]:
+    """The checks of the history that its workloads and its plan ask for."""
+    plan, kinds = planned(directory, directory.read_plan())
+    if directory.is_format_1():
+        watched = directory.watches_file.exists() and directory.watches_file.stat().st_size
+        return (*earlier.CHECKS, "watch") if watched else earlier.CHECKS
+    return (*checks(kinds), *OF_APPLICATIONS * plan.relayed, *plan.checks)
+
+
+Tell = Callable[[str], None]  # is told what begins
+
+
+def quietly(_step: str) -> None:
+    """Where nobody wants to know."""
+
+
+def judge(directory: RunDirectory, tell: Tell = quietly, strict: bool | None = None) -> dict[str, Any]:
+    """Checks everything, writes results.json and gives its content. RunDirectoryError for a broken file.
+
+    strict: whether known bugs count like others; None: as the plan of the run says.
+    """
+    tell("reading the history")
+    stored, begin = directory.read_plan(), time.monotonic()
+    plan, kinds = planned(directory, stored)
+    directory.check_certificate(Format("certificate", CERTIFICATE_FORMAT))
+    asked, kernel = planned_checks(directory), choose().name
+    checked: dict[str, CheckResult] = {}
+    left_out, interrupted = (
+        (stored.get("schedule") or {}).get("refused") or {},
+        stored.get("state") == INTERRUPTED,
+    )
+    cluster = Cluster(members_of(directory), faults_of(directory), left_out, interrupted, checked)
+    beside = (*BESIDE, *(name for each in cluster.faults for name in each.checks))
+    absent = {
+        "logs": plan.foreign,
+        "guard": cluster.members.guard is None,
+        "liveness": not cluster.members.trials,
+    }
+    always = ("stats", *(name for name in MEMBER_CHECKS if not absent.get(name)))
+    with gc_paused():  # the history is millions of objects, and no garbage
+        run = read_run(directory, strict)
+        run.notes |= {CLUSTER: cluster, FOLDER: directory.members}
+        limit(run, CHECK_SECONDS + PER_OPERATION * len(run.history))
+        for name in dict.fromkeys((*asked, *beside, *always)):
+            tell(f"judging: {name}")
+            try:
+                checked[name] = applied(find_check(name), run)
+            except (HistoryError, UnknownCheck) as error:
+                raise RunDirectoryError(f"{directory.history_file}: {error}") from error
+        unused = plan.relayed and not (run.processes or run.undecoded)
+        del run  # or the collector's first act is to walk all of it
+    # Nobody administers somebody else's cluster, and a fault may have been refused.
+    found = [each for each in checked.values() if each.exercised or each.name in (*asked, *always)]
+    required = subjects(kinds) | {*plan.checks, *always} - {"logs", "liveness"}
+    verdict = overall(found, required | {APPLICATION})
+    reasons = [
+        each for each in found if not plan.relayed or each.exercised or each.name in (*required, APPLICATION)
+    ]
+    undecided = why_undecided(reasons, plan, cluster, unused) if verdict is Verdict.UNKNOWN else None
+    if missing := directory.missing_lines():  # which can hide a violation, or look like one
+        verdict, undecided = Verdict.UNKNOWN, Undecided(missing, ["a whole copy of the run directory"])
+    results = Results(
+        verdict,
+        EXIT_CODES[verdict],
+        undecided,
+        None if missing else first_explanation(found),
+        [CheckResult.from_json(each.to_json()) for each in found],  # without what subclasses add
+        stats=checked["stats"].details,
+        faults=checked["faults"].details,
+        state=stored.get("state"),
+        command=plan.command(),
+        run_dir=str(directory.path),
+        certificate=directory.certificate_file.name,
+        versions={**stored.get("versions", {}), "judge": gauntlet_version(), "kernel": kernel},
+        judged_in_seconds=round(time.monotonic() - begin, 3),
+    )
+    if plan.relayed and not missing:
+        results.parts = parts(found, required, cluster.members.exits)
+        of_store = first_explanation(each for each in found if each.name != APPLICATION)
+        if results.parts.blamed == "store":
+            results.explanation = of_store
+        if results.failed_command:
+            results.verdict, results.exit_code, results.undecided = Verdict.INVALID, COMMAND_FAILED, None
+    directory.write_results(written := RUN_FORMAT.stamped(to_builtins(results)))
+    if not (directory.is_format_1() and directory.certificate_file.exists()):
+        certified = (each for each in found if each.name in (*asked, "stats"))
+        directory.write_certificate(certificates.lines(certified))
+    return written
+
+
+def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
+    """Everything that the checkers look at. RunDirectoryError for a file that is missing or broken."""
+    run = read_history(directory.history_file)
+    if directory.watches_file.exists() and directory.is_format_1():
+        run.watches = read_history(directory.watches_file).watches
+    stored, members, faults = directory.read_plan(), members_of(directory), faults_of(directory)
+    plan = Plan.from_json({"disposable": True, **stored})  # a plan without it had no guard
+    if not (plan.strict if strict is None else strict):
+        reported = (stored.get("versions") or {}).get("members") or {}
+        versions = stored.get("etcd_versions", earlier.etcd_versions(plan.spec, reported))
+        run.known = _known(plan, [*versions, plan.bugs_of], faults, directory.members)
+    run.faults, run.leader_changes, run.rivals = (
+        directory.faults(),
+        directory.leader_changes(),
+        directory.rivals(),
+    )
+    if plan.election_ms is not None:  # by the slowest clock that a member had
+        rates = (each.params.get("rate", 1) for each in faults if each.name == "clock")
+        run.election_ms = round(plan.election_ms / min([1, *rates]))
+    run.direct = not plan.foreign
+    run.others_compact = plan.others_compact
+    run.own_prefix = f"{plan.prefix}/".encode() if plan.others_write else None
+    if plan.foreign and (not run.leader_changes or (members.examined and members.examined.partly)):
+        run.leader_changes = _new_terms(run) or None  # the leader may be a member that was never asked
+    if load := members.workload:
+        answered = load.answered or _application_was_served(run)
+        run.notes[LOAD] = Load(
+            plan.load, frozenset((*load.clients, *run.processes)), answered, frozenset(load.probes)
+        )
+        run.notes[TRIERS] = frozenset(load.triers)
+    run.notes["locks"] = [lock.partition("=")[::2] for lock in plan.locks]
+    unknown = plan.configured_elsewhere or plan.env or plan.spec.has_own_flags
+    flags = None if unknown else stored.get("member_flags")
+    run.notes["flags"] = None if flags is None else flags + ["--client-cert-auth"] * plan.tls
+    return run
+
+
+def _application_was_served(run: Run) -> bool:
+    calls = (each.is_ok for each in run.history if each.client in run.processes)
+    watches = (each.deliveries for each in run.watches if each.client in run.processes)
+    return any(calls) or any(watches)
+
+
+def applied(check: Checker, run: Run, refusal: type[Exception] = HistoryError) -> CheckResult:
+    """A user's check may expect only the workload's writes, so it does not see the liveness trials."""
+    if check.module and (triers := {str(number) for number in run.notes.get(TRIERS, ())}):
+        history = [each for each in run.history if str(each.client).partition("/")[0] not in triers]
+        watches = [each for each in run.watches if str(each.client) not in triers]
+        run = replace(run, history=history, watches=watches, notes=dict(run.notes))
+    return apply(check, run, refusal)
+
+
+def _known(plan: Plan, versions: list[str], faults: list[FaultRecord], logs: Path) -> Known:
+    """What looks like a bug whose requests were never sent is another one."""
+    unasked = avoided(plan, versions)
+    cuts = [
+        (member, each.start_ns)
+        for each in faults
+        if each.name == "bit-flip" and any(name.endswith(".wal") for name in each.files)
+        for member in each.targets
+        if took_damage_for_an_end(logs / f"{member}.log")
+    ]
+    had = ["pause" if each.paused else each.name for each in faults]
+    had += ["stalled-database"] * plan.delays_locks  # they too make a member apply entries late
+    of_etcd = recognise([bug for bug in affecting(versions) if bug not in unasked], had, cuts)
+    return lambda finding, operations: (
+        finding.code if finding.code in plan.known else of_etcd(finding, operations)
+    )
+
+
+def _new_terms(run: Run) -> list[int]:
+    """When each term was first seen in a response, in ns."""
+    first: dict[tuple[int, int], int] = {}
+    for header in run.headers:
+        first.setdefault((header.cluster_id, header.raft_term), header.back)
+    return [at for (_, term), at in first.items() if term]
+
+
+def read_history(path: Path) -> Run:
+    with reading(path):
+        return read(read_lines(path))

@@ -1,0 +1,382 @@
+"""Saved histories of any known format, for any model or checker: what `gauntlet check` reads and judges.
+
+A *model* here is one of three things:
+
+- a checker of `gauntlet.checkers`, by its name; of set, counter and queue too, which look for an order where
+  their rules are not exact;
+- any other model of `porcupine.models`, or anybody's: searched, with an order or a contradiction as
+  certificate;
+- ``run``: the checkers that a run's own workload names. Only for run directories.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
+from operator import attrgetter
+from pathlib import Path
+from typing import Any, Final
+
+from gauntlet.checkers import certificates, history, txn
+from gauntlet.checkers.history import Run
+from gauntlet.checkers.objects import LOCATE
+from gauntlet.checkers.registry import CHECKERS, cost, find, installed
+from gauntlet.checkers.robustness import operations, watches
+from gauntlet.checkers.story import explained, tell
+from gauntlet.checkers.txn.checking import MODEL_NOTE
+from gauntlet.checkers.v1.names import ALIASES, REGISTER_CHECKS
+from gauntlet.checkers.verdict import CheckResult, Explanation, overall
+from gauntlet.checkers.watch.records import Watcher
+from gauntlet.harness.analysis.budget import limit
+from gauntlet.harness.analysis.pipeline import applied, planned_checks, read_run
+from gauntlet.harness.errors import HarnessError, unknown
+from gauntlet.harness.records.rundir import RunDirectory
+from porcupine import certificate, evidence, loading
+from porcupine.checking import Result, worst
+from porcupine.files import STDIN, TOO_DEEP, plain_or_gzip, read_lines
+from porcupine.formats import detect
+from porcupine.formats.events import TIMES
+from porcupine.formats.signatures import require_fit
+from porcupine.history import Operation
+from porcupine.jsonl import read_records
+from porcupine.loading import TXN, Loaded, Options, Source
+from porcupine.model import Model
+from porcupine.models import MODELS, Bank, by_name
+from porcupine.names import imported, where
+from porcupine.parallel import Executor
+from porcupine.search import Budget, Verdict
+from porcupine.verify import CertificateError
+
+RUN_DIRECTORY, ROBUSTNESS, REPORT = "run", "robustness", "robustness report"
+WATCHES = "watches"
+FORMATS: Final = {
+    **detect.FORMATS,
+    ROBUSTNESS: "records of etcd's robustness tests",
+    REPORT: "a report of etcd's robustness tests",
+    WATCHES: "JSON lines of what watchers were told",
+    RUN_DIRECTORY: "a run directory",
+}
+GIVEN: Final = ("auto", *detect.FORMATS, ROBUSTNESS)
+MISSING: Final = "missing"  # in Run.notes: which file of a run has lost lines
+CHECKS: Final = tuple(name for name in CHECKERS if name != "stats")
+OBJECTS: Final = loading.OBJECTS
+SEARCHED: Final = tuple(name for name in MODELS if name not in CHECKS)
+AS_RUN: Final = "run"
+_ISOLATION_ALIASES: Final = {"strong-serializable": txn.STRICT_SERIALIZABLE}  # Elle has both names
+
+
+class SavedError(HarnessError, ValueError):
+    """The history cannot be judged as asked; one line says why."""
+
+
+@dataclass(slots=True)
+class Saved:
+    """A history as it was read."""
+
+    path: Path
+    format: str
+    model: str
+    run: Run
+    checks: tuple[str, ...] = ()
+    searched: Model[Any] | None = None
+    seconds: float = 0.0
+    loaded: Loaded | None = None
+    """Of the formats that porcupine reads."""
+
+    @property
+    def operations(self) -> Sequence[Operation]:
+        if self.run.objects and "op" in self.run.objects[0].tags:  # format 1: no calls lie behind them
+            return [*self.run.history, *self.run.objects]
+        return self.run.history or self.run.objects
+
+    @property
+    def unit(self) -> str:
+        """What its times count; empty for nanoseconds."""
+        first = next(iter(self.operations), None)
+        return str(first.tags.get(TIMES, "")) if first is not None else ""
+
+
+def known_models() -> list[str]:
+    return sorted({*MODELS, *CHECKS, *installed()})
+
+
+def check_names(format: str, model: str | None, options: Options) -> None:
+    """SavedError for a format, model or isolation level that does not exist."""
+    if format not in GIVEN:
+        raise SavedError(unknown("format", format, GIVEN))
+    if options.isolation is not None and options.isolation not in (*txn.MODELS, *_ISOLATION_ALIASES):
+        raise SavedError(unknown("isolation level", options.isolation, txn.MODELS))
+    names = [*known_models(), *loading.ALIASES]
+    if model is not None and ":" in model:
+        try:
+            (by_name if _is_searched(model) else find)(model)
+        except ValueError as error:
+            raise SavedError(str(error)) from error
+    elif model is not None and model not in (*names, *ALIASES, *REGISTER_CHECKS):
+        raise SavedError(unknown("model", model, names, "gauntlet checks"))
+
+
+def read(path: Path, format: str = "auto", model: str | None = None, options: Options | None = None) -> Saved:
+    """The history, ready to be judged. SavedError or RunDirectoryError in one line."""
+    options = options or Options()
+    check_names(format, model, options)
+    if model is not None and model not in known_models():
+        if model in ALIASES:
+            return replace(read(path, format, ALIASES[model], options), model=model)
+        if model == "long-fork" and options.isolation is None:
+            options = replace(options, isolation="snapshot-isolation")
+        model = loading.ALIASES.get(model, model)
+    begun = time.monotonic()
+    with reading(path):
+        if str(path) != STDIN and not path.exists():
+            raise SavedError(f"{path} does not exist")
+        saved = (_directory if path.is_dir() else _file)(path, format, model, options)
+        options.require_fit(*saved.checks or [saved.model])
+    if not (saved.run.history or saved.run.watches or saved.run.objects):
+        raise SavedError(f"{path}: there is no operation in it ({FORMATS[saved.format]} was expected)")
+    if options.isolation is not None:
+        saved.run.notes[MODEL_NOTE] = _ISOLATION_ALIASES.get(options.isolation, options.isolation)
+    saved.seconds = time.monotonic() - begun
+    return saved
+
+
+@contextmanager
+def reading(path: Path) -> Iterator[None]:
+    """Turns what is wrong with a file into a SavedError that names it."""
+    try:
+        yield
+    except HarnessError:
+        raise
+    except OSError as error:
+        raise SavedError(f"cannot read {path}: {error.strerror}") from error
+    except RecursionError:
+        raise SavedError(f"{path}: {TOO_DEEP}") from None
+    except (ValueError, CertificateError) as error:
+        raise SavedError(f"{path}: {error}") from error
+
+
+def _is_searched(model: str) -> bool:
+    if ":" in model:
+        return issubclass(imported("check or model", model, object), Model)
+    return model in SEARCHED and model not in installed()
+
+
+def _directory(path: Path, format: str, model: str | None, options: Options) -> Saved:
+    """A run of ours, a test of Jepsen, or a report of etcd's robustness tests."""
+    if not (path / "plan.json").exists():
+        if file := loading.history_in(path):
+            with reading(file):
+                return _file(file, format, model, options)
+        if clients := sorted(path.glob("client-*")):
+            return _report(path, clients, model)
+    directory = RunDirectory.open(path)
+    if model is not None and _is_searched(model):
+        raise _unfit(path, RUN_DIRECTORY, model)
+    run = read_run(directory)
+    run.notes[MISSING] = directory.missing_lines()
+    return Saved(path, RUN_DIRECTORY, model or AS_RUN, run, (model,) if model else planned_checks(directory))
+
+
+def _report(path: Path, clients: Sequence[Path], model: str | None) -> Saved:
+    if model not in (None, "etcd", "watch"):
+        raise _unfit(path, REPORT, str(model))
+    asked: list[Operation] = []
+    told: list[Watcher] = []
+    for client in clients:
+        if file := plain_or_gzip(client / "operations.json"):
+            with reading(file):
+                asked += operations.read(read_lines(file))
+        if file := plain_or_gzip(client / "watch.json"):
+            with reading(file):
+                told += watches.read(read_lines(file), client.name)
+    asked.sort(key=attrgetter("call_time_ns"))
+    for number, operation in enumerate(asked):
+        operation.id = number
+    run = Run(asked, told)
+    return Saved(path, REPORT, model or AS_RUN, run, ("etcd", "watch") if model is None else (model,))
+
+
+def _file(path: Path, format: str, model: str | None, options: Options) -> Saved:
+    source = Source(path)
+    fields = detect.first_fields(source.peek())
+    of_etcd = fields & {"Request", "Responses", "Input", "Output"} and not fields & {"call", "type"}
+    if format == ROBUSTNESS or (format == "auto" and of_etcd):
+        return _of_one_client(path, source, model or ("etcd" if "Input" in fields else "watch"))
+    of_a_run = fields & {"rpc", "object"} or history.is_format_1(dict.fromkeys(fields))
+    if format in ("auto", detect.JSONL) and of_a_run and "f" not in fields:
+        if model is not None and not _is_searched(model):
+            return _of_a_run(path, source, WATCHES if "watcher" in fields else detect.JSONL, model)
+        if model is None or "call" not in fields:
+            raise SavedError(
+                f"{path} holds the history of a run: check its directory, or give --model with one of"
+                f" {', '.join(CHECKS)}"
+            )
+    format = source.format(format)
+    if model is not None and model not in OBJECTS and not _is_searched(model):
+        if format == detect.JSONL:
+            return _of_a_run(path, source, format, model)
+        if model != TXN:
+            raise _unfit(path, format, model)
+    loaded = loading.load(source, format, model, options)
+    if loaded.name not in (TXN, *OBJECTS):
+        return Saved(path, format, loaded.name, Run(loaded.history), (), loaded.model, loaded=loaded)
+    run = Run(objects=loading.keys_as_tags(loaded.history), notes={LOCATE: True})
+    return Saved(path, format, loaded.name, run, (loaded.name,), loaded=loaded)
+
+
+def _of_one_client(path: Path, source: Source, model: str) -> Saved:
+    if model == "watch":
+        run = Run(watches=watches.read(source.lines(), path.parent.name or path.stem))
+    elif model == "etcd":
+        report = path.resolve().parent.parent
+        if sum((client / path.name).exists() for client in report.glob("client-*")) > 1:
+            raise SavedError(
+                f"{path} is what one client of a report asked, and others wrote too. Judge the whole of it:"
+                f" gauntlet check {report}"
+            )
+        run = Run(operations.read(source.lines()))
+    else:
+        raise _unfit(path, ROBUSTNESS, model)
+    return Saved(path, ROBUSTNESS, model, run, (model,))
+
+
+def _of_a_run(path: Path, source: Source, format: str, model: str) -> Saved:
+    run = history.read(source.lines())
+    if model == TXN:
+        require_fit([each for each in run.objects if each.tags.keys().isdisjoint(("object", "op"))], TXN)
+    if path.is_file():
+        run.faults = RunDirectory(path.parent).faults()
+    run.notes[LOCATE] = not run.history
+    return Saved(path, format, model, run, (model,))
+
+
+def _unfit(path: Path, format: str, model: str) -> SavedError:
+    return SavedError(
+        f"{path} is {FORMATS[format]}, which the model {model} cannot judge; try {_try(format)}"
+    )
+
+
+def _try(format: str) -> str:
+    models = {
+        detect.KV: ["kv", "kv-whole"],
+        ROBUSTNESS: ["etcd", "watch"],
+        detect.EDN: [*sorted(MODELS), "txn"],
+        detect.JSON: [*sorted(MODELS), "txn"],
+        detect.LOG: [*sorted(MODELS), "txn"],
+    }
+    return ", ".join(models.get(format, known_models()))
+
+
+def for_search(saved: Saved) -> Saved:
+    """A file of sets, counters or queues, for porcupine's model of that name. Any other as it is."""
+    if saved.loaded is None or saved.loaded.model is None:
+        return saved
+    return replace(saved, run=Run(saved.loaded.history), checks=(), searched=saved.loaded.model)
+
+
+@dataclass(slots=True)
+class Judged:
+    """`checks` as of a run; `result` where porcupine searched."""
+
+    verdict: Verdict
+    checks: list[CheckResult]
+    seconds: float
+    result: Result | None = None
+    explanation: Explanation | None = field(default=None)
+
+
+def judge(saved: Saved, seconds: float | None, kernel: str | None, executor: Executor | None) -> Judged:
+    """The verdict. seconds: of search; without them it is never given up."""
+    begun = time.monotonic()
+    limit(saved.run, seconds)
+    if missing := saved.run.notes.get(MISSING):
+        return Judged(Verdict.UNKNOWN, [CheckResult(saved.checks[0], Verdict.UNKNOWN, missing)], 0.0)
+    if saved.searched is None or saved.loaded is None:
+        try:
+            if saved.model == AS_RUN:
+                checks = [applied(find(name), saved.run) for name in dict.fromkeys((*saved.checks, "stats"))]
+            else:  # no word of the run as such: only the check that was asked for counts
+                checks = [applied(find(name), saved.run, ValueError) for name in saved.checks]
+            verdict = overall(checks) if saved.model == AS_RUN else checks[0].verdict
+        except ValueError as error:
+            raise SavedError(f"{saved.path}: {error}") from error
+        if verdict is Verdict.VALID and saved.loaded and (reason := saved.loaded.missing_evidence):
+            verdict, checks = Verdict.UNKNOWN, [CheckResult(saved.model, Verdict.UNKNOWN, reason)]
+        return Judged(verdict, checks, time.monotonic() - begun)
+    try:
+        result = saved.loaded.check(
+            budget=Budget(seconds=seconds),
+            clock=time.monotonic,
+            kernel=kernel,
+            executor=executor,
+        )
+    except (TypeError, ValueError) as error:  # how a model refuses a call or a value
+        raise SavedError(f"{saved.path}: {error}{where(error, saved.model.partition(':')[0])}") from error
+    took = time.monotonic() - begun
+    return Judged(result.verdict, [_as_check(saved, result, took)], took, result)
+
+
+def _as_check(saved: Saved, result: Result, seconds: float) -> CheckResult:
+    name = result.parts[0].model.name if result.parts else saved.model
+    stats = result.stats
+    details: dict[str, Any] = {
+        "operations": stats.operations,
+        "parts": len(result.parts),
+        "configurations": stats.configurations,
+        "steps": stats.steps,
+        "certificate": evidence.summary(result),
+        "reason": result.reason,
+    }
+    explanation = None
+    if result.verdict is Verdict.VALID:
+        summary = f"{stats.operations} operations have an order that explains every answer"
+    elif result.verdict is Verdict.UNKNOWN:
+        summary = f"not decided: {result.reason}"
+        crowds = (part.found.crowded for part in result.parts if part.verdict is Verdict.UNKNOWN)
+        details["crowded"] = [operation.id for operation in next(crowds, ())]
+    else:
+        found = result.explanation
+        summary = (
+            f"{found.label if found else 'no order'} in {len(result.failed)} of {len(result.parts)} parts"
+        )
+        if found is not None:
+            explanation = explained(found)
+            if saved.model == Bank.name and found.expectations:  # one read is wrong, whatever the order
+                wrong = found.expectations[0]
+                explanation["label"] = "wrong balances"
+                summary = explanation["headline"] = (
+                    f"{wrong.reason}: expected {wrong.expected}, got {wrong.got}"
+                )
+            tell(explanation, saved.run)
+    check = CheckResult(name, result.verdict, summary, details, explanation)
+    details["cost"] = cost(check, saved.run, seconds)
+    return check
+
+
+def proof(saved: Saved, judged: Judged) -> Iterator[dict[str, Any]]:
+    """The lines of the certificate; none where nothing is proven."""
+    if judged.result is None or saved.searched is None:
+        if any(each.verdict is not Verdict.UNKNOWN for each in judged.checks):
+            yield from certificates.lines(judged.checks, saved.run)
+    elif judged.verdict is not Verdict.UNKNOWN:
+        yield from certificate.lines(judged.result, saved.searched.name)
+
+
+def verify(saved: Saved, lines: Iterable[str]) -> tuple[Verdict, list[str]]:
+    """Judge a certificate: the verdict it proves, and how. CertificateError for one that proves nothing,
+    HistoryError for a broken line."""
+    records = [record for _, record in read_records(lines)]
+    if records and "check" not in records[0]:
+        saved = for_search(saved)
+    if saved.searched is not None and saved.loaded is not None:
+        verdict, how = saved.loaded.recheck(records)
+        return verdict, [how]
+    if saved.loaded and (reason := saved.loaded.missing_evidence):
+        raise CertificateError(f"it proves nothing: {reason}")
+    names = (*saved.checks, "stats") if saved.model == AS_RUN else saved.checks
+    found = certificates.recheck(records, saved.run, names)
+    return worst(each.verdict for each in found), [
+        f"{each.check}: {each.verdict.value}, {each.how}" for each in found
+    ]

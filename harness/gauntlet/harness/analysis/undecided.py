@@ -1,0 +1,72 @@
+"""Why a run proves nothing, in one sentence, and what to try instead."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from gauntlet.checkers.registry import FAILED
+from gauntlet.checkers.verdict import CheckResult
+from gauntlet.harness.analysis.cluster import Cluster
+from gauntlet.harness.confinement.terms import DISPOSABLE
+from gauntlet.harness.plan import Plan
+from gauntlet.harness.records.schema import Undecided
+from porcupine.search import Verdict
+
+# What hides the rest comes first: where a member ended by itself, few operations succeed.
+ORDER = ("members", "faults", "stats", "liveness", "hashes")
+BUSY = 1.5  # load average for each core from which on the machine may be the reason
+
+
+def why_undecided(
+    checks: Iterable[CheckResult], plan: Plan, cluster: Cluster, unused: bool = False
+) -> Undecided:
+    """unused: the run was for an application, which sent nothing."""
+    if cluster.interrupted:
+        return Undecided("the run was interrupted", ["let it run to its end"])
+    if unused:
+        return Undecided(
+            "no application was recorded", ["a client that sends requests to $ETCDCTL_ENDPOINTS"]
+        )
+    unknown = {check.name: check for check in checks if check.verdict is Verdict.UNKNOWN}
+    if (guard := unknown.get("guard")) is not None:
+        advice = [
+            "a workload that keeps to self.prefix, to its own leases and to --write-budget",
+            f"{DISPOSABLE}, if this cluster and its data may be destroyed",
+        ]
+        return Undecided(guard.summary, [] if guard.details.get("trouble") else advice)
+    searched = [name for name in unknown if name not in ORDER]
+    first = next((name for name in (*ORDER[:3], *searched, *ORDER[3:]) if name in unknown), None)
+    if first is None:
+        return Undecided("nothing was checked", [])
+    reason = unknown[first].summary
+    if FAILED in unknown[first].details:
+        return Undecided(f"{first}: {reason}", ["fix it; `gauntlet recheck DIR` judges again"])
+    if first == "faults" and cluster.members.ended_before_faults:
+        return Undecided(reason, ["an application that runs longer", "--faults none"])
+    if plan.relayed and first not in ("members", "faults"):  # --rate and --clients do not govern its load
+        return Undecided(f"{first}: {reason}" if first in searched else reason)
+    if first in searched and not unknown[first].exercised:
+        advice = ["a workload whose calls it judges", f"a longer run: --duration {_round(plan.duration * 2)}"]
+        return Undecided(f"{first}: {reason}", advice)
+    if first in searched:
+        advice = [f"a shorter run: --duration {_round(plan.duration / 2)}", "fewer clients on more keys"]
+        return Undecided(f"{first}: {reason}", advice)
+    if first == "faults" and not cluster.members.faults_broke_off:
+        return Undecided(reason, ["other faults; the report says what was seen of each"])
+    if first == "members" and cluster.members.died:
+        return Undecided(reason, ["its log tells more than another run"])
+    advice = [
+        f"a longer run: --duration {_round(plan.duration * 2)}",
+        f"fewer operations a second: --rate {_round(plan.rate / 2)}",
+    ]
+    if plan.relayed:
+        advice = []
+    seen = cluster.members.machine.get("end") or cluster.members.machine.get("begin")
+    if seen and not plan.spec.simulated and seen.load[0] > BUSY * seen.cores:
+        busy = f"its load average was {seen.load[0]:.1f} on {seen.cores} cores"
+        advice.insert(0, f"a quieter machine: {busy}")
+    return Undecided(reason, advice)
+
+
+def _round(value: float) -> str:
+    return f"{value:.0f}" if value >= 1 else f"{value:g}"

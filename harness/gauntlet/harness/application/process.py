@@ -1,0 +1,138 @@
+"""One copy of a command, with all the processes that it starts."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import signal
+import sys
+from asyncio.subprocess import DEVNULL, PIPE, Process
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from typing import Final
+
+from gauntlet.harness.application import supervisor
+from gauntlet.harness.application.output import Output
+from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.records.schema import Ending, Exit
+from gauntlet.harness.tasks import shielded
+
+GRACE_SECONDS: Final = 5.0  # between SIGTERM and SIGKILL
+_KILL_SECONDS: Final = 10.0  # only a process of another user survives that long
+ENDPOINTS: Final = "ETCDCTL_ENDPOINTS"
+COPY: Final = "GAUNTLET_COPY"
+# What the user's shell may have set for another cluster.
+_OF_A_CLUSTER: Final = re.compile(r"ETCDCTL_(ENDPOINTS|CACERT|CERT|KEY|USER|PASSWORD|DISCOVERY_.*|AUTH_.*)")
+
+
+class ApplicationError(HarnessError):
+    """The command did not start, did not become ready, or never connected."""
+
+
+class Copy:
+    """`variables` are added to its environment. `now` gives the run's time in ns."""
+
+    def __init__(
+        self,
+        name: str,
+        command: Sequence[str],
+        variables: Mapping[str, str],
+        output: Output,
+        now: Callable[[], int],
+    ) -> None:
+        self.name, self.variables, self.output, self.now = name, variables, output, now
+        self.life = -1  # how often it was restarted
+        self.connected = False
+        self.exits: list[Exit] = []
+        self._command = [self.expand(word) for word in command]
+        self._ending = Ending.EXITED
+        self._supervisor: Process | None = None
+        self._following: asyncio.Task[None] | None = None
+
+    def expand(self, text: str) -> str:
+        """Other braces stay as they are, and so does a shell's `${endpoints}`."""
+        values = {"endpoints": self.variables[ENDPOINTS], "copy": self.variables[COPY]}
+        return re.sub(r"(?<!\$)\{(endpoints|copy)\}", lambda found: values[found[1]], text)
+
+    def _environment(self) -> dict[str, str]:
+        inherited = {name: value for name, value in os.environ.items() if not _OF_A_CLUSTER.fullmatch(name)}
+        environment = {"PYTHONUNBUFFERED": "1", **inherited, **self.variables}
+        # etcdctl refuses a setting that is given both as a flag and as a variable.
+        for flag in re.findall(r" --(\w+)", " ".join(self._command).partition("etcdctl")[2]):
+            environment.pop(f"ETCDCTL_{flag.upper()}", None)
+        return environment
+
+    @property
+    def running(self) -> bool:
+        return len(self.exits) == self.life
+
+    @property
+    def exited(self) -> bool:
+        """Has it ended by itself?"""
+        return not self.running and any(each.ending is Ending.EXITED for each in self.exits)
+
+    def pids(self) -> list[int]:
+        process = self._supervisor
+        return supervisor.descendants(process.pid) if process and process.returncode is None else []
+
+    async def start(self) -> None:
+        await shielded(self._start())
+
+    async def _start(self) -> None:
+        script = (sys.executable, "-I", "-S", supervisor.__file__, str(os.getpid()), str(GRACE_SECONDS))
+        self._ending = Ending.EXITED
+        process = self._supervisor = await asyncio.create_subprocess_exec(
+            *script,
+            *self._command,
+            stdin=DEVNULL,
+            stdout=PIPE,
+            stderr=PIPE,
+            env=self._environment(),
+            start_new_session=True,
+        )
+        self.life += 1
+        assert process.stdout is not None
+        assert process.stderr is not None
+        if why := (await process.stderr.readline()).decode().strip():
+            await process.communicate()
+            raise ApplicationError(f"cannot start {self._command[0]}: {why}")
+        self._following = asyncio.create_task(self._follow(process, process.stdout, process.stderr))
+
+    async def _follow(
+        self, process: Process, output: asyncio.StreamReader, status: asyncio.StreamReader
+    ) -> None:
+        async def note_exit() -> None:
+            code = int(await status.readline() or -signal.SIGKILL)  # it dies with its supervisor
+            self.exits.append(Exit(self.name, self.now(), code, self._ending))
+
+        await asyncio.gather(note_exit(), self.output.save(output), process.wait())
+
+    async def wait(self) -> None:
+        """Until all of its processes are gone and their output is saved."""
+        if self._following is not None:
+            await asyncio.shield(self._following)
+
+    def pause(self) -> None:
+        stopped: set[int] = set()
+        while forked := [pid for pid in self.pids() if pid not in stopped]:
+            supervisor.send(forked, signal.SIGSTOP)
+            stopped.update(forked)
+
+    def resume(self) -> None:
+        supervisor.send(reversed(self.pids()), signal.SIGCONT)
+
+    async def kill(self) -> None:
+        await shielded(self._end(Ending.KILLED, signal.SIGHUP))
+
+    async def stop(self) -> None:
+        await shielded(self._end(Ending.STOPPED, signal.SIGTERM))
+
+    async def _end(self, ending: Ending, request: signal.Signals) -> None:
+        self._ending = ending
+        if self._supervisor is not None and self._supervisor.returncode is None:
+            supervisor.send([self._supervisor.pid], request)
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self.wait(), GRACE_SECONDS + _KILL_SECONDS)
+        if left := self.pids():
+            raise ApplicationError(f"{self.name} left processes that cannot be killed: {left}")

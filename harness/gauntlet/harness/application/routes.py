@@ -1,0 +1,78 @@
+"""Which process opened a connection, and through which links it reaches its member.
+
+    copy -> relay -> the copy's own link -> the member's client link -> member
+
+So faults of clients hit all copies, and a fault of its own link hits one. Own links cost a second hop, and
+exist only in runs with such a fault.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, closing
+from pathlib import Path
+from typing import Final
+
+from gauntlet.harness.application.process import Copy
+from gauntlet.harness.application.supervisor import descendants
+from gauntlet.harness.targets.base import Member
+from gauntlet.harness.targets.dialer import Address, DialerLookup, holder
+from gauntlet.harness.targets.links import CLIENT, Links
+from gauntlet.harness.targets.proc import sessions
+from gauntlet.harness.tools.ports import PortPool
+from gauntlet.harness.toxiproxy.launch import OURS, start_toxiproxy
+
+HOST: Final = "127.0.0.1"
+
+
+class Dialers:
+    """Names the process behind a connection: a copy, or `pid1234` for any other. A descendant of a
+    client acts for it, as under `etcdctl lock`, unless that client is the test that holds the cluster."""
+
+    def __init__(self, copies: Sequence[Copy]) -> None:
+        self._copies = copies
+        self._lookup = DialerLookup()
+        self._names: dict[int, str] = {}
+
+    def close(self) -> None:
+        self._lookup.close()
+
+    async def name(self, dialer: Address, ours: Address) -> str:
+        if len(self._copies) == 1:  # which may be in a container, and so no descendant
+            return self._copies[0].name
+        inode = self._lookup.inode(dialer, ours)
+        found = await asyncio.to_thread(self._owner, f"socket:[{inode}]") if inode else ""
+        return found or f"port{dialer[1]}"
+
+    def _owner(self, socket: str) -> str:
+        names = self._names
+        if pid := holder(names, socket):
+            return names[pid]
+        living = sessions()
+        names = {pid: name for pid, name in names.items() if pid in living}
+        names |= {pid: copy.name for copy in self._copies for pid in copy.pids()}
+        if pid := holder(names, socket) or holder(living, socket):
+            parents = (each for each in names if each != os.getpid() and pid in descendants(each))
+            if pid not in names:
+                names[pid] = names.get(next(parents, 0), f"pid{pid}")
+        self._names = names
+        return names.get(pid, "")
+
+
+@asynccontextmanager
+async def own_links(
+    copies: Sequence[Copy], members: Mapping[str, Member], toxiproxy: str, log: Path
+) -> AsyncIterator[Links]:
+    """In a Toxiproxy of their own: that of the target may be in a container or on another machine."""
+    async with AsyncExitStack() as stack:
+        ports = stack.enter_context(closing(PortPool(HOST)))
+        server = await start_toxiproxy(toxiproxy if toxiproxy in OURS else "auto", log)
+        stack.push_async_callback(server.stop)
+        links = Links(server.client(), None, tls=next(iter(members.values())).tls)
+        stack.push_async_callback(links.close)
+        for copy in copies:
+            for name, member in members.items():
+                await links.create(CLIENT, copy.name, name, member.endpoint, f"{HOST}:{ports.take()}")
+        yield links

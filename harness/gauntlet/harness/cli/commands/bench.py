@@ -1,0 +1,186 @@
+"""`gauntlet bench`."""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+from collections.abc import Callable, Sequence
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+from gauntlet.harness.bench.plan import BenchPlan
+from gauntlet.harness.cli import completion
+from gauntlet.harness.cli.commands.lists import Entry, show
+from gauntlet.harness.cli.completion import offer
+from gauntlet.harness.cli.help import command, option
+from gauntlet.harness.cli.options import TERMS, F, cluster, load, output, plan_options
+from gauntlet.harness.cli.terminal.layout import say, width_of
+from gauntlet.harness.cli.values import Duration, a_file, joined
+from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.tools.interrupt import answered_by, interrupted
+
+if TYPE_CHECKING:
+    from gauntlet.harness.bench.results import Results
+
+WORSE = 1
+_BENCH = BenchPlan()
+_list = partial(load, multiple=True, callback=joined)
+
+
+def _numbers(ctx: click.Context, param: click.Parameter, values: Sequence[str]) -> tuple[int, ...]:
+    for value in values:
+        if not re.fullmatch(r"\d+(,\d+)*", value):
+            raise click.BadParameter(f"{value!r} is no number, nor several with commas")
+    return tuple(map(int, joined(ctx, param, values).split(",")))
+
+
+def _share(_ctx: click.Context, _param: click.Parameter, value: str) -> float:
+    """Of 10%."""
+    found = re.fullmatch(r"(\d+(?:\.\d+)?)%", value)
+    if found is None:
+        raise click.BadParameter(f"{value!r} is no share: give it as 10%")
+    return float(found[1]) / 100
+
+
+def _sizes(name: str, about: str, group: str = "Load") -> Callable[[F], F]:
+    default = ",".join(map(str, getattr(_BENCH, name.removeprefix("--").replace("-", "_"))))
+    return _list(name, metavar="N,...", default=default, callback=_numbers, help=about, group=group)
+
+
+@command()
+@cluster(
+    "--target",
+    "targets",
+    metavar="TARGET",
+    multiple=True,
+    default=_BENCH.targets,
+    help="What to measure, with flags for its members behind it; the others are compared with the first.",
+    shell_complete=offer(completion.targets),
+)
+@_sizes("--nodes", "Members of the cluster; several sizes with commas, as in all such options.", "Cluster")
+@cluster("--delay", type=Duration(unit=0.001), default=_BENCH.delay, help="Of each link, one way; 5 is 5ms.")
+@plan_options("tls", "toxiproxy", group="Cluster")
+@plan_options(*TERMS)
+@_list(
+    "--load",
+    "--workload",
+    "loads",
+    metavar="NAME,...",
+    default=",".join(_BENCH.loads),
+    help="What clients ask, or a workload class as module:Class; --list has them all.",
+    shell_complete=offer(completion.loads),
+)
+@_sizes("--in-flight", "Callers, each with one request under way.")
+@_list(
+    "--rates",
+    metavar="N,...",
+    default=_BENCH.rates,
+    help="Requests a second that leave whatever the server does: auto (up to saturation), none, or a list.",
+)
+@_list("--rates-for", metavar="NAME,...", default=_BENCH.rates_for, help="The loads that --rates is for.")
+@load("--connections", metavar="N", default=_BENCH.connections, help="Of all callers together.")
+@load("--to", metavar="WHOM", default=_BENCH.to, help="Clients ask the leader, or all members (spread).")
+@_sizes("--keys", "Keys there are.")
+@_sizes("--value-size", "Bytes of a value.")
+@_sizes("--watchers", "Watchers of the key that `watch` writes.")
+@_sizes("--leases", "Leases that `lease` renews.")
+@load("--processes", metavar="N", default=_BENCH.processes, help="That put the load on.")
+@load("--seed", metavar="N", default=_BENCH.seed, help="Decides which keys are asked for.")
+@load("--rounds", metavar="N", default=_BENCH.rounds, help="Each has every target in turn, started fresh.")
+@load("--seconds", type=Duration(), default=_BENCH.seconds, help="Of one measurement.")
+@output("--save", metavar="FILE", type=a_file, help="Write everything that was measured, as JSON.")
+@output("--show", "again", metavar="FILE", type=a_file, help="Measure nothing, and show what --save wrote.")
+@output("--html", metavar="FILE", type=a_file, help="Write a page with curves.")
+@output("--markdown", metavar="FILE", type=a_file, help="Write a page of documentation.")
+@output("--baseline", metavar="FILE", type=a_file, help="Compare with what --save wrote.")
+@output("--threshold", metavar="SHARE", default="10%", callback=_share, help="How much worse fails.")
+@output("--directory", "place", metavar="DIR", type=a_file, default=".", help="For the members' disks.")
+@option("--list", "listed", is_flag=True, help="Print the loads and exit.")
+def bench(
+    loads: str,
+    delay: float,
+    listed: bool,
+    place: Path,
+    save: Path | None,
+    html: Path | None,
+    markdown: Path | None,
+    baseline: Path | None,
+    threshold: float,
+    again: Path | None,
+    **values: Any,
+) -> int:
+    """Measure how fast clusters answer, side by side, and what a request costs their members.
+
+    Exit codes: 0 done, 1 something is worse than in the baseline, 3 the harness failed or was interrupted.
+    """
+    from gauntlet.harness.bench.cells import check_loads
+    from gauntlet.harness.bench.compare import Comparison
+    from gauntlet.harness.bench.loads import LOADS
+    from gauntlet.harness.bench.page import as_html
+    from gauntlet.harness.bench.results import Results
+    from gauntlet.harness.bench.text import as_markdown, as_text
+    from gauntlet.harness.bench.timed import TIMED
+    from gauntlet.harness.tasks import run_until_interrupted
+    from gauntlet.harness.tools.watchdog import scratch
+
+    if not (delay_ms := round(delay * 1000, 6)).is_integer():
+        raise click.BadParameter(f"--delay takes whole milliseconds, not {delay_ms:g}")
+    plan = BenchPlan(loads=tuple(loads.split(",")), delay=int(delay_ms), **values)
+    if listed:
+        entries = [Entry(name, "Requests", each.about()) for name, each in LOADS.items()]
+        entries += [Entry(name, "What happens once", each.about()) for name, each in TIMED.items()]
+        note = "--load takes several with commas, and module:Class for a workload of your own."
+        return show(entries, note, False)
+    check_loads(plan)
+    for path in (save, html, markdown):
+        if path is not None and not os.access(path.parent, os.W_OK):
+            raise HarnessError(f"{path} cannot be written")
+    before = None if baseline is None else Results.load(baseline)
+    if again is not None:
+        results = Results.load(again)
+    else:
+        with answered_by(interrupted), scratch("gauntlet-bench-", place) as directory:
+            results = run_until_interrupted(Comparison(plan, directory.resolve(), say).run())
+    if not results.samples:
+        why = results.about["failures"] or ["no target can do these loads"]
+        raise HarnessError(f"nothing was measured: {why[0]}")
+    if save is not None:
+        results.save(save)
+    for path, write in ((html, as_html), (markdown, as_markdown)):
+        if path is not None:
+            path.write_text(write(results), encoding="utf-8")
+    print(as_text(results, width_of(sys.stdout)))  # last: whoever reads it may have gone
+    code = 0 if before is None else _judge(before, results, threshold)
+    if failures := results.about["failures"]:
+        raise HarnessError(f"not everything was measured: {failures[0]}")
+    return code
+
+
+def _judge(before: Results, now: Results, threshold: float) -> int:
+    from gauntlet.harness.bench.results import FIGURES, judged_targets, regressions
+
+    judged = judged_targets(before, now)
+    for target in judged:
+        if not any(before.of(cell, target) for cell in now.cells):
+            raise HarnessError(
+                f"nothing that was measured is in the baseline: it lacks these loads on {target}"
+            )
+    if now.targets[0] not in judged:
+        print(f"{now.targets[0]} is the yardstick, and is not judged: name what you test behind it")
+    for cell in before.cells:
+        for target in judged:
+            if before.of(cell, target) and not now.of(cell, target) and not cell.rate:  # rates vary
+                print(f"in the baseline, but not measured now: {target}, {cell.words()}")
+    worse = regressions(before, now, threshold)
+    for each in worse:
+        doubt = "" if each.sure else "; the rounds overlap, so it may be chance: measure longer"
+        print(
+            f"worse than the baseline: {each.target}, {each.cell.words()}: {FIGURES[each.figure].title}"
+            f" {each.now.middle:.3g}, was {each.before.middle:.3g} ({each.worse:.0%} worse){doubt}"
+        )
+    if not worse:
+        print(f"nothing is worse than in the baseline by more than {threshold:.0%}")
+    return WORSE if any(each.sure for each in worse) else 0

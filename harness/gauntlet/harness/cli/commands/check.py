@@ -1,0 +1,311 @@
+"""`gauntlet check`: the verdict on a saved history."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import sys
+from collections import Counter
+from contextlib import nullcontext, suppress
+from dataclasses import dataclass
+from itertools import chain
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+from gauntlet.harness.cli import completion
+from gauntlet.harness.cli.completion import offer
+from gauntlet.harness.cli.help import command, option
+from gauntlet.harness.cli.options import as_json
+from gauntlet.harness.cli.values import Duration, a_file, at_least_one
+from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.records.formats import OUTPUT_FORMAT
+from gauntlet.harness.tools.interrupt import EXIT_CODE, ignore
+
+if TYPE_CHECKING:
+    from gauntlet.harness.analysis.saved import Judged, Saved
+    from gauntlet.harness.report.data import RunFiles
+    from porcupine.loading import Options
+    from porcupine.search import Verdict
+
+Output = tuple[dict[str, Any], list[str]]
+"""About one file: the JSON, which has `exit_code`, and the lines for people."""
+WORST_FIRST = (1, EXIT_CODE, 2, 0)
+
+
+@dataclass(frozen=True, slots=True)
+class _Request:
+    options: Options
+    model: str | None
+    format: str
+    budget: float | None
+    jobs: int
+    kernel: str | None
+    html: Path | None
+    certificate: Path | None
+    verify_certificate: Path | None
+
+
+@command()
+@click.argument("files", metavar="FILE...", type=a_file, nargs=-1, required=True)
+@option(
+    "--model",
+    metavar="NAME",
+    help="What it must agree with; `gauntlet checks` lists them, and module:Class names your own. Inferred "
+    "where the operations decide it.",
+    shell_complete=offer(completion.models),
+)
+@option(
+    "--format",
+    metavar="NAME",
+    default="auto",
+    help="auto, jsonl, jepsen-log, edn, json, kv or robustness.",
+    shell_complete=offer(completion.formats),
+)
+@option(
+    "--isolation",
+    metavar="LEVEL",
+    help="What transactions must keep, such as snapshot-isolation; strict-serializable if not given.",
+)
+@option("--initial", metavar="VALUE", help="What registers hold at the start, in EDN.")
+@option(
+    "--total-amount",
+    metavar="N",
+    type=int,
+    help="The sum of a bank's balances; that of the first read if not given.",
+)
+@option("--allow-negative-balances", is_flag=True, help="A bank allows overdrafts.")
+@option("--budget", type=Duration(positive=True), help="Time to search; then the verdict is unknown.")
+@option(
+    "--jobs",
+    metavar="N",
+    default=1,
+    callback=at_least_one,
+    help="Processes that search partitions side by side (Python kernel).",
+)
+@option("--kernel", metavar="NAME", help="python or native; native when it is installed.")
+@as_json
+@option("--html", metavar="FILE", type=a_file, help="Write a page to this file.")
+@option("--certificate", metavar="FILE", type=a_file, help="Write the evidence for the verdict to this file.")
+@option("--verify-certificate", metavar="FILE", type=a_file, help="Verify such a file against the history.")
+def check(
+    files: tuple[Path, ...],
+    isolation: str | None,
+    initial: str | None,
+    total_amount: int | None,
+    allow_negative_balances: bool,
+    as_json: bool,
+    **flags: Any,
+) -> int:
+    """Judge a saved history of Jepsen, of the Go checker porcupine, of etcd's robustness tests, or of ours.
+
+    FILE is a history, the directory of a run or a test, or - for standard input. Each is checked by itself.
+
+    Exit codes: 0 valid, 1 invalid, 2 unknown, 3 it could not be judged.
+    """
+    from gauntlet.harness.analysis import saved
+    from gauntlet.harness.cli.help import fail
+    from porcupine.escape import printable
+    from porcupine.kernel import VARIABLE, choose
+    from porcupine.loading import Options
+
+    asked = _Request(Options(isolation, initial, total_amount, allow_negative_balances), **flags)
+    saved.check_names(asked.format, asked.model, asked.options)
+    several = len(files) > 1
+    if several and (asked.html or asked.certificate or asked.verify_certificate):
+        raise HarnessError("--html, --certificate and --verify-certificate take one history at a time")
+    if asked.kernel is not None:
+        choose(asked.kernel)
+        os.environ[VARIABLE] = asked.kernel  # for the checkers that search parts of a history themselves
+    results = []
+    for file in files:
+        try:
+            result, lines = _within_memory(file, asked)
+        except HarnessError as error:
+            result, lines = {"exit_code": fail(printable(str(error))), "error": str(error)}, []
+            if not several:
+                return EXIT_CODE
+        results.append(OUTPUT_FORMAT.stamped({"verdict": None, "file": str(file)} | result))
+        if lines and not as_json:
+            print("\n".join(map(printable, [f"{file}: {lines[0]}"] if several else lines)), flush=True)
+    if as_json:
+        print(json.dumps(results if several else results[0], indent=2, default=str))
+    elif several:
+        counts = Counter(each["verdict"] or "refused" for each in results)
+        print(f"{len(files)} histories: {', '.join(f'{count} {name}' for name, count in counts.items())}")
+    return min((int(each["exit_code"]) for each in results), key=WORST_FIRST.index)
+
+
+def _within_memory(file: Path, asked: _Request) -> Output:
+    from porcupine.progress import OUT_OF_MEMORY
+    from porcupine.search import Verdict
+
+    with suppress(MemoryError):  # leaving the block frees the history
+        return _check_one(file, asked)
+    return _verdict_only(Verdict.UNKNOWN, OUT_OF_MEMORY)
+
+
+def _verdict_only(verdict: Verdict, reason: str, *details: str) -> Output:
+    from gauntlet.checkers.verdict import EXIT_CODES
+
+    result = {"verdict": verdict.value, "exit_code": EXIT_CODES[verdict], "reason": reason}
+    return result, [f"{verdict.value.upper()}: {reason}", *details]
+
+
+def _check_one(file: Path, asked: _Request) -> Output:
+    from concurrent.futures import ProcessPoolExecutor
+
+    from gauntlet.checkers.verdict import first_explanation
+    from gauntlet.harness.analysis import saved
+    from porcupine.files import read_lines, refuse_overwrite
+    from porcupine.progress import progress
+
+    history = saved.read(file, asked.format, asked.model, asked.options)
+    with saved.reading(file):
+        refuse_overwrite(history.path, asked.html, asked.certificate)
+    if asked.verify_certificate is not None:
+        with saved.reading(asked.verify_certificate):
+            verdict, how = saved.verify(history, read_lines(asked.verify_certificate))
+        return _verdict_only(verdict, "the certificate stands", *how)
+    if asked.jobs > 1 or asked.certificate is not None:
+        history = saved.for_search(history)
+    if history.searched is None and asked.jobs > 1:
+        raise HarnessError(f"--jobs is for the models of porcupine; {history.model} is none of them")
+    with ProcessPoolExecutor(asked.jobs, initializer=ignore) if asked.jobs > 1 else nullcontext() as pool:
+        if pool is not None:
+            pool.submit(int).result()  # forks the workers before there is a second thread
+        with progress(len(history.operations), asked.budget):
+            judged = saved.judge(history, asked.budget, asked.kernel, pool)
+    judged.explanation = first_explanation(judged.checks)
+    results = OUTPUT_FORMAT.stamped(_results(history, judged))
+    if asked.certificate is not None:
+        _write_certificate(asked.certificate, history, judged)
+    if asked.html is not None:
+        _write_html(asked.html, history, judged, results)
+    return results, _words(history, judged, results)
+
+
+def _write_certificate(path: Path, history: Saved, judged: Judged) -> None:
+    from gauntlet.harness.analysis import saved
+
+    lines = (
+        json.dumps(line, separators=(",", ":"), default=repr) + "\n" for line in saved.proof(history, judged)
+    )
+    first = next(lines, None)
+    if first is None:
+        print("no certificate: nothing is proven", file=sys.stderr)
+        return
+    try:
+        with path.open("w", encoding="utf-8") as file:
+            file.writelines(chain((first,), lines))
+    except OSError as error:
+        raise HarnessError(f"cannot write {path}: {error.strerror}") from error
+
+
+def _results(history: Saved, judged: Judged) -> dict[str, Any]:
+    from gauntlet.checkers.verdict import EXIT_CODES
+    from gauntlet.harness.analysis.budget import peak_memory
+    from porcupine.kernel import choose
+
+    return {
+        "verdict": judged.verdict.value,
+        "exit_code": EXIT_CODES[judged.verdict],
+        "file": str(history.path),
+        "format": history.format,
+        "model": history.model,
+        "assumptions": history.loaded.assumptions if history.loaded else [],
+        "operations": len(history.operations),
+        "watchers": len(history.run.watches),
+        "explanation": judged.explanation,
+        "checks": [check.to_json() for check in judged.checks],
+        "kernel": choose().name,
+        "read_in_seconds": round(history.seconds, 3),
+        "judged_in_seconds": round(judged.seconds, 3),
+        "peak_memory_bytes": peak_memory(),
+    }
+
+
+def _words(history: Saved, judged: Judged, results: dict[str, Any]) -> list[str]:
+    from gauntlet.harness.analysis.saved import FORMATS
+    from gauntlet.harness.report.about import cost
+
+    count = len(history.operations)
+    what = f"{count:,} operations" if count else f"{len(history.run.watches):,} watchers"
+    headline, *story = _why(judged)
+    said = [
+        f"{judged.verdict.value.upper()}: {headline}",
+        *([*story, ""] if story else []),
+        f"history      {what} in {history.path}, taken for {FORMATS[history.format]} ({history.format})",
+        *(f"assumed      {each}" for each in results["assumptions"]),
+    ]
+    for each in judged.checks:
+        found = each.details.get("certificate") or {}
+        said.append(f"{each.name:<12} {each.verdict.value}: {each.summary}")
+        if found:
+            said.append(f"  evidence   {found['text']}")
+        said.append(f"  cost       {cost(each)}")
+    said.append(
+        f"in all       read in {history.seconds:.2f} s, judged in {judged.seconds:.2f} s,"
+        f" peak memory {results['peak_memory_bytes'] / 1e6:.0f} MB, {results['kernel']} kernel"
+    )
+    return said + _undecided(history, judged)
+
+
+def _why(judged: Judged) -> list[str]:
+    """The reason in a line, and what is behind it."""
+    from gauntlet.checkers.story import in_words
+    from porcupine.search import Verdict
+
+    if judged.explanation is not None:
+        return in_words(judged.explanation)
+    if judged.verdict is Verdict.VALID:
+        return ["every answer can be explained"]
+    return [next(check.summary for check in judged.checks if check.verdict is judged.verdict)]
+
+
+def _undecided(history: Saved, judged: Judged) -> list[str]:
+    """The operations that blew up."""
+    from gauntlet.checkers.story import describe
+
+    crowd = {number for each in judged.checks for number in each.details.get("crowded") or ()}
+    if not crowd:
+        return []
+    named = [operation for operation in history.operations if operation.id in crowd][:10]
+    said = ["", "most alternatives lay among these concurrent operations:"]
+    return said + [f"  #{each.id}  {describe(each)}, client {each.client}" for each in named]
+
+
+def _write_html(path: Path, history: Saved, judged: Judged, results: dict[str, Any]) -> None:
+    """Where porcupine searched, its own page; else that of runs."""
+    from gauntlet.harness.report.write import write_page
+
+    try:
+        if judged.result is not None:
+            path.write_text(judged.result.to_html(str(history.path)), "utf-8", "backslashreplace")
+        else:
+            write_page(_page_of(history, results), path)
+    except OSError as error:
+        raise HarnessError(f"cannot write {path}: {error.strerror}") from error
+
+
+def _page_of(history: Saved, results: dict[str, Any]) -> RunFiles:
+    from gauntlet.checkers.txn.checking import MODEL_NOTE
+    from gauntlet.harness.analysis.saved import FORMATS
+    from gauntlet.harness.records.schema import FaultRecord, Results
+    from gauntlet.harness.report.data import Log, RunFiles
+    from msgspec import convert
+
+    level = ["--isolation", history.run.notes[MODEL_NOTE]] if MODEL_NOTE in history.run.notes else []
+    source = {
+        "file": str(history.path),
+        "format": FORMATS[history.format],
+        "model": history.model,
+        "command": shlex.join(["gauntlet", "check", str(history.path), "--model", history.model, *level]),
+    }
+    unit = history.unit
+    log = Log(history.operations, bool(unit))
+    faults = [fault for fault in history.run.faults if isinstance(fault.get("start_ns"), int)]
+    return RunFiles(
+        history.path, {}, convert(results, Results), convert(faults, list[FaultRecord]), [], log, unit, source
+    )

@@ -1,0 +1,66 @@
+"""`gauntlet cleanup`."""
+
+from __future__ import annotations
+
+from contextlib import aclosing
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from gauntlet.harness.cli.commands.run import no_config
+from gauntlet.harness.cli.help import command
+from gauntlet.harness.cli.options import cluster, plan_options
+from gauntlet.harness.confinement.terms import Terms
+from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.spec import TargetSpec
+
+if TYPE_CHECKING:
+    from gauntlet.harness.targets.endpoints import EndpointsTarget
+
+
+@command()
+@cluster("--target", metavar="TARGET", required=True, help="The cluster, as endpoints:HOST:PORT,...")
+@plan_options("credentials", "prefix")
+@no_config
+def cleanup(target: str, prefix: str, credentials: str) -> int:
+    """Remove the keys and leases that killed runs have left in an external cluster.
+
+    Runs that are still going on, and other clients' keys and leases, are left alone.
+    """
+    from gauntlet.api.errors import RpcError
+    from gauntlet.harness.targets import TargetOptions
+    from gauntlet.harness.targets.endpoints import EndpointsTarget
+    from gauntlet.harness.tasks import run_until_interrupted
+
+    if not (spec := TargetSpec.parse(target)).external:
+        raise HarnessError(f"cleanup is for --target endpoints:HOST:PORT,..., not for {target}")
+    if mistake := Terms(prefix).mistake:
+        raise HarnessError(mistake)
+    cluster = EndpointsTarget(spec.members, TargetOptions(Path(), credentials=credentials))
+    cluster.attach()
+    try:
+        run_until_interrupted(_remove(cluster, prefix))
+    except RpcError as error:
+        raise HarnessError(f"cannot clean up below {prefix}/: {error.message}") from error
+    return 0
+
+
+async def _remove(cluster: EndpointsTarget, prefix: str) -> None:
+    """Keys without a marker are never deleted, whichever prefix is given."""
+    import asyncio
+
+    from gauntlet.harness.confinement.cleanup import existing, remove
+    from gauntlet.harness.confinement.marker import markers
+    from gauntlet.harness.confinement.session import Session
+
+    async with aclosing(Session(cluster)) as session:
+        found = [marker async for marker in markers(session, prefix)]
+        answers = await asyncio.gather(*(marker.run_answers() for marker in found))
+        for marker, alive in zip(found, answers, strict=True):
+            if alive:
+                print(f"{marker.prefix}: still running, and left alone", flush=True)
+                continue
+            removed = await remove(session, marker.prefix, await existing(session, marker.leases))
+            print(
+                f"{marker.prefix}: removed (keys: {removed.keys:,}, leases: {removed.leases:,})", flush=True
+            )
+    print(f"no killed run is left below {prefix}/")

@@ -1,0 +1,137 @@
+"""`gauntlet conformance`."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from gauntlet.harness.cli import completion
+from gauntlet.harness.cli.completion import offer
+from gauntlet.harness.cli.help import command, option
+from gauntlet.harness.cli.options import TERMS, plan_options, seed_option
+from gauntlet.harness.cli.values import a_file, at_least_one
+from gauntlet.harness.confinement.terms import Terms
+from gauntlet.harness.errors import HarnessError, printable, unknown
+from gauntlet.harness.tools.interrupt import answered_by, interrupted
+
+if TYPE_CHECKING:
+    from gauntlet.harness.conformance.case import Case
+
+
+@command()
+@plan_options("target", "toxiproxy", group="Options")
+@option(
+    "--against",
+    metavar="TARGET",
+    help="A second target: the same requests go to both, and the answers are compared.",
+    shell_complete=offer(completion.targets),
+)
+@option(
+    "--profile",
+    metavar="NAME",
+    default="etcd",
+    help="What the target promises: etcd, or kubernetes (what an API server needs of its store).",
+    shell_complete=offer(completion.profiles),
+)
+@option(
+    "--area",
+    "areas",
+    metavar="NAME",
+    multiple=True,
+    help="Only cases of this area.",
+    shell_complete=offer(completion.areas),
+)
+@option("--case", "globs", metavar="NAME", multiple=True, help="Only cases of this name; * and ? match any.")
+@option("--json", metavar="FILE", type=a_file, help="Write the results to this file.")
+@option("--html", metavar="FILE", type=a_file, help="Write a page to this file.")
+@option("--random", metavar="N", type=int, callback=at_least_one, help="Compare N random steps, not cases.")
+@seed_option(help="Decides names and random steps. Drawn when not given.")
+@option("--jobs", metavar="N", type=int, callback=at_least_one, help="Cases at once, on separate members.")
+@option("--list", "list_cases", is_flag=True, help="Print the cases and exit.")
+@plan_options(*TERMS)
+def conformance(
+    target: str,
+    against: str | None,
+    profile: str,
+    areas: Sequence[str],
+    globs: Sequence[str],
+    json: Path | None,
+    html: Path | None,
+    random: int | None,
+    seed: int,
+    jobs: int | None,
+    toxiproxy: str,
+    list_cases: bool,
+    **terms: Any,
+) -> int:
+    """Check a target against what etcd promises its clients, case by case.
+
+    Exit codes: 0 every case passes (or is not offered by this version), 1 some do not, 3 the harness failed.
+    """
+    from gauntlet.harness.conformance.page import as_html
+    from gauntlet.harness.conformance.report import as_json, as_text
+    from gauntlet.harness.conformance.runner import JOBS, Result, Status, run_suite
+    from gauntlet.harness.tasks import run_until_interrupted
+    from rich.console import Console
+    from rich.markup import escape
+
+    cases = _chosen(profile, areas, globs)
+    if list_cases:
+        print("\n".join(f"{each.name}: {each.text} ({each.offered_text()})" for each in cases))
+        return 0
+    if random is not None:
+        return _compare_at_random(target, against, random, seed, toxiproxy)
+    console = Console()
+
+    def tell(result: Result) -> None:
+        if result.status.bad:
+            text = f"[red]{result.status.value}[/red] {escape(result.case.name)}: {escape(result.detail)}"
+            console.print(printable(text), soft_wrap=True)
+        elif console.is_terminal and result.status is Status.PASS:
+            console.print(f"[green]pass[/green] {escape(result.case.name)}", soft_wrap=True)
+
+    suite = partial(run_suite, against=against, seed=seed, toxiproxy=toxiproxy, terms=Terms(**terms))
+    outcome = run_until_interrupted(suite(target, cases, jobs=jobs or JOBS, tell=tell))
+    for path, text in ((json, as_json), (html, as_html)):
+        if path is not None:
+            try:
+                path.write_text(text(outcome), encoding="utf-8")
+            except OSError as error:
+                raise HarnessError(f"{path} cannot be written: {error}") from error
+    print(*map(printable, as_text(outcome).split("\n")), sep="\n")
+    return 0 if outcome.ok else 1
+
+
+def _chosen(profile: str, areas: Sequence[str], globs: Sequence[str]) -> list[Case]:
+    """Those of the profile, or of the areas if some are named, whose names fit."""
+    from gauntlet.harness.conformance import cases  # noqa: F401 - importing them registers them
+    from gauntlet.harness.conformance.case import AREAS, PROFILES, REGISTRY
+
+    if profile not in PROFILES:
+        raise HarnessError(unknown("profile", profile, PROFILES))
+    for area in areas:
+        if area not in AREAS:
+            raise HarnessError(unknown("area", area, AREAS))
+    found = REGISTRY.select(areas or PROFILES[profile], globs)
+    if not found:
+        raise HarnessError("no case has such a name; `gauntlet conformance --list` prints them all")
+    return found
+
+
+def _compare_at_random(target: str, against: str | None, steps: int, seed: int, toxiproxy: str) -> int:
+    """0 when both gave the same answers."""
+    if against is None:
+        raise HarnessError("--random compares two targets: give --against as well")
+    try:
+        from gauntlet.harness.conformance.random.machine import run_random
+    except ModuleNotFoundError as error:
+        if error.name != "hypothesis":
+            raise
+        raise HarnessError("--random needs the package hypothesis") from error
+    with answered_by(interrupted), tempfile.TemporaryDirectory(prefix="gauntlet-conformance-") as scratch:
+        found = run_random(target, against, steps, seed, Path(scratch), toxiproxy)
+    print(*map(printable, found.text.split("\n")), sep="\n")
+    return 0 if found.same else 1

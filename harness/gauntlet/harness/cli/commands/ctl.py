@@ -1,0 +1,30 @@
+"""`gauntlet ctl` among the other commands: its line in the help, and its words for completion."""
+
+from __future__ import annotations
+
+from importlib import import_module
+from typing import Any
+
+import click
+
+
+class _Ctl(click.Command):
+    """Passes its arguments on unread. Only a shell that asks for completions sees the commands inside."""
+
+    def make_context(
+        self, info_name: str | None, args: list[str], parent: click.Context | None = None, **extra: Any
+    ) -> click.Context:
+        if extra.get("resilient_parsing"):
+            whole: click.Command = import_module("gauntlet.ctl.usage").described(completing=True)
+            return whole.make_context(info_name, args, parent, **extra)
+        return super().make_context(info_name, ["--", *args], parent, **extra)
+
+
+@click.command("ctl", cls=_Ctl, short_help="Read, write and administer any etcd: etcdctl without Go.")
+@click.argument("arguments", nargs=-1)
+def ctl(arguments: tuple[str, ...]) -> int:
+    """Read, write and administer any etcd: etcdctl without Go.
+
+    It is also installed as `gauntlet-etcdctl`. Its commands are in docs/ctl.md.
+    """
+    return int(import_module("gauntlet.ctl.__main__").main(list(arguments), "gauntlet ctl"))

@@ -1,0 +1,33 @@
+"""`gauntlet init`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+from gauntlet.harness.cli.help import OneOf, command, option
+from gauntlet.harness.cli.options import plan_options
+
+
+@command()
+@click.argument("top", metavar="[DIR]", type=click.Path(True, file_okay=False, path_type=Path), default=".")
+@plan_options("target", group="Options")
+@option(
+    "--ci",
+    type=OneOf("CI", "github", "gitlab"),
+    help="Which job to write. When not given: gitlab if there is a .gitlab-ci.yml, else github.",
+)
+@option(
+    "--install-from",
+    "source",
+    metavar="SOURCE",
+    help="What the job gives pip to install Gauntlet, such as git+URL@TAG. Else a wheel is written too.",
+)
+def init(top: Path, target: str, ci: str | None, source: str | None) -> int:
+    """Write a first test and a CI job into your repository.
+
+    DIR is the top of the repository, the current folder when it is not given. No file is overwritten.
+    """
+    from gauntlet.harness.init.command import init as write_files
+
+    return write_files(top, target, ci, source)

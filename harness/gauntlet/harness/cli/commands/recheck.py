@@ -1,0 +1,38 @@
+"""`gauntlet recheck`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+from gauntlet.harness.cli.help import command
+from gauntlet.harness.cli.values import a_file
+from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.plan import Plan, PlanError
+from gauntlet.harness.records.rundir import RunDirectory
+from gauntlet.harness.tools.interrupt import answered_by, leave
+
+
+@command()
+@click.argument("path", metavar="DIR", type=a_file)
+def recheck(path: Path) -> int:
+    """Judge a run again from its files, without a cluster.
+
+    DIR is the directory of the run. Exit codes as for run.
+    """
+    from gauntlet.harness.cli.terminal.progress import make_display, restored
+    from rich.console import Console
+
+    console = Console()
+    directory = RunDirectory.open(path)
+    try:
+        plan = Plan.from_json(directory.read_plan())
+    except PlanError as error:
+        raise HarnessError(f"{directory.plan_file}: {error}") from error
+    with answered_by(leave(terminal=restored(console))), make_display(console, plan) as display:
+        from gauntlet.harness.cli.terminal.result import show_result
+        from gauntlet.harness.run import conclude
+
+        result = conclude(directory, display.wait_for)
+    show_result(console, result)
+    return result.exit_code

@@ -1,0 +1,164 @@
+"""`gauntlet run`. A run shows itself before what it needs is loaded. For signals see tools/interrupt.py."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+from click.core import ParameterSource
+from gauntlet.harness.cli.help import Wrapper, option
+from gauntlet.harness.cli.options import FAULTS, FIELDS, F, make_plan, output, plan_options, seed_option
+from gauntlet.harness.cli.terminal.layout import folded, near, say, width_of
+from gauntlet.harness.cli.values import a_file, joined
+from gauntlet.harness.config import read_config
+from gauntlet.harness.engine.blame import in_a_line
+from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.plan import Plan
+from gauntlet.harness.records.rundir import RunDirectory
+from gauntlet.harness.tools.interrupt import answered_by, leave
+
+if TYPE_CHECKING:
+    from gauntlet.harness.cli.terminal.live_page import LivePage
+    from gauntlet.harness.engine.observer import Observer
+
+
+def _defaults_of_the_project(context: click.Context, _param: click.Parameter, ignored: bool) -> None:
+    """[tool.gauntlet] gives the defaults of the options, unless --no-config is there."""
+    if ignored or context.resilient_parsing:
+        return
+    options: dict[str, Any] = {param.opts[-1].removeprefix("--"): param for param in run.params}
+    config = read_config()
+    config.check([name for name in options if name != "no-config"])
+    context.default_map = {}
+    for name, value in config.values.items():
+        if isinstance(value, list) and (options[name].callback is joined or not options[name].multiple):
+            value = ",".join(map(str, value))
+        if options[name].multiple and not isinstance(value, list):
+            value = [value]
+        context.default_map[options[name].name] = value
+
+
+no_config = option(
+    "--no-config",
+    is_flag=True,
+    callback=_defaults_of_the_project,
+    is_eager=True,
+    expose_value=False,
+    help="Ignore the defaults that [tool.gauntlet] in pyproject.toml gives for these options.",
+)
+
+
+def run_options(function: F) -> F:
+    """What `run` and `up` take beside the fields of a plan."""
+    options = (
+        seed_option(
+            group=FAULTS, help="The same seed gives the same operations and faults. Drawn when not given."
+        ),
+        output(
+            "--out",
+            metavar="DIR",
+            type=a_file,
+            help="An empty or new folder. Else a new one in gauntlet-runs.",
+        ),
+        output(
+            "--keep-data",
+            is_flag=True,
+            help="Keep members' data after a valid run, and logs of a failed start.",
+        ),
+        output(
+            "--ui", is_flag=True, help="Follow the run on a read-only web page, which stays until Ctrl-C."
+        ),
+        output(
+            "--ui-listen",
+            metavar="[HOST:]PORT",
+            help="Where that page is served. Else on a free loopback port.",
+        ),
+        no_config,
+    )
+    for add in reversed(options):
+        function = add(function)
+    return function
+
+
+@click.command(cls=Wrapper)
+@plan_options(*FIELDS)
+@run_options
+def run(**values: Any) -> int:
+    """Run a workload on a cluster under faults, judge every answer, and write a report.
+
+    With `-- COMMAND`, your application is the load. It gets the cluster in ETCDCTL_ENDPOINTS and as
+    {endpoints} in its arguments. It runs alone unless you give --workload, and until it exits unless you give
+    --duration.
+
+    Exit codes: 0 valid, 1 invalid, 2 unknown (the run proves nothing), 3 the harness failed, was interrupted
+    or was called wrongly, 4 only COMMAND failed.
+    """
+    return run_with(**values)
+
+
+def run_with(out: Path | None, ui: bool, ui_listen: str | None, **values: Any) -> int:
+    context, target = click.get_current_context(), values["target"]
+    from_file = context.get_parameter_source("disposable") is ParameterSource.DEFAULT_MAP
+    if values["disposable"] and from_file and (context.default_map or {}).get("target", target) != target:
+        say(f"disposable in {read_config().path} does not carry over to another --target")
+        values["disposable"] = False
+    plan = make_plan(**values)
+    if not (ui or ui_listen):
+        return execute(plan, out)
+    from gauntlet.harness.cli.terminal.live_page import live_page
+    from gauntlet.harness.cli.terminal.serving import wait_for_interrupt
+
+    with live_page(plan, ui_listen or "0") as page:
+        print(f"{page.server.url} follows this run", flush=True)
+        code = execute(plan, out, page)
+        wait_for_interrupt(f"{page.server.url} shows the verdict; press Ctrl-C to stop")
+    return code
+
+
+def execute(plan: Plan, out: Path | None, page: LivePage | None = None) -> int:
+    """The exit code of the verdict. HarnessError when there is none, or when the run was interrupted."""
+    import asyncio
+
+    from gauntlet.harness.cli.terminal.progress import make_display, restored
+    from rich.console import Console
+
+    console = Console()
+    with answered_by(leave(terminal=restored(console))), make_display(console, plan) as display:
+        from gauntlet.harness.cli.terminal.result import headline, show_result
+        from gauntlet.harness.run import conclude, default_directory, tidy
+
+        if page is not None:
+            display.also = page.look
+        path = (out or default_directory(plan)).absolute()
+        try:
+            directory = asyncio.run(_record(plan, path, display))
+            again = f"interrupted while judging; `gauntlet recheck {near(path)}` does it again"
+            with answered_by(leave(folded(again, width_of(sys.stderr)), restored(console))):
+                result = conclude(directory, display.wait_for)
+                tidy(result)
+        except Exception as error:
+            raise HarnessError(in_a_line(error, path)) from error
+    show_result(console, result)
+    if result.interrupted:
+        raise HarnessError(f"interrupted; what was recorded is judged above and lies in {near(path)}")
+    if page is not None:
+        page.conclude(result, headline(result))
+    return result.exit_code
+
+
+async def _record(plan: Plan, path: Path, observer: Observer) -> RunDirectory:
+    """The first signal asks the run to stop; another one changes nothing, for stopping is under way."""
+    import asyncio
+
+    from gauntlet.harness.engine.observer import Stop
+    from gauntlet.harness.run import record
+
+    loop = asyncio.get_running_loop()
+    stop = Stop()
+    with answered_by(lambda: loop.call_soon_threadsafe(stop.ask)):
+        directory = await record(plan, path, observer, stop)
+        if stop.asked and not directory.history_file.exists():
+            raise HarnessError("interrupted before the load began; nothing is left of the run")
+    return directory

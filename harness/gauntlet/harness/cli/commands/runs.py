@@ -1,0 +1,119 @@
+"""`gauntlet runs`: a line for each run, and a page with all of them."""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Sequence
+from datetime import datetime
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+from gauntlet.harness.cli.help import command
+from gauntlet.harness.cli.options import as_json
+from gauntlet.harness.cli.values import a_file
+from gauntlet.harness.records.formats import OUTPUT_FORMAT, FormatError
+from gauntlet.harness.records.rundir import RUNS
+
+if TYPE_CHECKING:
+    from gauntlet.harness.records.runs import RunSummary
+
+COLOURS = {"valid": "green", "invalid": "red", "unknown": "yellow"}
+_HEADS = ("time (UTC)", "verdict", "workload", "target", "faults", "seed", "duration", "operations")
+_RIGHT = ("seed", "duration", "operations")
+_WIDEST = 28  # characters of a target or a list of faults
+
+
+@command()
+@click.argument("folder", metavar="[DIR]", type=a_file, default=RUNS)
+@as_json
+def runs(folder: Path, as_json: bool) -> int:
+    """List the runs there are, and write a page with their verdicts, trends and reports.
+
+    DIR is the folder of the runs, gauntlet-runs when it is not given.
+    """
+    from gauntlet.harness.records.runs import UNSUPPORTED, find_runs
+    from gauntlet.harness.report.index import write_index
+
+    of_a_hunt = _is_hunt(folder)
+    found = [run for run in find_runs(folder) if not (of_a_hunt and run.path.parent == folder)]
+    unsupported = next((run for run in found if run.state == UNSUPPORTED), None)
+    page = folder / "index.html"
+    if unsupported is None or unsupported.path != folder:
+        if not (of_a_hunt and page.exists()):  # a hunt's page has its findings too
+            write_index(folder, found)
+        if as_json:
+            print(json.dumps([OUTPUT_FORMAT.stamped(run.to_json()) for run in found], indent=2))
+        else:
+            _show(folder, found, page)
+    if unsupported is not None:
+        raise FormatError(f"{unsupported.path}/{unsupported.about}")
+    return 0
+
+
+def _is_hunt(folder: Path) -> bool:
+    """FormatError for one of a later release."""
+    if not (folder / "hunt.json").exists():
+        return False
+    from gauntlet.harness.hunt.directory import read_asked
+
+    return bool(read_asked(folder))
+
+
+def _show(folder: Path, found: Sequence[RunSummary], page: Path) -> None:
+    if found:
+        for line in _table(found):
+            click.echo(line)
+        click.echo()
+    for note, times in Counter(run.about for run in found if run.state == "valid" and run.about).items():
+        click.echo(f"{times} of the valid runs: {note}")
+    counts = Counter(run.state for run in found)
+    told = ", ".join(f"{count} {state}" for state, count in counts.most_common()) or "none"
+    click.echo(f"{len(found)} run{'' if len(found) == 1 else 's'} in {folder}: {told}")
+    click.echo(f"all of them, with trends and links: {page}")
+
+
+def _table(found: Sequence[RunSummary]) -> list[str]:
+    """Columns as wide as their widest cell; where a run has nothing to tell stands its directory."""
+    rows = [_HEADS, *map(_cells, found)]
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    lines = []
+    for number, row in enumerate(rows):
+        cells = [
+            cell.rjust(width) if head in _RIGHT else cell.ljust(width)
+            for cell, width, head in zip(row, widths, _HEADS, strict=True)
+        ]
+        if number:
+            run = found[number - 1]
+            cells[1] = click.style(cells[1], fg=COLOURS.get(run.state, "magenta"))
+            if run.state not in COLOURS:
+                cells[2:] = [f"{run.path.name}: {run.about}"]
+        lines.append("  ".join(cells).rstrip())
+    return lines
+
+
+def _cells(run: RunSummary) -> tuple[str, ...]:
+    if run.state not in COLOURS:
+        return (_time(run.started), run.state, *[""] * 6)
+    return (
+        _time(run.started),
+        run.state,
+        run.workload,
+        _cut(run.short_target),
+        _cut(run.faults),
+        str(run.seed),
+        f"{run.duration:g} s" if run.duration is not None else "",
+        f"{run.operations:,}" if run.operations is not None else "",
+    )
+
+
+def _time(started: str) -> str:
+    try:
+        return datetime.fromisoformat(started).strftime("%Y-%m-%d %H:%M:%S")
+    except ValueError:
+        return ""
+
+
+def _cut(text: str) -> str:
+    return text if len(text) <= _WIDEST else f"{text[: _WIDEST - 3]}..."

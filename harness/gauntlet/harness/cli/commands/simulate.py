@@ -1,0 +1,152 @@
+"""`gauntlet simulate`: whole clusters in virtual time, by the thousand or one that is told as a story."""
+
+from __future__ import annotations
+
+import math
+import secrets
+from pathlib import Path
+from typing import Any
+
+import click
+from gauntlet.harness.cli.help import command, option
+from gauntlet.harness.cli.options import make_plan, output, plan_options
+from gauntlet.harness.cli.terminal.layout import near, say
+from gauntlet.harness.cli.values import Duration, a_file
+from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.instrumented.settings import goroutines_file
+from gauntlet.harness.plan import SIMULATED, Plan
+from gauntlet.harness.records.rundir import RUNS, RunDirectory
+from gauntlet.harness.spec import Kind, TargetSpec
+
+FOUND, UNDECIDED = 1, 2
+
+dump_option = option(
+    "--dump-at",
+    metavar="TIME",
+    type=Duration(),
+    multiple=True,
+    help="Save all goroutines of real etcd at this virtual time, as the report counts it.",
+)
+
+
+@command()
+@option("--seeds", metavar="N", type=click.IntRange(1), help="How many seeds to try; 100 when not given.")
+@option("--first", metavar="N", type=int, help="The first of them; drawn when not given.")
+@option("--seed", metavar="N", type=int, help="Run this one only, and print its hash.")
+@option("--keep-going", is_flag=True, help="Collect distinct findings, not just the first.")
+@option("--shrink/--no-shrink", default=True, show_default=False, help="Shrink findings, in more runs.")
+@option("--jobs", metavar="N", type=click.IntRange(1), help="Seeds at a time; one a core when not given.")
+@option("--story", is_flag=True, help="With --seed: a line for every change of every member.")
+@dump_option
+@plan_options(
+    "target",
+    defaults=SIMULATED,
+    help="simulated, simulated:etcd:VERSION or simulated:etcd:/path/to/checkout.",
+)
+@plan_options("auth", "coverage", "strict", "avoid", defaults=SIMULATED)
+@plan_options("mutant", "nodes", "shared", "flags", "env", "workload", "checks", defaults=SIMULATED)
+@plan_options("duration", "until", "calls", "rate", "clients", "keys", "timeout", defaults=SIMULATED)
+@plan_options(
+    "faults", "phases", "only", "left_out", "allow_missing_faults", "known", "bugs_of", defaults=SIMULATED
+)
+@plan_options("fault_scale", "lock_delays", "interleaving", defaults=SIMULATED)
+@output("--out", metavar="DIR", type=a_file, default=RUNS, help="Where findings go, and the run of --seed.")
+def simulate(
+    seeds: int | None,
+    first: int | None,
+    seed: int | None,
+    keep_going: bool,
+    shrink: bool,
+    jobs: int | None,
+    story: bool,
+    dump_at: tuple[float, ...],
+    target: str,
+    out: Path,
+    **values: Any,
+) -> int:
+    """Run clusters in simulated time: a seed decides network, disks, clocks and chance.
+
+    It also draws the workload, the faults and real etcd's lock delays, unless they are given. Times and
+    rates are virtual.
+
+    Exit codes: 0 nothing found, 1 a finding, 2 a single run that proves nothing, 3 the harness failed.
+    """
+    from gauntlet.harness.hunt.draw import with_seed
+    from gauntlet.harness.hunt.simulate import campaign, keep
+
+    if seed is not None and seeds is not None:
+        raise click.BadParameter("--seed runs one seed and --seeds many: give one of them")
+    if seed is not None and first is not None:
+        raise click.BadParameter("--first goes with --seeds, not with --seed")
+    if seed is None and story:
+        raise click.BadParameter("--story tells one run: name it with --seed")
+    if seed is None and (dump_at or values["coverage"]):
+        raise click.BadParameter("--dump-at and --coverage are for one run: name it with --seed")
+    plan = make_plan(target=simulated_target(target), **values)
+    if seed is not None:
+        return run_one(with_seed(plan, seed), out, story, dump_at)[0]
+    begin = secrets.randbelow(2**31) if first is None else first
+    tried = range(begin, begin + (seeds or 100))
+    found = campaign(plan, tried, jobs=jobs, keep_going=keep_going, shrink=shrink, say=say)
+    print(f"{found.runs} seeds from {begin} on, {found.seconds / 3600:.2f} virtual hours")
+    for line in found.describe_undecided():
+        print(line)
+    print("\n".join(found.describe()) or "nothing found")
+    if known := [f"{each.symptom} ({each.times})" for each in found if not each.counts]:
+        print(f"known bugs met: {', '.join(known)}")
+    for finding in found.counting:
+        if directory := keep(finding.example.plan, out).directory:
+            print(f"kept in {directory}")
+    if found.failed and not found.counting:
+        raise HarnessError(f"{found.failed.total()} of {found.runs} seeds could not be run")
+    if found.counting:
+        return FOUND
+    return UNDECIDED if found.proves_little else 0
+
+
+def simulated_target(text: str) -> str:
+    """Where everything is simulated, `simulated:` may be left out."""
+    spec = TargetSpec.parse(text)
+    if spec.kind is Kind.ETCD and not spec.proxy:
+        return f"{Kind.SIMULATED}:{text}"
+    if spec.mistake or not spec.simulated:
+        raise HarnessError(
+            spec.mistake or f"--target {text} cannot be simulated; use simulated or simulated:etcd:VERSION"
+        )
+    return text
+
+
+def run_one(
+    plan: Plan, out: Path, story: bool, dump_at: tuple[float, ...]
+) -> tuple[int, RunDirectory | None]:
+    """Prints the result. Gives the exit code, and the directory unless the cluster did not start."""
+    from gauntlet.harness.cli.terminal.result import show_result
+    from gauntlet.harness.engine.observer import Observer
+    from gauntlet.harness.hunt.simulate import keep
+    from gauntlet.harness.run import RunResult
+    from porcupine.search import Verdict
+    from rich.console import Console
+
+    class Teller(Observer):
+        def say(self, message: str) -> None:
+            print(message, flush=True)
+
+    if dump_at and not (plan.spec.etcds and all(0 <= seconds < math.inf for seconds in dump_at)):
+        raise click.BadParameter("--dump-at takes a time from 0 on, and needs --target simulated:etcd:...")
+    teller = Teller()
+    teller.story, teller.dump_at = story, dump_at
+    outcome = keep(plan, out, teller)
+    if outcome.directory is None:  # the cluster did not come up
+        print(f"{outcome.verdict.value.upper()}: {outcome}")
+        print(f"repeat with  {plan.command()}")
+        return FOUND, None
+    directory = RunDirectory(outcome.directory)
+    show_result(Console(), RunResult(directory, directory.read_results()))
+    print(f"simulated    {outcome.seconds:.3f} virtual seconds, hash {outcome.digest}")
+    for seconds in dump_at:
+        if not (dumps := sorted(directory.members.glob(goroutines_file("*", seconds)))):
+            raise HarnessError(f"--dump-at {seconds:g}: no etcd was running then, or the run was over")
+        print("\n".join(f"goroutines   {near(file)}" for file in dumps))
+    if any(plan.strict or not each.known for each in outcome.symptoms):
+        return FOUND, directory
+    return (0 if outcome.verdict is Verdict.VALID else UNDECIDED), directory

@@ -1,0 +1,23 @@
+"""`gauntlet up`."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from gauntlet.harness.cli.commands.run import run_options, run_with
+from gauntlet.harness.cli.help import command
+from gauntlet.harness.cli.options import FIELDS, plan_options
+from gauntlet.harness.plan import FOR_APPLICATIONS, OF_A_COMMAND
+
+
+@command()
+@plan_options(*(name for name in FIELDS if name not in (*OF_A_COMMAND, *FOR_APPLICATIONS)))
+@plan_options("workload", show_default="none")
+@plan_options("duration", show_default="until Ctrl-C")
+@run_options
+def up(**values: Any) -> int:
+    """Keep a cluster under faults for your own clients until Ctrl-C, then check what they were told.
+
+    It prints the endpoints as etcdctl's environment variables. Exit codes as for run.
+    """
+    return run_with(standing=True, **values)

@@ -1,0 +1,120 @@
+"""How commands and their help look, whatever they do."""
+
+from __future__ import annotations
+
+import sys
+from functools import partial
+from typing import Any
+
+import click
+from gauntlet.harness.cli.terminal.layout import folded, width_of
+from gauntlet.harness.errors import unknown
+from gauntlet.harness.tools.interrupt import EXIT_CODE
+
+PROGRAM = "gauntlet"
+COMPLETE = "_GAUNTLET_COMPLETE"
+
+
+class Option(click.Option):
+    """`group` is the heading that it stands under in the help."""
+
+    def __init__(self, *args: Any, group: str = "Options", **more: Any) -> None:
+        more.setdefault("show_default", more.get("default") != "")
+        if more.get("multiple"):
+            more["help"] += " Repeatable."
+            if isinstance(more.get("default"), str):
+                more["default"] = [more["default"]]
+        super().__init__(*args, **more)
+        self.group = group
+
+
+class OneOf(click.Choice[str]):
+    """A word of a few; `what` they are."""
+
+    def __init__(self, what: str, *words: str) -> None:
+        super().__init__(words)
+        self._what = what
+
+    def get_invalid_choice_message(self, value: Any, ctx: click.Context | None) -> str:
+        return unknown(self._what, str(value), self.choices)
+
+
+class Command(click.Command):
+    """Help whose options stand in groups, and whose sentences are whole."""
+
+    def get_short_help_str(self, limit: int = 0) -> str:
+        return _first_paragraph(self.help)
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        takes_none = not any(isinstance(param, click.Argument) for param in self.params)
+        if "--" in args[:-1] and takes_none and not (ctx.allow_extra_args or ctx.resilient_parsing):
+            ctx.fail(f"{ctx.command_path} takes no command; `{PROGRAM} run -- COMMAND` does")
+        return super().parse_args(ctx, args)
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        groups: dict[str, list[tuple[str, str]]] = {}
+        for param in self.get_params(ctx):
+            record = param.get_help_record(ctx) if isinstance(param, click.Option) else None
+            if record is not None:
+                name, text = record
+                group = groups.setdefault(getattr(param, "group", "Options"), [])
+                group.append((name, text.replace(".0]", "]")))
+        for title, records in groups.items():
+            with formatter.section(title):
+                formatter.write_dl(records)
+
+
+class Wrapper(Command):
+    """Gets the words after `--` as `application`. Without the dashes, a stray word is still an error."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        cut = args.index("--") if "--" in args else len(args)
+        if args[cut:] == ["--"] and not ctx.resilient_parsing:
+            ctx.fail("a command must follow --")
+        rest = super().parse_args(ctx, args[:cut])
+        ctx.params["application"] = tuple(args[cut + 1 :])
+        return rest
+
+    def collect_usage_pieces(self, ctx: click.Context) -> list[str]:
+        return [*super().collect_usage_pieces(ctx), "[-- COMMAND...]"]
+
+
+class Group(click.Group):
+    command_class = Command
+    group_class = type  # groups within it are of this class too
+
+    def get_short_help_str(self, limit: int = 0) -> str:
+        return _first_paragraph(self.help)
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        if self.get_command(ctx, args[0]) is None and not args[0].startswith("-"):
+            ctx.fail(unknown("command", args[0], self.list_commands(ctx)))
+        return super().resolve_command(ctx, args)
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        return list(self.commands)  # in the order in which they were added
+
+    def invoke(self, ctx: click.Context) -> Any:
+        """click has an exit code of its own for an interrupt."""
+        try:
+            result = super().invoke(ctx)
+            sys.stdout.flush()
+        except KeyboardInterrupt:
+            return fail("interrupted")
+        return result
+
+
+def fail(message: str) -> int:
+    """The exit code. On a terminal the line is folded between words."""
+    print(folded(" ".join(message.split()), width_of(sys.stderr), "gauntlet: ", "  "), file=sys.stderr)
+    return EXIT_CODE
+
+
+def _first_paragraph(text: str | None) -> str:
+    return " ".join((text or "").split("\n\n")[0].split())
+
+
+command = partial(click.command, cls=Command)
+option = partial(click.option, cls=Option)

@@ -1,0 +1,95 @@
+"""The command `gauntlet`: its list of commands, and how errors end it.
+
+Exit codes: 0 valid, 1 invalid, 2 unknown, 3 the harness could not do its work (wrong usage, a target that
+does not start, an interrupted run). Wrong usage is 3 and not 2, as elsewhere, because 2 is a verdict.
+4: the command that a run wraps failed, and no check did.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+import click
+from click.core import ParameterSource
+from gauntlet.harness.cli.commands.bench import bench
+from gauntlet.harness.cli.commands.check import check
+from gauntlet.harness.cli.commands.cleanup import cleanup
+from gauntlet.harness.cli.commands.completion import complete
+from gauntlet.harness.cli.commands.conformance import conformance
+from gauntlet.harness.cli.commands.ctl import ctl
+from gauntlet.harness.cli.commands.hunt import hunt
+from gauntlet.harness.cli.commands.init import init
+from gauntlet.harness.cli.commands.lists import checks, faults, workloads
+from gauntlet.harness.cli.commands.recheck import recheck
+from gauntlet.harness.cli.commands.replay import replay
+from gauntlet.harness.cli.commands.report import report
+from gauntlet.harness.cli.commands.run import run
+from gauntlet.harness.cli.commands.runs import runs
+from gauntlet.harness.cli.commands.simulate import simulate
+from gauntlet.harness.cli.commands.tools import tools
+from gauntlet.harness.cli.commands.ui import ui
+from gauntlet.harness.cli.commands.up import up
+from gauntlet.harness.cli.commands.utl import utl
+from gauntlet.harness.cli.help import COMPLETE, PROGRAM, Group, fail
+from gauntlet.harness.config import read_config
+from gauntlet.harness.engine.blame import in_a_line
+from gauntlet.harness.errors import unknown
+from gauntlet.harness.tools.interrupt import EXIT_CODE
+
+
+@click.group(
+    PROGRAM,
+    cls=Group,
+    commands=[
+        *(run, up, cleanup, recheck, report, runs, init, hunt, simulate, replay, check, conformance, bench),
+        *(faults, workloads, checks, tools, ctl, utl, ui, complete),
+    ],
+    invoke_without_command=True,
+    context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
+)
+@click.option("--version", is_flag=True, help="Print the version and exit.")
+@click.pass_context
+def main(context: click.Context, version: bool) -> None:
+    """Runs etcd, or what claims to be etcd, through load and faults, and judges every answer it gave.
+
+    Start with `gauntlet run`: it needs nothing else and ends with a verdict after about a minute.
+    """
+    if version:
+        from gauntlet.harness.records.versions import gauntlet_version
+
+        click.echo(f"{PROGRAM} {gauntlet_version()}")
+        context.exit()
+    if context.invoked_subcommand is None:
+        click.echo(context.get_help())
+
+
+def call(arguments: Sequence[str]) -> int:
+    """The exit code of `gauntlet ARGUMENTS`."""
+    try:
+        code = main.main(list(arguments), PROGRAM, complete_var=COMPLETE, standalone_mode=False)
+    except click.UsageError as error:
+        return fail(_wrong_usage(error))
+    except SystemExit as end:  # completion is done; or nobody reads what we print, nor knows of a verdict
+        return EXIT_CODE if end.code else 0
+    except Exception as error:
+        return fail(in_a_line(error))
+    return code if isinstance(code, int) else 0
+
+
+def _wrong_usage(error: click.UsageError) -> str:
+    """What is wrong, and where: in the project's file, or in what was typed."""
+    context, param = error.ctx, getattr(error, "param", None)
+    if context is None:
+        return f"{error.format_message()} (see {PROGRAM} --help)"
+    where = f"see {context.command_path} --help"
+    if param is not None and context.get_parameter_source(param.name) is ParameterSource.DEFAULT_MAP:
+        where = f"in {read_config().path}"
+    if isinstance(error, click.NoSuchOption):
+        options = [
+            name for each in context.command.get_params(context) for name in each.opts if name[0] == "-"
+        ]
+        return unknown("option", error.option_name, options, f"{context.command_path} --help")
+    said = re.sub(r"a valid integer( range)?\.", "a whole number", error.format_message())
+    said = re.sub(r"a valid float( range)?\.", "a number", said)
+    return f"{said} ({where})"

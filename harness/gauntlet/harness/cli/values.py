@@ -1,0 +1,46 @@
+"""Types and callbacks that convert the values of options."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+import click
+from gauntlet.harness.config import seconds
+
+a_file = click.Path(path_type=Path)
+_ALONE = ("none", "auto")  # values that cannot be part of a list
+
+
+class Duration(click.types.FloatParamType):
+    """A time in seconds. `unit`: the seconds that a bare 1 stands for; None requires a unit, as Go does."""
+
+    name = "time"
+
+    def __init__(self, *, positive: bool = False, unit: float | None = 1.0) -> None:
+        self.positive, self.unit = positive, unit
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
+        try:
+            found = seconds(value, self.unit)
+        except ValueError as error:
+            self.fail(str(error), param, ctx)
+        if self.positive and not found > 0:
+            self.fail(f"it must be greater than 0, not {value}", param, ctx)
+        return found
+
+
+def at_least_one(_ctx: click.Context, _param: click.Parameter, value: int | None) -> int | None:
+    if value is not None and value < 1:
+        raise click.BadParameter(f"it must be at least 1, not {value}")
+    return value
+
+
+def joined(_ctx: click.Context, _param: click.Parameter, values: Sequence[str]) -> str:
+    """Merges the comma-separated lists of a repeated option. `none` and `auto` start the list again."""
+    words: list[str] = []
+    for value in values:
+        before = [] if value in _ALONE else [word for word in words if word not in _ALONE]
+        words = before + [word for word in value.split(",") if word and word not in before]
+    return ",".join(words)

@@ -1,0 +1,1 @@
+"""Carries out a plan: prepares the run, drives its load and faults, and records what happened."""

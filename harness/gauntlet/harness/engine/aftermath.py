@@ -1,0 +1,134 @@
+"""After the faults: every member is asked for every key, and for the hash of its whole history.
+
+The final reads are ordinary operations of the history, so the checkers hold them against all the rest: a
+write that a member lost shows even if nobody asked it again before. The hashes say that the members hold the
+same store, revision by revision, which reads of the newest values cannot say.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import zlib
+from collections.abc import Mapping, Sequence
+from typing import Any, Protocol
+
+from gauntlet.api.errors import PERMISSION_DENIED, RpcError
+from gauntlet.harness.client import EtcdClient
+from gauntlet.harness.records.schema import Examined, Hashes
+from gauntlet.harness.targets.base import PATIENCE
+from gauntlet.workloads.client import Avoided, Client
+
+READ_ATTEMPTS = 3  # of one final read; each is recorded as an operation of its own
+HASH_SECONDS = 10.0  # in which all members must have caught up
+_ASK_AGAIN = 0.1  # seconds between two rounds of questions
+
+
+class Writer(Protocol):
+    async def finish(self, etcd: Client) -> None:
+        """Reads everything that it wrote."""
+
+
+async def final_reads(
+    workloads: Sequence[Writer], clients: Mapping[str, Client], attempts: int = READ_ATTEMPTS
+) -> None:
+    """Every member at once is asked for everything that the workloads wrote."""
+
+    async def ask(workload: Writer, client: Client) -> None:
+        for _ in range(attempts):
+            with contextlib.suppress(RpcError, TimeoutError, Avoided):
+                await workload.finish(client)
+                return
+
+    for workload in workloads:
+        await asyncio.gather(*(ask(workload, client) for client in clients.values()))
+
+
+def _equal(members: Mapping[str, Mapping[str, Any]]) -> bool | None:
+    """Hashes can be compared between members that compacted at the same revision."""
+    answers = [(each["compact_revision"], each["hash"]) for each in members.values() if "hash" in each]
+    if len(set(answers)) > len(dict(answers)):
+        return False
+    return True if len(answers) == len(members) and len(set(answers)) == 1 else None
+
+
+async def compare_hashes(
+    clients: Mapping[str, EtcdClient],
+    seconds: float,
+    keys: tuple[bytes, bytes] | None = None,
+    instead: tuple[bytes, bytes] | None = None,
+    others_compact: bool = False,
+) -> Hashes:
+    """Asks all members until they agree, or the seconds have passed: then the last answers are the finding.
+
+    With `keys`, a range, members that know no HashKV are compared by what they answer for it. So they are
+    for `instead`, if they deny their hashes, or others compact faster than they agree.
+
+    Members that were told to compact do so in their own time, and one that was down has entries to catch up
+    with, so a first disagreement says nothing. Members that never reach the same revision are compared at
+    the last one that all have; that can show only that they differ. The seconds begin again while the answers
+    for one revision change: etcd's hash of a store without keys does until its compaction is over.
+    """
+    loop = asyncio.get_running_loop()
+    deadline, latest = loop.time() + seconds, loop.time() + PATIENCE * seconds
+
+    async def at(revision: int) -> Hashes:
+        answers = await asyncio.gather(*(_hash(client, revision, keys) for client in clients.values()))
+        members = dict(zip(clients, answers, strict=True))
+        return Hashes(revision, members, _equal(members))
+
+    newest, found, differed = 0, Hashes(), False
+    while True:
+        reached = await asyncio.gather(*(_revision(client, keys) for client in clients.values()))
+        before, found = found, await at(newest := max(newest, *reached))
+        differed = differed or found.equal is False
+        denied = any("denied" in each for each in found.members.values())
+        if found.revision == before.revision and found != before:
+            deadline = min(loop.time() + seconds, latest)
+        if found.equal or denied or loop.time() >= deadline:
+            break
+        await asyncio.sleep(_ASK_AGAIN)
+    common = min(filter(None, reached), default=newest)
+    if found.equal is None and common < newest and (earlier := await at(common)).equal is False:
+        return earlier
+    if instead and not keys and (denied or (found.equal is None and others_compact and not differed)):
+        return await compare_hashes(clients, seconds, instead)
+    return found
+
+
+async def count_members(clients: Mapping[str, EtcdClient], key: bytes) -> Examined:
+    """key: one that may be read."""
+    reached, listed = set(), 0
+    for client in clients.values():
+        with contextlib.suppress(RpcError):
+            reached.add((await client.get(key, timeout=5.0)).header.member_id)
+            listed = listed or len((await client.member_list(timeout=5.0)).members)
+    return Examined(len(reached), listed)
+
+
+async def _revision(client: EtcdClient, keys: tuple[bytes, bytes] | None) -> int:
+    try:
+        if keys is not None:
+            return int((await client.get(keys[0], timeout=2.0)).header.revision)
+        return int((await client.status(timeout=2.0)).header.revision)
+    except RpcError:
+        return 0
+
+
+async def _hash(client: EtcdClient, revision: int, keys: tuple[bytes, bytes] | None) -> dict[str, Any]:
+    try:
+        if keys is not None:
+            kvs = (await client.get(*keys, revision=revision, timeout=5.0)).kvs
+            told = sorted(kv.SerializeToString(deterministic=True) for kv in kvs)
+            return {"hash": zlib.crc32(b"\n".join(told)), "compact_revision": 0, "keys": len(told)}
+        # The present first: asked for the revision of a compaction, only members that remember it tell the
+        # hash from before.
+        answer = await client.hash_kv(0, timeout=5.0)
+        if not (
+            answer.hash_revision == revision or answer.compact_revision == answer.header.revision == revision
+        ):
+            answer = await client.hash_kv(revision, timeout=5.0)
+    except RpcError as error:
+        denied = {"denied": True} if error == PERMISSION_DENIED else {}
+        return {"error": f"{error.code.name}: {error.message}", **denied}
+    return {"hash": answer.hash, "compact_revision": answer.compact_revision}

@@ -1,0 +1,63 @@
+"""An exception as one line that says whose it is: the input's, a member's, an extension's or Gauntlet's."""
+
+from __future__ import annotations
+
+import os
+import tempfile
+import traceback
+from pathlib import Path
+
+from gauntlet.harness.errors import HarnessError, printable
+from gauntlet.harness.records.rundir import RunDirectory
+
+LOGS = "members"  # of a run directory
+
+
+def in_a_line(error: Exception, directory: Path | None = None) -> str:
+    """What an error says, with the telling line of the log that belongs to it. An error that nobody expected
+    is a defect, ours or in the user's workload or fault: its traceback is kept in the run's directory, or
+    else in a file of its own."""
+    if not _expected(error):
+        place = _in_an_extension(error)
+        whose = f"error at {place}" if place else "internal error"
+        return f"{whose}: {type(error).__name__}: {error} (traceback in {_keep(error, directory)})"
+    said = error.telling if isinstance(error, HarnessError) else ""
+    if not said:
+        return str(error)
+    logs = directory / LOGS if directory is not None else None
+    where = f" (logs in {logs})" if logs is not None and logs.is_dir() else ""
+    return f"{error}; it said: {printable(said[:300])}{where}"
+
+
+def _expected(error: Exception) -> bool:
+    if isinstance(error, HarnessError):
+        return True
+    from gauntlet.checkers.registry import UnknownCheck
+    from gauntlet.workloads.registry import UnknownWorkload
+    from porcupine.kernel import KernelError
+
+    return isinstance(error, (UnknownCheck, UnknownWorkload, KernelError))
+
+
+def _in_an_extension(error: Exception) -> str | None:
+    """FILE:LINE of the innermost method of a user's workload or fault that the error passed through."""
+    from gauntlet.harness.faults import Fault
+    from gauntlet.workloads.workload import Workload
+
+    for frame, line in reversed(list(traceback.walk_tb(error.__traceback__))):
+        ours = frame.f_globals.get("__name__", "").startswith("gauntlet.")
+        if not ours and isinstance(frame.f_locals.get("self"), (Fault, Workload)):
+            return f"{frame.f_code.co_filename}:{line}"
+    return None
+
+
+def _keep(error: Exception, directory: Path | None) -> Path:
+    text = "".join(traceback.format_exception(error))
+    if directory is not None and directory.is_dir():
+        path = RunDirectory(directory).crash_file
+        path.write_text(text, encoding="utf-8")
+        return path
+    handle, name = tempfile.mkstemp(prefix="gauntlet-traceback-", suffix=".txt")
+    with os.fdopen(handle, "w", encoding="utf-8") as file:
+        file.write(text)
+    return Path(name)

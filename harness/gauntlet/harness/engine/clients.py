@@ -1,0 +1,122 @@
+"""The recording clients of one run, their connections, and whom they log in as."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from functools import partial
+
+from gauntlet.api.errors import RpcError
+from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.harness.client import EtcdClient
+from gauntlet.harness.confinement.channel import guarded
+from gauntlet.harness.confinement.guard import Guard
+from gauntlet.harness.engine.recorder import Recorder
+from gauntlet.harness.engine.store_watch import StoreWatch
+from gauntlet.harness.faults.fault import ROOT
+from gauntlet.harness.known_bugs.matching import avoided, meets
+from gauntlet.harness.plan import NotPossible, Plan
+from gauntlet.harness.targets import Target, TargetError
+from gauntlet.harness.targets.foreign import not_offered
+from gauntlet.harness.transport.channel import Dial
+from gauntlet.workloads.client import Client
+
+CONNECT_SECONDS = 20.0
+
+
+class ClientPool:
+    """Hands out clients, each with a connection and a number of its own, through the links that faults
+    break. `store` tells what revisions did; compactions wait for it."""
+
+    store: StoreWatch | None = None
+
+    def __init__(self, plan: Plan, target: Target, recorder: Recorder, guard: Guard | None) -> None:
+        self._guard = guard
+        self._plan = plan
+        self._target = target
+        self._recorder = recorder
+        self._avoid = meets(avoided(plan, [*target.etcd_versions, plan.bugs_of]))
+        self._user = (target.user, "") if target.user else None  # whom every client begins as
+        self.numbers = itertools.count()
+        self._open: list[tuple[Client, EtcdClient | None]] = []
+
+    def connect(self, member: str) -> Client:
+        there = self._target.spares.get(member) or self._target.members[member]
+        return self._on(there.endpoint, self._target.dial, member)
+
+    def by_gateway(self, member: str) -> Client:
+        assert self._target.gateway is not None
+        endpoint = self._target.members[member].endpoint
+        client = self._on(endpoint, self._target.gateway, member)
+        client.by_gateway = True
+        return client
+
+    def _on(self, endpoint: str, dial: Dial, member: str) -> Client:
+        connection = EtcdClient(endpoint, timeout=self._plan.timeout, dial=guarded(dial, self._guard))
+        client = self.of(connection, member)
+        self._open[-1] = client, connection
+        return client
+
+    def of(self, connection: EtcdClient, member: str, timeout: float | None = None) -> Client:
+        """On a connection that somebody else closes. timeout: seconds; None: that of the plan."""
+        client = Client(
+            next(self.numbers),
+            member,
+            connection,
+            self._recorder,
+            self._plan.timeout if timeout is None else timeout,
+            self._avoid,
+            self._witnessed,
+            None if self._guard is None else self._guard.check,
+        )
+        if self._user is not None:
+            client.be(*self._user)
+        self._open.append((client, None))
+        return client
+
+    async def _witnessed(self, revision: int) -> None:
+        if self.store is not None:
+            await self.store.told(revision)
+
+    async def ready(self, seconds: float) -> None:
+        """TargetError when a member cannot be reached."""
+
+        async def one(client: Client, connection: EtcdClient) -> None:
+            try:
+                await connection.ready(seconds)
+            except TimeoutError as error:
+                where = f"{client.member} ({connection.endpoint})"
+                raise TargetError(f"no connection to {where} within {seconds:.0f} s") from error
+
+        await asyncio.gather(*(one(client, link) for client, link in self._open if link is not None))
+
+    async def turn_auth_on(self) -> None:
+        """From now on every client is root until it logs in as somebody else."""
+        if self._user is not None:  # it is on, and who we are is somebody else's business
+            return
+        call = partial(self._open[0][0].call, timeout=CONNECT_SECONDS)  # a password can take seconds
+        try:
+            await call("Auth/UserAdd", pb.AuthUserAddRequest(name=ROOT, password=ROOT))
+            await call("Auth/RoleAdd", pb.AuthRoleAddRequest(name=ROOT))
+            await call("Auth/UserGrantRole", pb.AuthUserGrantRoleRequest(user=ROOT, role=ROOT))
+            await call("Auth/AuthEnable", pb.AuthEnableRequest())
+        except RpcError as error:
+            if not_offered(error):
+                raise NotPossible(f"this store does not offer authentication: {error.message}") from error
+            raise TargetError(f"authentication could not be turned on: {error}") from error
+        self.as_root(True)
+
+    def as_root(self, root: bool) -> None:
+        """Who all clients are from their next call on, those to come too: root, or nobody."""
+        self._user = (ROOT, ROOT) if root else None
+        for client, _ in self._open:
+            if root:
+                client.be(ROOT, ROOT)
+            else:
+                client.logout()
+
+    async def close(self) -> None:
+        for client, connection in self._open:
+            await client.close()
+            if connection is not None:
+                await connection.close()

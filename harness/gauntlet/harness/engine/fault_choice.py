@@ -1,0 +1,97 @@
+"""Which of the faults that a plan asks for a run injects.
+
+A group leaves out what the target or the machine cannot do; a fault that is named may not be left out. What
+the machine cannot do changes the schedule, so the command that repeats the run lists it.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from gauntlet.harness.faults import FaultPlan, make_plan, parse_faults
+from gauntlet.harness.faults.fault import APPLICATION, USERS, Fault
+from gauntlet.harness.faults.plan_file import read_plan
+from gauntlet.harness.faults.registry import GROUPS
+from gauntlet.harness.plan import FaultUnavailable, NotPossible, Plan
+from gauntlet.harness.targets.base import CLOCK, DISK, PACKETS, PEER_PACKETS, POWER, TRACED, Target
+
+EXTENSIONS: Final = 3  # phases that are added while no fault has taken effect
+ROUND_SECONDS: Final = 120.0  # of faults that are drawn at a time for a run without a time limit
+_OF_THE_MACHINE: Final = (CLOCK, DISK, PACKETS, PEER_PACKETS, POWER, TRACED)
+_ALLOW: Final = "--allow-missing-faults (in pytest: --gauntlet-allow-missing-faults) leaves it out"
+
+
+def choose(plan: Plan, target: Target) -> tuple[Plan, FaultPlan]:
+    """The schedule, and the plan that gives it on any machine. NotPossible where there is none."""
+    if plan.phases:
+        written = read_plan(
+            Path(plan.phases), target.member_names, str(plan.seed), _capabilities(plan, target)
+        )
+        return plan, written.scaled(plan.fault_scale)
+    faults, asked, unwanted = _draw(plan, target, str(plan.seed)), _names(plan.faults), _names(plan.left_out)
+    needs = _OF_THE_MACHINE if plan.spec.local else (PACKETS,) * plan.spec.external
+    varying = [kind.name() for kind in parse_faults(plan.faults) if kind.needs in needs]
+    named = _named(plan)
+    for name in () if plan.allow_missing_faults else named + varying * bool(plan.left_out):
+        if name in faults.refused and (faults.phases or name in varying):
+            raise FaultUnavailable(f"--faults {plan.faults}: {faults.refused[name]}; {_ALLOW}")
+    refused = {**faults.refused, **{name: f"{name} is in --left-out" for name in unwanted if name in asked}}
+    if refused and not faults.phases:
+        raise NotPossible(f"--faults {plan.faults}: {next(iter(refused.values()))}")
+    missing = [name for name in varying if name in faults.refused]
+    if missing or {*varying} - {*named}:
+        plan = replace(plan, left_out=",".join(unwanted + missing) or "none")
+    return plan, replace(faults, refused=refused)
+
+
+def extensions(plan: Plan, target: Target, count: int) -> Iterator[FaultPlan]:
+    """Further phases of a drawn schedule that has `count` faults."""
+    if plan.phases or plan.only or plan.until or not count:
+        return
+    ids = (f"f{number}" for number in itertools.count(count + 1))
+    for number in itertools.count() if plan.unlimited else range(EXTENSIONS):
+        *drawn, last = _draw(plan, target, f"{plan.seed}+{number}").phases
+        phases = (
+            replace(phase, faults=tuple(replace(each, id=next(ids)) for each in phase.faults))
+            for phase in (drawn if plan.unlimited else drawn[:1])
+        )
+        yield FaultPlan((*phases, last))
+
+
+def possible(plan: Plan, faults: FaultPlan) -> list[type[Fault]]:
+    """The kinds of faults for which a run has to be set up."""
+    later = _kinds(plan) if plan.relayed and not plan.phases else []
+    return [each.fault for each in faults.faults] + [
+        each for each in later if each.name() not in faults.refused
+    ]
+
+
+def _capabilities(plan: Plan, target: Target) -> frozenset[str]:
+    return target.capabilities | {APPLICATION} if plan.application else target.capabilities
+
+
+def _names(faults: str) -> list[str]:
+    return [kind.name() for kind in parse_faults(faults or "none")]
+
+
+def _named(plan: Plan) -> list[str]:
+    return [name for word in plan.faults.split(",") if word.strip() not in GROUPS for name in _names(word)]
+
+
+def _kinds(plan: Plan) -> list[type[Fault]]:
+    """An application cannot be told to log in, so for it no group switches authentication."""
+    unwanted = _names(plan.left_out)
+    kinds = [kind for kind in parse_faults(plan.faults) if kind.name() not in unwanted]
+    return [
+        kind for kind in kinds if not plan.relayed or kind.changes != USERS or kind.name() in _named(plan)
+    ]
+
+
+def _draw(plan: Plan, target: Target, seed: str) -> FaultPlan:
+    seconds = ROUND_SECONDS if plan.unlimited else plan.duration / plan.fault_scale
+    drawn = make_plan(_kinds(plan), target.member_names, seed, seconds, _capabilities(plan, target))
+    return drawn.scaled(plan.fault_scale)

@@ -1,0 +1,181 @@
+"""Asks a healed, quiet cluster for every service that the workload used, for `analysis.liveness`.
+
+Rules:
+1. One service is asked of one member at a time, reads first, so that no other request helps it along.
+2. A request that is not served is tried again, with more patience. Meanwhile a control measures the machine:
+   local reads at every member, which go through no log, and syncs of the members' disk.
+3. Only then is the cluster written to, and the service tried once more.
+4. Where the control was slow or the leader changed, a failure says nothing, and all of it is repeated.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import tempfile
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from typing import Final
+
+from gauntlet.api.errors import Code, RpcError
+from gauntlet.checkers.silence import LOSSES
+from gauntlet.checkers.stats import FAILURES
+from gauntlet.harness.client import EtcdClient
+from gauntlet.harness.confinement.terms import probe_key
+from gauntlet.harness.engine.prepare import PreparedRun
+from gauntlet.harness.engine.recorder import RunClock
+from gauntlet.harness.engine.services import Service, Services
+from gauntlet.harness.records.schema import Trial
+from gauntlet.harness.targets.foreign import not_offered
+from gauntlet.harness.tasks import ended
+from gauntlet.workloads.client import Avoided
+
+PATIENCE: Final = (1, 1, 3)  # of the tries, in multiples of the first
+LEAST_SECONDS: Final = 2.0  # of the first try
+PROMPT: Final = 8  # times as fast as that is a healthy control
+ROUNDS: Final = 2
+CONFIRMATIONS: Final = 200  # requests after one has failed
+_PAUSE: Final = 0.1
+_SILENT: Final = (Code.DEADLINE_EXCEEDED, Code.UNAVAILABLE, Code.CANCELLED)
+_OF_A_MEMBER: Final = "etcdserver: "  # such an error is a response, and takes the time that it takes
+# What a workload that changes alarms and users may leave behind.
+_LEFT_BEHIND: Final = (
+    *(Code.RESOURCE_EXHAUSTED, Code.DATA_LOSS),
+    *(Code.PERMISSION_DENIED, Code.UNAUTHENTICATED, Code.INVALID_ARGUMENT),
+)
+
+
+class _NotOwed(Exception):
+    """The store does not offer the service, or the run may not use it any more."""
+
+
+class Liveness:
+    """`controls`: an unrecorded connection to each member. `term` gives that of the leader."""
+
+    def __init__(
+        self,
+        run: PreparedRun,
+        services: Services,
+        controls: Mapping[str, EtcdClient],
+        term: Callable[[], int],
+        clock: RunClock,
+    ) -> None:
+        self._run, self._services, self._controls, self._term, self._clock = (
+            run,
+            services,
+            controls,
+            term,
+            clock,
+        )
+        self._seconds = max(LEAST_SECONDS, run.plan.timeout, PROMPT * (services.usage.fastest_write or 0))
+        self._slowest = 0.0  # of the control
+        self._failure = ""  # the last error of this round that says nothing of the request
+        self._trials: list[Trial] = []
+
+    async def trials(self) -> list[Trial]:
+        """Ends with the first that fails: each failure takes a long time."""
+        for service in self._services.owed():
+            members = [service.member] if service.member else list(self._controls)
+            for member in members[: 1 if service.once else None]:
+                trial = Trial(service.name, member, self._clock.ns(), logged_in=self._services.logged_in)
+                self._trials.append(trial)
+                try:
+                    await self._repeat(service, trial)
+                except _NotOwed as why:
+                    trial.not_owed = str(why)
+                    break
+                if not trial.served or trial.lost >= LOSSES:
+                    return self._trials
+        return self._trials
+
+    async def _repeat(self, service: Service, trial: Trial) -> None:
+        while trial.requests < (CONFIRMATIONS if trial.lost and service.unary else service.times):
+            trial.requests += 1
+            for _ in range(ROUNDS):
+                await self._round(service, trial)
+                if trial.served or trial.control_healthy:
+                    break
+            if not trial.served or trial.lost >= LOSSES:
+                return
+
+    async def _round(self, service: Service, trial: Trial) -> None:
+        began, term, failures = self._clock.seconds(), self._term(), 0
+        self._slowest, self._failure = 0.0, ""
+        control = asyncio.create_task(self._control(), name="liveness control")
+        try:
+            for patience in PATIENCE:
+                error = await self._try(service.ask, trial.member, patience * self._seconds + service.takes)
+                if not error:
+                    break
+                trial.error, failures = error, failures + 1
+        finally:
+            await ended(control)
+        trial.served, trial.seconds = not error, round(self._clock.seconds() - began, 3)
+        if not failures:
+            if not self._failure:
+                return
+            trial.error = self._failure
+        spec, prompt = self._run.plan.spec, self._seconds / PROMPT
+        trial.control_seconds = round(self._slowest, 3)
+        healthy = self._slowest < prompt and term == self._term()
+        if trial.served:
+            at_once = trial.seconds < self._seconds + prompt
+            trial.lost += healthy and at_once and service.unary and not spec.external
+            return
+        writes = [not await self._try(self._services.write, member, prompt) for member in self._controls]
+        trial.helped = any(writes) and not await self._try(
+            service.ask, trial.member, self._seconds + service.takes
+        )
+        # Of a disk that is not ours, only a write shows that it is not the reason.
+        disk = spec.local or spec.simulated or (any(writes) and not trial.helped)
+        trial.control_healthy = healthy and disk and self._services.usage.fastest_write is not None
+        trial.served = trial.helped and not trial.control_healthy
+
+    async def _try(self, ask: Callable[[str], Awaitable[object]], member: str, seconds: float) -> str:
+        """What went wrong; empty if it was served in time. After an error it is asked again at once."""
+        error = "no response"
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                while True:
+                    try:
+                        await ask(member)
+                        return ""
+                    except Avoided as avoided:
+                        raise _NotOwed(str(avoided) or "the run does not send it") from avoided
+                    except RpcError as refusal:
+                        error = f"{refusal.code.name}: {refusal.message}"
+                        if self._excused(refusal):
+                            raise _NotOwed(error) from refusal
+                        if refusal.code.name in FAILURES:
+                            self._failure = error
+                    await asyncio.sleep(2 * _PAUSE)
+        return error
+
+    def _excused(self, error: RpcError) -> bool:
+        if not_offered(error):
+            return not self._run.target.whole
+        return error.code in _LEFT_BEHIND and self._services.usage.administers
+
+    async def _control(self) -> None:
+        """A round that is cut off counts with the time that it has taken."""
+        key = probe_key(self._run.plan.prefix)
+        while True:
+            began = self._clock.seconds()
+            try:
+                await asyncio.sleep(_PAUSE)
+                for connection in self._controls.values():
+                    await connection.get(key, serializable=True, timeout=self._seconds)
+                if self._run.plan.spec.local:
+                    await asyncio.to_thread(self._sync)
+            except (RpcError, OSError) as error:
+                if not isinstance(error, RpcError) or (
+                    error.code in _SILENT and not error.message.startswith(_OF_A_MEMBER)
+                ):
+                    self._slowest = self._seconds
+            finally:
+                self._slowest = max(self._slowest, self._clock.seconds() - began - _PAUSE)
+
+    def _sync(self) -> None:
+        with tempfile.TemporaryFile(dir=self._run.target.options.directory, buffering=0) as file:
+            file.write(b"\0")
+            os.fsync(file.fileno())

@@ -1,0 +1,116 @@
+"""What a run shows of itself while it goes on, and who may look."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from gauntlet.harness.engine.recorder import Counts, RunClock
+from gauntlet.harness.plan import Plan
+from gauntlet.harness.tasks import ended
+
+if TYPE_CHECKING:
+    from gauntlet.harness.transport.tls import Tls
+
+T = TypeVar("T")
+
+
+LOAD = "load"  # the phase with clients and faults
+
+
+@dataclass(slots=True)
+class View:
+    """The state of a run at this moment. `clock` is None until the load begins."""
+
+    plan: Plan
+    directory: Path
+    phase: str = ""
+    clock: RunClock | None = None
+    counts: Counts = field(default_factory=Counts)
+    leader: Callable[[], str | None] = field(default=lambda: None)
+    active: Callable[[], Sequence[str]] = tuple  # the faults in force
+    waiting: Callable[[], Sequence[str]] = tuple  # members that are waited for
+    endpoints: Sequence[str] = ()  # past the links that faults break, while a real cluster stands
+    tls: Tls | None = None  # what they ask for
+
+    @property
+    def loading(self) -> bool:
+        return self.phase == LOAD
+
+    @property
+    def elapsed(self) -> float:
+        """Seconds since the load began."""
+        return self.clock.seconds() if self.clock is not None else 0.0
+
+    @property
+    def left(self) -> float:
+        """Seconds of load to come."""
+        return max(0.0, (self.plan.until or self.plan.duration) - self.elapsed)
+
+
+class Observer:
+    """Sees nothing and says nothing; the others derive from it."""
+
+    story = False  # whether it wants a line from `say` for every event of a simulated member
+    dump_at: tuple[float, ...] = ()  # seconds of the run's clock at which simulated etcd dumps its goroutines
+
+    def begin(self, view: View) -> None:
+        """Before anything happens."""
+
+    def phase(self, view: View) -> None:
+        """`view.phase` is another one now."""
+
+    def announce(self, message: str) -> None:
+        """What is about to be done to an external cluster. Even this observer says that."""
+        print(message, file=sys.stderr, flush=True)
+
+    def standing(self, variables: Mapping[str, str]) -> None:
+        """A standing cluster takes clients now, with these settings of etcdctl."""
+
+    def say(self, message: str) -> None:
+        """Something happened that people want to know: a build, a member that ended by itself."""
+
+
+class Stopped(Exception):
+    """Somebody asked the run to end early."""
+
+
+class Stop:
+    """A request to end early, made once, noticed wherever the run waits."""
+
+    def __init__(self) -> None:
+        self._event = asyncio.Event()
+        self.instead: asyncio.Event | None = None  # takes the request where it is the planned end of the load
+
+    def ask(self) -> None:
+        (self.instead or self._event).set()
+
+    @property
+    def asked(self) -> bool:
+        return self._event.is_set()
+
+    async def wait(self) -> None:
+        await self._event.wait()
+
+    async def unless(self, work: Coroutine[Any, Any, T]) -> T:
+        """The result of the work; Stopped, with the work cancelled and ended, when the request is first."""
+        if self.asked:
+            work.close()
+            raise Stopped
+        task = asyncio.ensure_future(work)
+        asked = asyncio.ensure_future(self._event.wait())
+        try:
+            await asyncio.wait({task, asked}, return_when=asyncio.FIRST_COMPLETED)
+        except asyncio.CancelledError:
+            await ended(task)
+            raise
+        finally:
+            asked.cancel()
+        if task.done():
+            return task.result()
+        await ended(task)
+        raise Stopped

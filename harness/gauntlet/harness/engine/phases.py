@@ -1,0 +1,451 @@
+"""One run on a cluster that stands: load, faults, recovery, final reads, hashes.
+
+On an external cluster all of it happens within a claim (confinement/claim.py), unless that is disposable.
+A request to stop ends the step it meets: clients are cut off, with their operations recorded as what they
+are, and faults are healed. A member that ends by itself is a finding: load and faults end early, the rest is
+done with the members there are.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from random import Random
+from typing import Any
+
+from gauntlet.api.errors import PERMISSION_DENIED, RpcError
+from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.harness.client import EtcdClient
+from gauntlet.harness.confinement.claim import Claim
+from gauntlet.harness.confinement.terms import probe_key
+from gauntlet.harness.engine.aftermath import (
+    HASH_SECONDS,
+    READ_ATTEMPTS,
+    Writer,
+    compare_hashes,
+    count_members,
+    final_reads,
+)
+from gauntlet.harness.engine.application import Application
+from gauntlet.harness.engine.clients import CONNECT_SECONDS, ClientPool
+from gauntlet.harness.engine.compaction_probe import CompactionProbe
+from gauntlet.harness.engine.fault_choice import extensions
+from gauntlet.harness.engine.liveness import Liveness
+from gauntlet.harness.engine.load import Load
+from gauntlet.harness.engine.observer import LOAD, Observer, Stop, Stopped, View
+from gauntlet.harness.engine.prepare import PreparedRun
+from gauntlet.harness.engine.recorder import Pace, Recorder, RunClock
+from gauntlet.harness.engine.resources import leftovers, levels
+from gauntlet.harness.engine.services import Services
+from gauntlet.harness.engine.store_watch import StoreWatch
+from gauntlet.harness.faults import FaultContext, LeaderObserver, Schedule
+from gauntlet.harness.records.rundir import LineWriter, RunDirectory
+from gauntlet.harness.records.schema import Incident, Machine, Members
+from gauntlet.harness.records.versions import versions
+from gauntlet.harness.targets import PROCESS, MemberDied, TargetError
+from gauntlet.harness.targets.base import NotServing
+from gauntlet.harness.targets.identity import identified_versions
+from gauntlet.harness.tasks import ended
+from gauntlet.harness.tools.machine import machine
+from gauntlet.workloads.client import ALL, OLD_TOKEN, Client
+
+HEALTHY_SECONDS = 30.0  # until every member serves after faults
+FOR_EACH_MEMBER = 10.0  # the same in a larger cluster: one that starts may wait for each other in turn
+SECOND_CHANCE = 5.0  # the same where the schedule has waited in vain
+WATCH_SECONDS = 3.0  # until a member lets the store be read, so that it can be watched
+DRAIN_SECONDS = 5.0  # until every member has told of the last change
+LOST_SECONDS = 1.0  # the same where a member ended by itself: the others may have no quorum
+EXPIRY_SECONDS = 14.0  # a short TTL, and the delays that the lease check allows
+QUIET_END = 15.0  # seconds of a run that is long enough for one
+TRIAL_SECONDS = 600.0  # a trial ends its calls itself
+_LOOK_AGAIN = 0.2
+
+
+class Play:
+    """Use once. `members` is what goes into members.json."""
+
+    def __init__(
+        self, prepared: PreparedRun, directory: RunDirectory, observer: Observer, stop: Stop
+    ) -> None:
+        self.prepared, self.plan, self.target = prepared, prepared.plan, prepared.target
+        self.directory, self.observer, self.stop = directory, observer, stop
+        self.view = View(self.plan, directory.path, waiting=lambda: sorted(self.target.waiting))
+        self.members = Members()
+        self._stack = AsyncExitStack()
+        self._loading = True
+        self._patience = max(HEALTHY_SECONDS, FOR_EACH_MEMBER * self.plan.nodes)
+        self._claim: Claim | None = None
+        self._application = Application(prepared, directory, self.members) if self.plan.relayed else None
+        observer.begin(self.view)
+
+    async def run(self) -> None:
+        """The life of a run. Stopped when it was asked to stop, with everything healed and written down."""
+        async with self._stack:
+            self._stack.callback(self._write_members)
+            await self._claim_prefix()
+            await self._stack.enter_async_context(self._counting_resources())
+            await self._connect()
+            await self._watch_store()
+            last_look = await self._probe_compactions()
+            await self._start_application()
+            await self._load_under_faults()
+            await self._recover()
+            await self._stop_application()
+            await self.stop.unless(self._try_services())
+            await self._let_leases_expire()
+            await self._read_everything()
+            await self.stop.unless(last_look())
+            await self.stop.unless(self._compare())
+            await self._tidy()
+
+    def phase(self, phase: str) -> None:
+        self.view.phase = phase
+        self.observer.phase(self.view)
+
+    def _write_members(self) -> None:
+        if self.members.machine:
+            self._note_deaths()
+            self.members.machine["end"] = Machine(**machine(self.target.now()))
+        self.members.guard = self._claim.account if self._claim else None
+        self.directory.write_members(self.members.to_json())
+
+    async def _claim_prefix(self) -> None:
+        plan = self.plan
+        load = f"{plan.clients} clients run {plan.workload} for {plan.duration:g} s"
+        load += f", at up to {plan.rate:g} steps a second"
+        if plan.relayed:
+            load = f"the load is {plan.load}"
+        if plan.confined:
+            self._claim = Claim(self.target, plan.prefix, plan.write_budget, load, self.observer.announce)
+            await self._stack.enter_async_context(self._claim)
+        elif plan.foreign:
+            self.observer.announce(f"disposable cluster: {load}; any of its data may be destroyed")
+
+    @contextlib.asynccontextmanager
+    async def _counting_resources(self) -> AsyncIterator[None]:
+        """Only where the run's clients are the only ones."""
+        spec = self.plan.spec
+        alone = spec.local and self.target.whole and not (spec.proxy or self.plan.shared or self.plan.relayed)
+        before = await levels(self.target) if alone else None
+        yield
+        if before and not (self._found_down or any(each.running for each in self.target.spares.values())):
+            self.members.leftovers = await leftovers(self.target, before)
+
+    def _flags(self) -> list[str]:
+        return sorted({flag for name in self.target.members for flag in self.target.options.flags_of(name)})
+
+    async def _connect(self) -> None:
+        target, guard = self.target, self._claim.guard if self._claim else None
+        self.members.versions = dict(target.versions)
+        programs = {**versions(), "members": target.versions}
+        if built := [
+            f"etcd {each.version} ({each.go}, binary {each.digest})" for each in target.instrumented
+        ]:
+            programs["instrumented"] = ", ".join(built)
+        self.directory.update_plan(
+            versions=programs, etcd_versions=await identified_versions(target), member_flags=self._flags()
+        )
+        if not target.spec.simulated:
+            self.view.tls = next(iter(target.members.values())).tls
+            self.view.endpoints = list(target.direct_endpoints.values())
+        if self._application:
+            await self._stack.enter_async_context(self._application.addresses())
+        self._direct = await self._direct_connections()
+        self.clock = RunClock(asyncio.get_running_loop().time)
+        for seconds in self.observer.dump_at:
+            target.dump_goroutines_after(seconds)
+        self.members.machine["begin"] = Machine(**machine(target.now()))
+        recorder = self._recorder = Recorder(
+            self._writer(self.directory.history_file),
+            self.clock,
+            relayed=self.plan.relayed,
+            digests=self.plan.digests,
+        )
+        self.view.counts = recorder.counts
+        self._clients = ClientPool(self.plan, target, recorder, guard)
+        self._stack.push_async_callback(self._clients.close)
+        self._load = Load(self.prepared, self._clients, guard)
+        recorder.listener = self._load.usage.note
+        await self.stop.unless(self._clients.ready(CONNECT_SECONDS))
+
+    async def _direct_connections(self, endpoints: Mapping[str, str] | None = None) -> dict[str, EtcdClient]:
+        connect = (self._claim or self.target).connect
+        return {
+            name: await self._stack.enter_async_context(connect(endpoint, self.plan.timeout))
+            for name, endpoint in (endpoints or self.target.direct_endpoints).items()
+        }
+
+    def _writer(self, path: Path) -> LineWriter:
+        return self._stack.enter_context(contextlib.closing(LineWriter(path)))
+
+    async def _watch_store(self) -> None:
+        """What it reads is evidence: however soon the load gives its calls up, this waits."""
+        clients = self._clients
+        self._watching = {name: clients.of(each, name, WATCH_SECONDS) for name, each in self._direct.items()}
+        self._store = clients.store = StoreWatch(self._watching, *self._scope())
+        self._stack.push_async_callback(self._store.close)
+        if self.plan.auth or any(workload.needs_auth for workload in self._load.workloads):
+            await self.stop.unless(clients.turn_auth_on())
+        await self.stop.unless(self._store.start(WATCH_SECONDS))
+
+    async def _probe_compactions(self) -> Callable[[], Coroutine[Any, Any, None]]:
+        """Where others may compact. Returns what ends that with a last look."""
+        if not self.plan.others_compact:
+            return ended
+        readers = [self._clients.of(each, name) for name, each in (await self._direct_connections()).items()]
+        self._load.probes += readers
+        probe = CompactionProbe(readers, probe_key(self.plan.prefix))
+        await self.stop.unless(probe.look())
+        looking = asyncio.create_task(probe.run(), name="compaction probe")
+        self._stack.push_async_callback(ended, looking)
+
+        async def last_look() -> None:
+            await ended(looking)
+            await probe.look()
+
+        return last_look
+
+    def _scope(self) -> tuple[bytes, bytes]:
+        """The keys that the run may touch: on somebody's cluster only ours. What is no whole etcd may have
+        nothing to say of all keys."""
+        all_over = self.plan.relayed or (
+            self.plan.disposable and not all(kind.mixes for kind in self.plan.workloads())
+        )
+        if (self.target.can(PROCESS) or all_over) and self.target.whole:
+            return b"\0", ALL
+        return f"{self.plan.prefix}/".encode(), f"{self.plan.prefix}0".encode()
+
+    async def _start_application(self) -> None:
+        if (application := self._application) is None:
+            return
+        self._stack.push_async_callback(application.close)
+        await application.listen(self._recorder, self._clients.numbers, self._load.usage, self._store)
+        if self.plan.standing:
+            self.stop.instead = application.over
+            self.observer.standing(application.variables)
+        else:
+            self.phase(f"waiting until the command is ready ({self.plan.ready})")
+            await self.stop.unless(application.start())
+
+    async def _stop_application(self) -> None:
+        """After the recovery, so that it can shut down on a healthy cluster."""
+        if self._application:
+            self.phase("stopping the command" if self.plan.application else "disconnecting the clients")
+            await self._application.stop()
+
+    async def _load_under_faults(self) -> None:
+        """For `plan.duration` seconds, and until the schedule is through: that waits for the cluster."""
+        witnesses = {name: _Witness(self._direct[name], self._watching[name]) for name in self._direct}
+        leaders = self._writer(self.directory.leaders_file)
+        leader = self._leader = LeaderObserver(self.target.witnesses(witnesses), self.clock, leaders)
+        watch = asyncio.create_task(leader.run(), name="leader")
+        self._stack.push_async_callback(ended, watch)
+        self.view.leader, pool = leader.current, self._clients
+        context = FaultContext(
+            self.target, leader.current, pool.connect, reserved=self._load.reserved(), as_root=pool.as_root
+        )
+        self.target.delay_locks(self.plan.delays_locks)
+        try:
+            await self._drive(self._application.added_to(context) if self._application else context, watch)
+        finally:
+            self.target.delay_locks(False)
+        self.members.workload = self._load.record()
+
+    async def _drive(self, context: FaultContext, watch: asyncio.Task[None]) -> None:
+        self.view.clock = RunClock(asyncio.get_running_loop().time)
+        self.phase(LOAD)
+        pace = Pace(self.plan.rate)
+
+        async def turn() -> bool:
+            if self._loading:
+                await context.load.wait()
+                await pace.wait()
+            while self._loading and self._claim is not None:
+                if not self._claim.is_ahead(self.view.elapsed / self.plan.duration):
+                    break
+                await asyncio.sleep(_LOOK_AGAIN)
+            return self._loading
+
+        clients = [
+            asyncio.create_task(workload.live(turn), name=f"client {workload.etcd.number}")
+            for workload in self._load.workloads
+        ]
+        faults = asyncio.create_task(self._break(context), name="faults")
+        over = asyncio.create_task(self._until_over(faults), name="end of load")
+        asked = asyncio.create_task(self.stop.wait(), name="stop")
+        try:
+            # A client, an observer or a schedule that raises has failed, and so has the harness.
+            waiting: set[asyncio.Task[None]] = {*clients, faults, watch, over, asked}
+            while not over.done() and not asked.done():
+                done, waiting = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
+                for task in done:
+                    task.result()
+            self._loading = False
+            self.phase("stopping" if self.stop.asked else "healing")
+            if not self.stop.asked:
+                await _first(asked, clients, self.plan.timeout + _LOOK_AGAIN)
+        finally:
+            self._loading = False
+            await ended(*clients, faults, over, asked)
+        for task in (*clients, faults):
+            if not task.cancelled():
+                task.result()
+        if self.stop.asked:
+            raise Stopped
+
+    async def _break(self, context: FaultContext) -> None:
+        """A schedule that breaks off leaves everything healed and takes something from the run's worth; a
+        Toxiproxy that does not obey is a failed run."""
+        writer = LineWriter(self.directory.faults_file)
+        schedule = Schedule(self.prepared.faults, context, writer, self._patience)
+        if self._ends_quietly():
+            schedule.before_last_heal = partial(setattr, self, "_loading", False)
+        schedule.over = self._application.over if self._application else None
+        self.view.active = lambda: schedule.active
+        try:
+            planned = len(self.prepared.faults.faults)
+            await schedule.run(self.clock, extensions(self.plan, self.target, planned), self.plan.unlimited)
+            self.members.ended_before_faults = planned > 0 and not schedule.records
+        except TargetError as error:
+            if not self._note_deaths():
+                self.members.faults_broke_off = str(error)
+                if isinstance(error, NotServing):
+                    self.members.broke_off_unserved, self.members.unserved_member = True, error.member
+                    self._patience = SECOND_CHANCE
+                self.observer.say(f"the schedule of faults broke off: {error}")
+        finally:
+            writer.close()
+
+    def _ends_quietly(self) -> bool:
+        """Does the load end before the last fault heals, so that no traffic helps members to recover? In a
+        third of the longer runs, where earlier faults have healed under load."""
+        longer = self.prepared.faults.duration >= QUIET_END and len(self.prepared.faults.phases) > 2
+        return longer and not self.plan.relayed and Random(f"{self.plan.seed}:quiet end").random() < 1 / 3
+
+    async def _until_over(self, faults: asyncio.Task[None]) -> None:
+        """Until the planned end, and that of the faults unless the load is to be cut short; or until a member
+        ended by itself."""
+        while not self._note_deaths():
+            if self._application and self._application.over.is_set():
+                self._loading = False
+            if not (self.view.left and self._loading) and (faults.done() or self.plan.until):
+                return
+            await asyncio.sleep(min(_LOOK_AGAIN, self.view.left or _LOOK_AGAIN))
+
+    def _note_deaths(self) -> bool:
+        """Has a member ended by itself? The first one to do so is written down, with the end of its log."""
+        try:
+            self.target.check()
+        except MemberDied as error:
+            if not self.members.died:
+                self.members.died.append(Incident(str(error), error.detail, self.clock.ns()))
+                self.observer.say(str(error))
+        return bool(self.members.died)
+
+    @property
+    def _found_down(self) -> bool:
+        return bool(self.members.died or self.members.unhealthy)
+
+    async def _recover(self) -> None:
+        self.phase("waiting until every member serves")
+        begin = self.clock.seconds()
+        try:
+            await self.stop.unless(self.target.wait_healthy(self._patience))
+        except TargetError as error:
+            if not self._note_deaths():
+                self.members.unhealthy = Incident(str(error), error.detail, self.clock.ns())
+                self.members.unserved_member = error.member if isinstance(error, NotServing) else ""
+                self.observer.say(str(error))
+        self.members.recovery_seconds = round(self.clock.seconds() - begin, 3)
+
+    async def _try_services(self) -> None:
+        if self._found_down or (record := self.members.workload) is None:
+            return
+        self.phase("trying every service at every member")
+        await self._store.drain(DRAIN_SECONDS)
+        one, other = [await self._direct_connections(self.target.tested_endpoints) for _ in range(2)]
+        new = partial(self._clients.of, timeout=TRIAL_SECONDS)
+        clients = {name: (new(one[name], name), new(other[name], name)) for name in one}
+        record.triers = [client.number for pair in clients.values() for client in pair]
+        record.probes += record.triers
+        services = Services(self.prepared, self._load.usage, clients, self._store)
+        trials = await Liveness(
+            self.prepared, services, self._direct, lambda: self._leader.term, self.clock
+        ).trials()
+        self.members.trials = [] if self._note_deaths() else trials
+
+    async def _let_leases_expire(self) -> None:
+        """Every fault may extend a lease, so only a quiet time shows one that never ends. A simulated run is
+        too short to have any, and waiting costs it little. A real one waits only if it is about leases, and
+        had faults."""
+        of_leases = any(workload.checks[:1] == ("lease",) for workload in self._load.workloads)
+        worth_it = self.plan.spec.simulated or (self.plan.workload == "lease" and self.prepared.faults.faults)
+        if of_leases and worth_it and not self._found_down:
+            self.phase("letting leases run out")
+            await self.stop.unless(asyncio.sleep(EXPIRY_SECONDS))
+
+    async def _read_everything(self) -> None:
+        self.phase("reading every key on every member")
+        there = [name for name, member in self.target.members.items() if member.running]
+        through = {name: self._clients.connect(name) for name in there}
+        kinds = {type(workload): workload for workload in self._load.workloads}
+        writers: list[Writer] = [*kinds.values(), *filter(None, [self._application])]
+        attempts, seconds = (1, LOST_SECONDS) if self._found_down else (READ_ATTEMPTS, DRAIN_SECONDS)
+        await self.stop.unless(final_reads(writers, through, attempts))
+        if self.plan.others_write and self._scope()[1] != ALL:
+            await self.stop.unless(self._store.mark_end(f"{self.plan.prefix}/end"))
+        await self.stop.unless(self._store.drain(seconds, there))
+        await self._store.close()  # what comes now is not the workload's
+
+    async def _compare(self) -> None:
+        self.phase("comparing the members")
+        for client in self._watching.values():
+            with contextlib.suppress(RpcError):  # a member that has started again knows no token of before
+                await client.log_in_again()
+        seconds, scope = 0.0 if self._found_down else HASH_SECONDS, self._scope()
+        self.members.hashes = await compare_hashes(
+            self._direct, seconds, None if self.target.whole else scope, scope, self.plan.others_compact
+        )
+        if self.plan.foreign:
+            self.members.examined = await count_members(self._direct, probe_key(self.plan.prefix))
+
+    async def _tidy(self) -> None:
+        """Takes our keys out of a disposable cluster, if one member lets us."""
+        begin, end = f"{self.plan.prefix}/", f"{self.plan.prefix}0"
+        for client in () if self._claim or self.target.can(PROCESS) else self._direct.values():
+            with contextlib.suppress(RpcError):
+                await client.delete(begin.encode(), end.encode(), timeout=5.0)
+                return
+
+
+@dataclass(frozen=True, slots=True)
+class _Witness:
+    """Asks a member who leads, unrecorded, with the token of a client. A watch outlives its token, so that
+    client would not notice when it is lost."""
+
+    connection: EtcdClient
+    client: Client
+
+    async def status(self, *, timeout: float | None = None) -> pb.StatusResponse:
+        try:
+            return await self.connection.status(timeout=timeout)
+        except RpcError as error:
+            # Some releases deny it to all but root. A login each time would cost the member a password check.
+            if error.message not in OLD_TOKEN and (error != PERMISSION_DENIED or self.connection.token):
+                raise
+        await self.client.log_in_again()
+        return await self.connection.status(timeout=timeout)
+
+
+async def _first(asked: asyncio.Task[Any], work: Sequence[asyncio.Task[Any]], seconds: float) -> None:
+    """Waits for all of the work, but no longer than the seconds, and not once somebody asked to stop."""
+    loop = asyncio.get_running_loop()
+    deadline, waiting = loop.time() + seconds, set(work)
+    while waiting and not asked.done() and (left := deadline - loop.time()) > 0:
+        _, pending = await asyncio.wait({asked, *waiting}, timeout=left, return_when=asyncio.FIRST_COMPLETED)
+        waiting &= pending

@@ -1,0 +1,233 @@
+"""Everything that is decided before a run starts. Whatever is wrong with a plan shows here."""
+
+from __future__ import annotations
+
+import re
+import shutil
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from gauntlet.checkers.codes import Code
+from gauntlet.checkers.registry import CHECKERS, UnknownCheck
+from gauntlet.checkers.registry import find as find_check
+from gauntlet.checkers.txn.anomalies import NO_ORDER, STRICT_SERIALIZABLE, WRONG_REVISION, forbidden
+from gauntlet.harness.application.readiness import Readiness
+from gauntlet.harness.confinement.terms import DISPOSABLE, new_run_prefix
+from gauntlet.harness.engine.fault_choice import choose, possible
+from gauntlet.harness.engine.observer import Observer
+from gauntlet.harness.errors import unknown
+from gauntlet.harness.faults import FaultPlan, parse_faults
+from gauntlet.harness.faults.application import NEXT, OfApplication
+from gauntlet.harness.faults.fault import Fault
+from gauntlet.harness.faults.machine import Crowd, TornFile
+from gauntlet.harness.faults.recovery import SnapshotRecovery
+from gauntlet.harness.known_bugs.table import SPOILING
+from gauntlet.harness.plan import (
+    DEFAULT,
+    NO_WORKLOAD,
+    OF_A_COMMAND,
+    OF_THE_RELAY,
+    NotPossible,
+    Plan,
+    PlanError,
+    option_of,
+)
+from gauntlet.harness.targets import Target, TargetOptions, create_target
+from gauntlet.harness.targets.proxies import LEASING
+from gauntlet.harness.tools.machine import require_linux
+from gauntlet.workloads.client import PATHS
+from gauntlet.workloads.registry import UnknownWorkload, checks
+from gauntlet.workloads.workload import Swarm, Workload
+
+GROWN = 5  # members, where a workload or a fault adds some
+START_SECONDS = 30.0  # until every member serves
+
+
+@dataclass(frozen=True, slots=True)
+class PreparedRun:
+    """`plan` has the run's own key prefix. `workloads`: one for each client."""
+
+    plan: Plan
+    target: Target
+    workloads: Sequence[type[Workload]]
+    faults: FaultPlan
+
+
+def prepare(plan: Plan, where: Path | Target, observer: Observer | None = None) -> PreparedRun:
+    """Starts and writes nothing. where: the folder for the members of a new cluster, or a running one."""
+    if plan.confined or (plan.foreign and (plan.prefix == Plan().prefix or isinstance(where, Target))):
+        plan = replace(plan, prefix=new_run_prefix(plan.prefix))  # keys that nobody has used
+    _check_names(plan)
+    _check_application(plan)
+    _check_instrumentation(plan)
+    workloads = plan.client_workloads()
+    target = where if isinstance(where, Target) else _new_target(plan, where, observer or Observer())
+    _check_confinable(plan, target)
+    plan, faults = choose(plan, target)
+    ids = [fault.id for fault in faults.faults]
+    if plan.only and not set(plan.only.split(",")) <= set(ids):
+        raise PlanError(f"--only {plan.only}: the faults of this schedule are {','.join(ids) or 'none'}")
+    _find_checks(name for planned in faults.faults for name in planned.fault.checks)
+    for each in faults.faults:
+        if issubclass(each.fault, OfApplication) and each.params["copy"] not in (NEXT, *plan.copy_names):
+            raise PlanError(
+                f"{plan.phases}: {unknown('copy', each.params['copy'], (NEXT, *plan.copy_names))}"
+            )
+    if target is not where:
+        _provide(target, plan, workloads, possible(plan, faults))
+    return PreparedRun(plan, target, workloads, faults.only(plan.only))
+
+
+def standing_target(plan: Plan, members: Path) -> Target:
+    """A cluster for many runs: ready for all faults that the plan names, not only for those of one seed."""
+    target = _new_target(plan, members, Observer())
+    faults = (
+        [each.fault for each in choose(plan, target)[1].faults] if plan.phases else parse_faults(plan.faults)
+    )
+    _provide(target, plan, plan.client_workloads(), faults)
+    return target
+
+
+def _check_names(plan: Plan) -> None:
+    try:
+        _find_checks((*checks(plan.workloads()), *plan.checks))
+    except UnknownWorkload as error:
+        raise PlanError(str(error)) from error
+    for call in filter(None, plan.calls.split(",")):
+        if call not in PATHS:
+            raise PlanError(unknown("call", call, PATHS))
+    if {*checks(plan.workloads()), *plan.checks} <= CHECKERS.keys():  # a user's check has any codes
+        codes = {*(code.id for code in Code), *forbidden(STRICT_SERIALIZABLE), NO_ORDER, WRONG_REVISION}
+        for code in {*plan.known} - codes:
+            raise PlanError(unknown("code", code, sorted(codes), "gauntlet recheck FAILED_RUN"))
+    for bug in plan.avoid:
+        if bug not in SPOILING:
+            names = ", ".join(map(repr, SPOILING))
+            raise PlanError(f"--avoid {bug!r}: known bugs that end clusters by a request are {names}")
+
+
+def _check_instrumentation(plan: Plan) -> None:
+    etcds = plan.spec.etcds
+    for name, asked in (("--lock-delays", plan.delays_locks), ("--coverage", plan.coverage)):
+        if asked and (not etcds or plan.failpoints):
+            raise PlanError(
+                f"{name} needs a release or a checkout of etcd, as in --target simulated:etcd:3.7.4 or"
+                " etcd:3.7.4, without --failpoints"
+            )
+    if plan.coverage and len(etcds) > 1:
+        raise PlanError(f"--coverage measures one etcd, and {plan.target} has {len(etcds)}")
+    if plan.interleaving and not plan.spec.simulated_etcd:
+        raise PlanError("--interleaving is for --target simulated:etcd:...")
+
+
+def _check_application(plan: Plan) -> None:
+    for name in OF_A_COMMAND * (not plan.application) + OF_THE_RELAY * (not plan.relayed):
+        if getattr(plan, name) != getattr(DEFAULT, name):
+            raise PlanError(f"{option_of(name)} needs a command: gauntlet run ... -- COMMAND")
+    if not plan.relayed:
+        if plan.workload == NO_WORKLOAD:
+            raise PlanError(
+                "--workload none needs other clients: gauntlet run ... -- COMMAND, or gauntlet up"
+            )
+        return
+    if plan.standing and plan.application:
+        raise PlanError("a standing cluster takes no command")
+    if plan.spec.simulated:
+        raise NotPossible("an application cannot connect to a simulated cluster; use --target reference")
+    if plan.confined:
+        raise NotPossible(
+            "an application cannot be confined to a key prefix; if this cluster and its data may be"
+            f" destroyed, add {DISPOSABLE}"
+        )
+    if plan.spec.proxy and not plan.spec.local:
+        raise NotPossible("with an application, proxy: needs members that are local processes")
+    if whole := [kind.name() for kind in plan.workloads() if not kind.mixes or kind.makes_users]:
+        raise NotPossible(
+            f"the workload {whole[0]} needs the whole cluster and cannot run beside an application"
+        )
+    require_linux("a run with an application")
+    Readiness(plan.ready)
+    if any(re.search("[\0\ud800-\udfff]", word) for word in plan.application):
+        raise PlanError("the command must be UTF-8 without NUL; put other bytes into a script")
+    for program in plan.application[:1]:
+        if not shutil.which(program.replace("{copy}", "1")):
+            why = "it is not executable" if "/" in program and Path(program).exists() else "no such program"
+            raise PlanError(
+                f"cannot start {program!r}: {why}" + "; for a shell command use sh -c" * (" " in program)
+            )
+
+
+def _check_confinable(plan: Plan, target: Target) -> None:
+    """NotPossible for what is known beforehand to need more than a prefix of an external cluster."""
+    if not plan.confined:
+        return
+    beyond = [f"--flag={flag}" for flag in plan.flags if flag.startswith(LEASING)]
+    for kind in plan.workloads():
+        if kind.needs_whole_cluster() or (kind.needs_auth and not target.user):
+            beyond.append(f"--workload {plan.workload}")
+    if beyond:
+        raise NotPossible(
+            f"{beyond[0]} cannot be confined to a key prefix; if this cluster and its data may be destroyed,"
+            f" add {DISPOSABLE}"
+        )
+
+
+def _find_checks(names: Iterable[str]) -> None:
+    try:
+        for name in names:
+            find_check(name)
+    except UnknownCheck as error:
+        raise PlanError(str(error)) from error
+
+
+def _by_member(settings: Sequence[str], nodes: int) -> dict[str, tuple[str, ...]]:
+    """Those for all members are under the empty name."""
+    found: dict[str, tuple[str, ...]] = {}
+    for setting in settings:
+        member, rest = Plan.for_member(setting)
+        if member not in (None, *(f"m{number + 1}" for number in range(nodes))):
+            raise PlanError(f"{setting}: there is no member {member} among {nodes}")
+        found[member or ""] = (*found.get(member or "", ()), rest)
+    return found
+
+
+def _new_target(plan: Plan, members: Path, observer: Observer) -> Target:
+    def may_come(*faults: type[Fault]) -> bool:
+        return bool(plan.phases) or any(issubclass(kind, faults) for kind in parse_faults(plan.faults))
+
+    flags, assigned = _by_member(plan.flags, plan.nodes), _by_member(plan.env, plan.nodes)
+    env = {member: dict(each.split("=", 1) for each in its) for member, its in assigned.items()}
+    same = ("seed", "mutant", "failpoints", "nodes", "toxiproxy", "tls", "credentials", "prefix", "relayed")
+    options = TargetOptions(
+        directory=members,
+        short_log=may_come(SnapshotRecovery, TornFile),
+        few_files=may_come(Crowd),
+        flags=flags.pop("", ()),
+        member_flags=flags,
+        env=env.pop("", {}),
+        member_env=env,
+        start_timeout=START_SECONDS,
+        lock_delays=plan.lock_delays if plan.delays_locks else "",
+        interleaving=plan.interleaving,
+        coverage=plan.coverage,
+        story=observer.story,
+        say=observer.say,
+        **{name: getattr(plan, name) for name in same},
+    )
+    return create_target(plan.target, options)
+
+
+def _provide(
+    target: Target, plan: Plan, workloads: Sequence[type[Workload]], faults: Sequence[type[Fault]]
+) -> None:
+    """Gives the target the spare members and the flags that these need. The user's flags come last."""
+    spares = max([0, *(each.spares for each in workloads), *(each.spares for each in faults)])
+    flags = target.options.flags
+    if plan.spec.takes_flags:
+        flags = (
+            *(flag for kind in dict.fromkeys(workloads) for flag in kind.flags(Swarm(plan.seed))),
+            *flags,
+        )
+        flags = (*sorted({flag for each in faults for flag in each.flags} - {*flags}), *flags)
+    target.configure(replace(target.options, spares=spares and max(spares, GROWN - plan.nodes), flags=flags))

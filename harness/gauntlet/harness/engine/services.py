@@ -1,0 +1,264 @@
+"""The services that a workload can use, and the smallest exchange that shows each of them working."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Mapping
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+from gauntlet.api.errors import Code, RpcError
+from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.api.messages import v3electionpb
+from gauntlet.checkers.stats import FAILURES
+from gauntlet.harness.config import seconds
+from gauntlet.harness.engine.prepare import PreparedRun
+from gauntlet.harness.engine.store_watch import StoreWatch
+from gauntlet.harness.engine.usage import CANCEL, NOTIFY, PROGRESS, Usage
+from gauntlet.harness.known_bugs.shows import ABANDONED
+from gauntlet.harness.known_bugs.table import KEEPS_ABANDONED_KEY
+from gauntlet.harness.tasks import ended
+from gauntlet.workloads.client import Avoided, Client, Stream, compare, put
+from gauntlet.workloads.recipes import ByService
+from gauntlet.workloads.workload import together
+
+MOST_TIMES: Final = 40
+LONG_TTL: Final = 120
+_LOOK_AGAIN: Final = 0.05
+IN_A_ROW: Final = 3  # exchanges on one stream, which may work only at first
+
+
+class Service(NamedTuple):
+    """`ask` returns when the member has served. `takes`: seconds that it needs even on a fast machine."""
+
+    name: str
+    ask: Callable[[str], Awaitable[object]]
+    unary: bool = False
+    times: int = 1
+    takes: float = 0.0
+    once: bool = False  # the cluster as a whole provides it
+    member: str = ""  # only this one is asked
+
+
+class Services:
+    """`clients`: two for each member, whose calls wait as long as the caller does."""
+
+    def __init__(
+        self, run: PreparedRun, usage: Usage, clients: Mapping[str, tuple[Client, Client]], store: StoreWatch
+    ) -> None:
+        self.usage = usage
+        self._run, self._pairs, self._store = run, clients, store
+        self._at = {member: pair[0] for member, pair in clients.items()}
+        self._keys = (f"{run.plan.prefix}/liveness/{number}" for number in itertools.count())
+        self._expiring = ""  # the key of a short lease
+
+    def owed(self) -> Iterator[Service]:
+        calls, plan = self.usage.calls, self._run.plan
+        expires = calls["Lease/LeaseGrant"] and self._run.faults.faults
+        writes = any(calls[rpc] for rpc in ("KV/Put", "KV/Txn", "Lock/Lock", "Election/Campaign"))
+        unary: dict[str, tuple[str, Callable[[str], Awaitable[object]]]] = {
+            "KV/Range": ("read", lambda member: self._at[member].range(next(self._keys))),
+            "KV/Put": ("put", self.write),
+            "KV/Txn": ("transaction", self._create),
+            "KV/DeleteRange": ("delete", lambda member: self._at[member].delete(next(self._keys))),
+        }
+        for rpc, (name, ask) in unary.items():
+            if calls[rpc]:  # failures under faults may hide a member that fails some requests
+                more = calls[rpc] // (5 * len(self._at)) if rpc in self.usage.failed else 0
+                yield Service(name, ask, True, min(MOST_TIMES, 1 + more))
+        if expires and writes:
+            yield Service("short lease", self._short_lease, once=True)
+        for member in self._at:
+            for rpc, request in self.usage.last_failures(member):
+                yield Service(f"repeat of a failed {rpc}", partial(self._repeat, rpc, request), member=member)
+        if calls["Lease/LeaseGrant"]:
+            yield Service("lease", self._lease)
+        if calls["Watch/Watch"] and writes:
+            yield from [Service("event on an old watch", self._old_watch)] * self._store.watching
+            yield Service("event on a new watch", self._new_watch)
+            yield Service("event from the past", partial(self._new_watch, past=True))
+        if calls[PROGRESS] and writes and plan.spec.proxy != "grpc":  # which does not pass them on
+            yield Service("progress request", partial(self._new_watch, progress=True))
+        if calls[CANCEL]:
+            yield Service("creation and cancellation of watches", self._cancellations)
+        if calls["Election/Observe"] and calls["Election/Campaign"]:
+            yield Service("observation of an election", self._observe)
+        if calls["Lock/Lock"]:
+            yield Service(
+                "lock for the next waiter", partial(self._hand_over, ByService.lock, ByService.unlock)
+            )
+        if calls["Election/Campaign"]:
+            yield Service(
+                "election of the next candidate", partial(self._hand_over, self._campaign, ByService.resign)
+            )
+        if calls[NOTIFY] and writes and (interval := self._notify_interval()):
+            yield Service(
+                "periodic progress notification", self._notifications, takes=4 * interval, once=True
+            )
+        if self._expiring:  # a lease lasts at least one and a half election time-outs
+            yield Service("lease expiry", self._expiry, takes=(plan.election_ms or 5000) / 1000, once=True)
+        if calls["Lock/Lock"]:
+            yield Service(ABANDONED, self._abandon, once=True)
+
+    @property
+    def logged_in(self) -> bool:
+        return any(etcd.user for etcd in self._at.values())
+
+    def _notify_interval(self) -> float:
+        """Seconds, where they are known and few enough to wait for; else 0."""
+        options, name = self._run.target.options, "watch-progress-notify-interval="
+        if self._run.plan.spec.local and not self._run.plan.spec.proxy and not options.member_flags:
+            with suppress(ValueError):
+                longest = max(seconds(flag.partition(name)[2]) for flag in options.flags if name in flag)
+                return longest if longest <= 1 else 0
+        return 0
+
+    async def write(self, member: str, key: str = "", lease: int = 0) -> int:
+        """The revision. Some stores take only Kubernetes' transactions."""
+        if not self.usage.calls["KV/Put"]:
+            return await self._create(member, key, lease)
+        return (await self._at[member].put(key or next(self._keys), "1", lease=lease)).header.revision
+
+    async def _create(self, member: str, key: str = "", lease: int = 0) -> int:
+        key = key or next(self._keys)
+        done = await self._at[member].txn([compare(key, "mod", "=", 0)], [put(key, "1", lease=lease)])
+        return done.header.revision
+
+    async def _repeat(self, rpc: str, request: Any, member: str) -> None:
+        """Any verdict on the request will do."""
+        etcd = self._at[member]
+        try:
+            if rpc == "KV/Put":
+                await etcd.put(next(self._keys), request.value, prev_kv=request.prev_kv)
+            elif rpc == "KV/Compact":
+                await etcd.compact(request.revision)
+            else:
+                await etcd.call(rpc, request)
+        except RpcError as error:
+            if error.code.name in FAILURES:
+                raise
+
+    async def _lease(self, member: str) -> None:
+        etcd, calls = self._at[member], self.usage.calls
+        lease = await etcd.grant(LONG_TTL)
+        for _ in range(min(IN_A_ROW, calls["Lease/LeaseKeepAlive"])):
+            if not await etcd.renew(lease):
+                raise RpcError(Code.NOT_FOUND, "a new lease was not renewed")
+        if calls["Lease/LeaseTimeToLive"]:
+            await etcd.time_to_live(lease)
+        if calls["Lease/LeaseRevoke"]:
+            await etcd.revoke(lease)
+
+    async def _short_lease(self, member: str) -> None:
+        await self.write(member, key := next(self._keys), await self._at[member].grant(1))
+        self._expiring = key
+
+    async def _expiry(self, member: str) -> None:
+        await _until(self._at[member], self._expiring, exists=False)
+
+    async def _old_watch(self, member: str) -> None:
+        await self._store.reaches(member, await self.write(member))
+
+    async def _new_watch(
+        self, member: str, past: bool = False, progress: bool = False, notify: bool = False
+    ) -> None:
+        """etcd ignores a progress request until the watch has had its first revision."""
+        key = next(self._keys)
+        start = await self.write(member, key) if past else 0
+        create = pb.WatchCreateRequest(key=key.encode(), start_revision=start, progress_notify=notify)
+        async with _opened(self._at[member], "Watch/Watch", pb.WatchRequest(create_request=create)) as stream:
+            await _next(stream)
+            if not past:
+                await self.write(member, key)
+            while not (await _next(stream)).events:
+                pass
+            for _ in range(IN_A_ROW * progress):
+                await stream.send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
+                await _next(stream)
+            for _ in range(2 * notify):
+                await _next(stream)
+
+    async def _cancellations(self, member: str) -> None:
+        create = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=next(self._keys).encode()))
+        async with _opened(self._at[member], "Watch/Watch", *[create] * IN_A_ROW) as stream:
+            for watch in [(await _next(stream)).watch_id for _ in range(IN_A_ROW)]:
+                await stream.send(pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=watch)))
+                await stream.receive()
+
+    async def _notifications(self, _member: str) -> None:
+        await together(self._new_watch(member, notify=True) for member in self._at)
+
+    async def _campaign(self, candidate: ByService) -> None:
+        await candidate.campaign(candidate.key)
+
+    async def _observe(self, member: str) -> None:
+        """The leader, its next value, and its successor."""
+        name = next(self._keys)
+        first, second = [ByService(etcd, name, await etcd.grant(LONG_TTL)) for etcd in self._pairs[member]]
+        await self._campaign(first)
+        request = v3electionpb.LeaderRequest(name=name.encode())
+        async with _opened(second.etcd, "Election/Observe", request) as stream:
+            await _next(stream)
+            await first.proclaim(name)
+            await _next(stream)
+            await first.etcd.revoke(first.lease)
+            await self._campaign(second)
+            await _next(stream)
+        await second.etcd.revoke(second.lease)
+
+    async def _abandon(self, member: str) -> None:
+        """A waiter that gives up must leave the queue, or it would block all behind it."""
+        plan, bug = self._run.plan, KEEPS_ABANDONED_KEY
+        versions = (*self._run.target.etcd_versions, plan.bugs_of)
+        if self.logged_in and not plan.strict and any(map(bug.affects, versions)):
+            raise Avoided(f"known bug {bug.reference}")  # to show it takes a long time
+        await self._hand_over(ByService.lock, None, member)
+
+    async def _hand_over(
+        self,
+        acquire: Callable[[ByService], Coroutine[Any, Any, object]],
+        release: Callable[[ByService], Awaitable[None]] | None,
+        member: str,
+    ) -> None:
+        name = next(self._keys)
+        holder, waiter = [ByService(etcd, name, await etcd.grant(LONG_TTL)) for etcd in self._pairs[member]]
+        await acquire(holder)
+        waiting = asyncio.create_task(acquire(waiter))
+        try:
+            await _until(holder.etcd, waiter.key, exists=True)
+            if release is None:
+                await asyncio.sleep(_LOOK_AGAIN)  # the member has to know that it has created the key
+                await ended(waiting)
+                await _until(holder.etcd, waiter.key, exists=False)
+            else:
+                await release(holder)
+                await waiting
+        finally:
+            await ended(waiting)
+        for each in (holder, waiter):
+            await each.etcd.revoke(each.lease)
+
+
+async def _until(etcd: Client, key: str, exists: bool) -> None:
+    for looks in itertools.count(1):
+        await asyncio.sleep(_LOOK_AGAIN * min(looks, 4))
+        if bool((await etcd.range(key)).kvs) == exists:
+            return
+
+
+@asynccontextmanager
+async def _opened(etcd: Client, rpc: str, *requests: Any) -> AsyncIterator[Stream]:
+    stream = await etcd.open(rpc, *requests)
+    try:
+        yield stream
+    finally:
+        await stream.close()
+
+
+async def _next(stream: Stream) -> Any:
+    response = await stream.receive()
+    if response is None or getattr(response, "canceled", False):
+        raise RpcError(Code.ABORTED, getattr(response, "cancel_reason", "") or "the stream was ended")
+    return response

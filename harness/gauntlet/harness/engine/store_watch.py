@@ -1,0 +1,130 @@
+"""One watch of the whole store at every member, for the whole run: what every revision did.
+
+It is the evidence that all answers are held against (`gauntlet.checkers.etcd.answers`). It goes past the
+links that faults break, and is taken up again where a member was down; what one member could not tell,
+another does.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Collection, Mapping
+from functools import partial
+from typing import Any
+
+from gauntlet.api.errors import RpcError
+from gauntlet.harness.tasks import ended
+from gauntlet.workloads.client import ALL, Avoided, Client, compare, put
+
+PATIENCE = 12  # times as long as a member that tells nothing is waited for one that is behind
+_LOOK_AGAIN = 0.02
+
+
+class StoreWatch:
+    """`begin` and `end` hold the keys that the run may touch: all there are, where the cluster is ours."""
+
+    def __init__(self, clients: Mapping[str, Client], begin: bytes, end: bytes) -> None:
+        self._clients = clients
+        self._range = begin, end
+        self._seen = dict.fromkeys(clients, 0)
+        self._advanced = asyncio.Event()
+        self._tasks: list[asyncio.Task[None]] = []
+
+    async def start(self, seconds: float) -> None:
+        """Reads everything once, and watches from there on. A cluster that answers nobody in so many seconds
+        is not watched: then its history is judged without."""
+        begun = await self._read(seconds)
+        if begun is None:
+            return
+        revision = begun.header.revision
+        self._seen = dict.fromkeys(self._clients, revision)
+        for member, client in self._clients.items():
+            watching = client.watch(
+                *self._range,
+                start_revision=revision + 1,
+                seen=partial(self._note, member),
+                fragment=True,
+                progress_notify=True,
+            )
+            self._tasks.append(asyncio.create_task(watching, name=f"store watch of {member}"))
+
+    async def _read(self, seconds: float, **fields: Any) -> Any:
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + seconds
+        while True:
+            for client in self._clients.values():
+                with contextlib.suppress(RpcError):
+                    return await client.range(*self._range, **fields)
+            if loop.time() >= deadline:
+                return None
+            await asyncio.sleep(_LOOK_AGAIN)
+
+    def _note(self, member: str, answer: Any) -> None:
+        if answer.events:
+            self._seen[member] = max(self._seen[member], answer.events[-1].kv.mod_revision)
+            self._advanced.set()
+
+    async def told(self, revision: int, seconds: float = 1.0) -> None:
+        """Waits until a member has told what this revision did: so many seconds, and longer if the store has
+        reached it. On a busy machine all watches may be far behind."""
+        if not await self._told_within(revision, seconds):
+            answer = await self._read(0.0, count_only=True)
+            if answer is None or answer.header.revision >= revision:
+                await self._told_within(revision, PATIENCE * seconds)
+
+    async def _told_within(self, revision: int, seconds: float) -> bool:
+        now = asyncio.get_running_loop().time
+        deadline = now() + seconds
+        while self._tasks and max(self._seen.values()) < revision:
+            if now() >= deadline:
+                return False
+            await asyncio.sleep(_LOOK_AGAIN)
+        return True
+
+    @property
+    def watching(self) -> bool:
+        return bool(self._tasks)
+
+    async def reaches(self, member: str, revision: int) -> None:
+        """Waits for this member's event of a revision, without a limit."""
+        while self._seen[member] < revision:
+            self._advanced.clear()
+            await self._advanced.wait()
+
+    async def mark_end(self, key: str) -> None:
+        """Creates a key. Only its event shows that the revisions before it, at which the final reads were
+        made, changed none of the watched keys."""
+        for client in self._clients.values():
+            with contextlib.suppress(RpcError, Avoided):
+                await client.txn([compare(key, "mod", "=", 0)], [put(key, "end")])
+                return
+
+    async def drain(self, seconds: float, members: Collection[str] | None = None) -> None:
+        """Until these members, or all, have told of the newest change there is, or the last of them has told
+        nothing for so many seconds: on a busy machine it may be far behind. Where others change keys as well,
+        the store's revision does not say which change is the newest: then it is that of the newest key of
+        ours, or what any member has told of."""
+        now = asyncio.get_running_loop().time
+        most = now() + PATIENCE * seconds
+        newest = slowest = 0
+        waited_for = self._seen.keys() if members is None else members
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds) as deadline:
+                ours = self._range == (b"\0", ALL)
+                answer = await self._read(seconds, count_only=ours) if self._tasks else None
+                if answer is not None:
+                    changes = (kv.mod_revision for kv in answer.kvs)
+                    newest = answer.header.revision if ours else max(changes, default=0)
+                while True:
+                    newest = max(newest, *self._seen.values())
+                    last = min((self._seen[name] for name in waited_for), default=newest)
+                    if last == newest:
+                        return
+                    if last > slowest:
+                        slowest = last
+                        deadline.reschedule(min(now() + seconds, most))
+                    await asyncio.sleep(_LOOK_AGAIN)
+
+    async def close(self) -> None:
+        await ended(*self._tasks)

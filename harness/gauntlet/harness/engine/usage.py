@@ -1,0 +1,57 @@
+"""What a workload asked of the cluster, and so what the cluster owes after the faults."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Hashable, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from gauntlet.api.messages import services
+from gauntlet.api.messages.plain import filled
+from gauntlet.checkers.stats import FAILURES
+from gauntlet.workloads.client import PATHS, READS
+
+PROGRESS, NOTIFY, CANCEL = "progress_request", "progress_notify", "cancel_request"
+REPEATED: Final = 8  # failed requests of each member
+# Other writes would confuse the workload's checks, and a hash takes as long as the store is large.
+_REPEATABLE: Final = {*READS, "KV/Put", "KV/Compact"} - {"Maintenance/Hash", "Auth/Authenticate"}
+Line = Mapping[str, Any]
+
+
+@dataclass(slots=True)
+class Usage:
+    """`calls` counts by RPC and by kind of watch request. `failed`: RPCs that were not always served.
+    `fastest_write`: seconds."""
+
+    clients: set[Hashable] = field(default_factory=set)
+    calls: Counter[str] = field(default_factory=Counter)
+    failed: set[str] = field(default_factory=set)
+    fastest_write: float | None = None
+    _by_shape: dict[str, dict[Hashable, Line]] = field(default_factory=lambda: defaultdict(dict))
+
+    def note(self, line: Line) -> None:
+        if line["client"] not in self.clients or (request := line.get("request")) is None:
+            return
+        self.calls[rpc := line["rpc"]] += 1
+        if rpc == "Watch/Watch":
+            self.calls.update(request.keys())
+            self.calls[NOTIFY] += NOTIFY in request.get("create_request", ())
+        elif "error" in line:
+            if line["error"]["code"] in FAILURES and "hurried" not in line:
+                self.failed.add(rpc)
+                if rpc in _REPEATABLE:
+                    size = len(str(request.get("value"))).bit_length() // 4
+                    self._by_shape[line["member"]][rpc, size, *request] = line
+        elif rpc in ("KV/Put", "KV/Txn", "Lease/LeaseGrant") and line["return_ns"]:
+            took = (line["return_ns"] - line["call_ns"]) / 1e9
+            self.fastest_write = min(took, self.fastest_write or took)
+
+    def last_failures(self, member: str) -> Iterator[tuple[str, Any]]:
+        """(RPC, request) of those that it failed most recently, each with other fields or of another size."""
+        for line in sorted(self._by_shape[member].values(), key=lambda line: line["id"])[-REPEATED:]:
+            yield line["rpc"], filled(services[PATHS[line["rpc"]]].request, line["request"])
+
+    @property
+    def administers(self) -> bool:
+        return any(rpc.startswith(("Auth/User", "Auth/Role", "Maintenance/Alarm")) for rpc in self.calls)

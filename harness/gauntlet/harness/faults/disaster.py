@@ -1,0 +1,283 @@
+"""Disaster recovery: the cluster loses its quorum for good, and is rebuilt from one member.
+
+Rules:
+1. Nothing that anybody has seen may be lost, so the checks excuse nothing. To stop the clients is not enough,
+   because leases expire. All links are cut until nobody leads; then nothing more can be committed, and the
+   member that has committed the most is the source.
+2. The source is stopped gracefully: after a crash, its commit index and its database may be behind.
+3. If either cannot be had, the old cluster goes on, and the fault took no effect.
+4. Once data is replaced, the recovery runs to its end even if the run is cancelled.
+5. Whatever the workload, there is a key with a past, a lease, a user and a role to lose. They are read back
+   into the history, where the usual checks judge them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from abc import abstractmethod
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from random import Random
+from signal import SIGTERM
+from tempfile import TemporaryDirectory
+from typing import TYPE_CHECKING, Any, Final, cast
+
+from gauntlet.api.errors import RpcError
+from gauntlet.harness.faults.administrator import SECONDS, Administrator, NotYet
+from gauntlet.harness.faults.fault import MEMBERS, Fault, FaultContext, Params, Refused
+from gauntlet.harness.faults.membership import Newcomer
+from gauntlet.harness.faults.process import until_it_serves
+from gauntlet.harness.targets.base import LOCAL_FILES, RESTORED, NotServing, TargetError
+from gauntlet.harness.targets.data import DATABASE
+from gauntlet.harness.targets.links import PEER
+from gauntlet.harness.targets.programs import MemberPlan, release
+from gauntlet.harness.tasks import shielded
+from gauntlet.harness.tools.spawn import spawn, tail
+
+if TYPE_CHECKING:
+    from gauntlet.harness.targets.cluster import LocalMember
+
+KEY: Final = b"/gauntlet/disaster"
+LEASE_SECONDS: Final = 3600
+STEP_SECONDS: Final = 20.0  # for the leader to step down, a snapshot to arrive, or the source to stop
+
+
+class Disaster(Fault):
+    """What both recoveries share. `members` in the params is the source, unless another has more."""
+
+    kind = "disaster"
+    needs = LOCAL_FILES
+    seconds = (4.0, 6.0)
+    takes_down = first = alone = True
+    changes = MEMBERS
+    checks = ("cluster", "lease", "auth")
+
+    def __init__(self, id: str, params: Params, context: FaultContext) -> None:
+        super().__init__(id, params, context)
+        self._local = cast("dict[str, LocalMember]", self.target.members)
+        self._admin = Administrator(context)
+        self._user = f"gauntlet-disaster-{id}"
+        self._lease = self._revision = 0
+        self._before: dict[str, Any] = {}  # the last status of each member of the old cluster
+        self._begun = self._replaced = self._recovered = False
+
+    async def start(self) -> None:
+        await super().start()
+        self.context.need_all_members()
+        if await self.target.links.unclean():
+            raise Refused("another fault holds a link")
+        if len({release(each.version) for each in self._local.values()}) > 1:
+            raise Refused("the members run different releases")
+        preferred, self.members, self._begun = self.members[0], list(self._local), True
+        self.context.down.update(self.members)
+        self.context.load.clear()
+        await self._plant()
+        with TemporaryDirectory(dir=self.target.options.directory) as scratch:
+            try:
+                source = await self._lose_quorum(preferred)
+                await self.save(source, Path(scratch))
+                await shielded(self._stop(source))
+            except NotServing as error:
+                self.proof.append(f"the old cluster goes on: {error}")
+                return
+            await shielded(self.rebuild(source, Path(scratch)))
+        self._recovered = True
+        self.proof.append(
+            f"rebuilt from {source.name} at revision {self._before[source.name].header.revision}"
+        )
+        await self._read_back()
+
+    async def save(self, source: LocalMember, scratch: Path) -> None:
+        """Takes what is needed from the source while it still runs."""
+
+    @abstractmethod
+    async def rebuild(self, source: LocalMember, scratch: Path) -> None:
+        """From all members down to all members serving."""
+
+    async def took_effect(self) -> bool:
+        return self._recovered
+
+    async def heal(self) -> None:
+        if not self._begun:
+            return
+        self.context.load.set()
+        self.context.down.difference_update(self.members)
+        await self.target.links.release(self.id)
+        for member in self._local.values():
+            await self._admit_clients(member)
+            if member.pid is None and not self._replaced:  # else old data could make a second cluster
+                await member.restart()
+
+    async def _lose_quorum(self, preferred: str) -> LocalMember:
+        """Returns the source. A single member keeps its quorum, and has everything anyway."""
+
+        async def ask() -> None:
+            self._before = {name: await self._admin.ask("Maintenance/Status", name) for name in self.members}
+
+        async def settled() -> None:
+            await ask()
+            if any(each.leader == each.header.member_id for each in self._before.values()):
+                raise NotYet("a member leads")
+            await ask()
+            if any(each.raftAppliedIndex < each.raftIndex for each in self._before.values()):
+                raise NotYet("a member has entries to apply")
+
+        await self._admin.until_done(ask, "no status", STEP_SECONDS)  # logs in, which takes a quorum
+        if len(self.members) > 1:
+            await self.target.links.block(self.id, self.target.links.all(PEER))
+            await self._admin.until_done(settled, "the members did not settle", STEP_SECONDS)
+        return self._local[
+            max(self.members, key=lambda name: (self._before[name].raftIndex, name == preferred))
+        ]
+
+    async def _stop(self, source: LocalMember) -> None:
+        links = self.target.links
+        for name, member in self._local.items():
+            await links.block(f"{self.id}-{name}", [links.client(name)])
+            if member is not source:
+                await member.kill()
+        if await source.terminate(STEP_SECONDS) not in (0, -SIGTERM):
+            raise NotServing(f"{source.name} did not stop gracefully")
+        await links.release(self.id)
+
+    async def _replace_cluster(self, kept: int = 0) -> None:
+        """Tells the checks, while all members are down. kept: the ID of the member that stays, if any."""
+        from gauntlet.checkers.cluster import PROCESS, REBUILD  # lists of faults do without
+
+        self._replaced = True
+        async with self._admin.client().operation(PROCESS, REBUILD, REBUILD) as operation:
+            operation.answer = kept
+
+    async def _admit_clients(self, member: LocalMember) -> None:
+        await self.target.links.release(f"{self.id}-{member.name}")
+
+    async def _serve(self, member: LocalMember) -> None:
+        if not await until_it_serves(member, SECONDS):
+            log = "\n".join(member.log_tail())
+            raise NotServing(f"{member.name} does not serve after {self.name()}", log, member.name)
+        await self._admit_clients(member)
+
+    async def _try(self, rpc: str, member: str = "", /, **fields: Any) -> Any:
+        """None after an error, which is for the checks to judge: the store may be full, or compacted."""
+        with suppress(RpcError):
+            return await self._admin.ask(rpc, member, **fields)
+        return None
+
+    async def _plant(self) -> None:
+        if granted := await self._try("Lease/LeaseGrant", TTL=LEASE_SECONDS):
+            self._lease = granted.ID
+        if put := await self._try("KV/Put", key=KEY, value=f"{self.id} old".encode()):
+            self._revision = put.header.revision
+        await self._try("KV/Put", key=KEY, value=f"{self.id} new".encode(), lease=self._lease)
+        await self._try("Auth/UserAdd", name=self._user, options={"no_password": True})
+        await self._try("Auth/RoleAdd", name=self._user)
+        await self._try("Auth/UserGrantRole", user=self._user, role=self._user)
+        await self._try("Auth/UserList")
+        await self._try("Cluster/MemberList", linearizable=True)
+        await self._try("Maintenance/HashKV", revision=self._revision)
+
+    async def _read_back(self) -> None:
+        for name in self.members:
+            with suppress(NotServing):
+                await self._admin.until_done(partial(self._admin.client(name).range, KEY), name, STEP_SECONDS)
+            for revision in (0, self._revision):
+                await self._try("KV/Range", name, key=b"\0", range_end=b"\0", revision=revision)
+            await self._try("Maintenance/HashKV", name, revision=self._revision)
+            await self._try("Cluster/MemberList", name, linearizable=True)
+            for rpc in ("Lease/LeaseLeases", "Auth/UserList", "Auth/RoleList", "Auth/AuthStatus"):
+                await self._try(rpc, name)
+            await self._try("Auth/UserGet", name, name=self._user)
+        if self._lease:
+            await self._try("Lease/LeaseTimeToLive", ID=self._lease, keys=True)
+            await self._try("Lease/LeaseRevoke", ID=self._lease)
+        await self._try("Auth/UserDelete", name=self._user)
+        await self._try("Auth/RoleDelete", role=self._user)
+
+
+class Restore(Disaster):
+    """The cluster is lost, and all members are restored from one snapshot as a new cluster."""
+
+    @classmethod
+    def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
+        return {**super().draw(random, members), "from": random.choice(("snapshot", "snapshot", "database"))}
+
+    async def start(self) -> None:
+        if not all(each.runs.etcdutl for each in self._local.values()):
+            raise Refused("there is no etcdutl beside the members' program")
+        await super().start()
+
+    @property
+    def _streamed(self) -> bool:
+        """A single member could expire a lease after it has sent the snapshot."""
+        return self.params["from"] == "snapshot" and len(self._local) > 1
+
+    async def save(self, source: LocalMember, scratch: Path) -> None:
+        from gauntlet.api.messages import etcdserverpb as pb
+
+        if self._streamed:
+            collect = self._admin.client(source.name).collect
+            ask = partial(collect, "Maintenance/Snapshot", pb.SnapshotRequest(), timeout=STEP_SECONDS)
+            pieces = await self._admin.until_done(ask, f"{source.name} sent no snapshot", STEP_SECONDS)
+            (scratch / "snapshot").write_bytes(b"".join(each.blob for each in pieces))
+
+    async def rebuild(self, source: LocalMember, scratch: Path) -> None:
+        saved = (
+            [scratch / "snapshot"] if self._streamed else [source.plan.data / DATABASE, "--skip-hash-check"]
+        )
+        cluster = ",".join(f"{name}={each.peer_url}" for name, each in self._local.items())
+        token = f"{source.plan.token}-{self.id}"
+        plans = {
+            each: replace(each.plan, initial_cluster=cluster, token=token) for each in self._local.values()
+        }
+        for member, plan in plans.items():
+            await _restore([*member.runs.etcdutl, "snapshot", "restore", *map(str, saved)], plan, scratch)
+        await self._replace_cluster()
+        if self._admin.client().user:  # etcd holds a call until its log is as long as at the token's login
+            self.context.as_root(True)
+        for each in (*plans, *self.target.spares.values()):
+            cast("LocalMember", each).note(RESTORED)
+        for member, plan in plans.items():
+            await asyncio.to_thread(shutil.rmtree, plan.data)
+            (scratch / member.name).rename(plan.data)
+            member.plan = plan
+            await member.restart()
+        for member in plans:
+            await self._serve(member)
+
+    def words(self) -> str:
+        return f"cluster restored from a {'snapshot' if self._streamed else 'database file'}"
+
+
+async def _restore(command: Sequence[str], plan: MemberPlan, scratch: Path) -> None:
+    """Into a directory of the member's name, so that a failure leaves the old cluster whole."""
+    log = scratch / "restore.log"
+    child = spawn([*command, *replace(plan, data=scratch / plan.name).restore_flags()], log)
+    with suppress(TimeoutError):
+        await child.wait(SECONDS)
+    await child.stop(0.0)
+    if child.returncode:
+        raise TargetError(f"the snapshot was not restored for {plan.name}: {' '.join(tail(log, 2))}")
+
+
+class ForceNewCluster(Disaster):
+    """All members but one are lost; it restarts with --force-new-cluster, and the others are added back."""
+
+    async def rebuild(self, source: LocalMember, scratch: Path) -> None:
+        await self._replace_cluster(self._before[source.name].header.member_id)
+        plan, source.plan = source.plan, replace(source.plan, force_new_cluster=True)
+        try:
+            await source.restart()
+        finally:
+            source.plan = plan
+        await self._serve(source)
+        for member in self._local.values():
+            if member is not source:
+                await Newcomer(member, self.context).add()
+                await self._serve(member)
+
+    def words(self) -> str:
+        return "new cluster forced from one member"

@@ -1,0 +1,93 @@
+"""Many seeds of the simulated cluster, one a core: what they find is collected and made small."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from gauntlet.harness.analysis.pipeline import judge
+from gauntlet.harness.engine.observer import Observer
+from gauntlet.harness.engine.prepare import prepare
+from gauntlet.harness.hunt.attempt import Outcome, attempt, outcome_of
+from gauntlet.harness.hunt.draw import found_programs, with_seed
+from gauntlet.harness.hunt.findings import Findings
+from gauntlet.harness.hunt.search import Search, every
+from gauntlet.harness.hunt.workers import Workers
+from gauntlet.harness.plan import SIMULATED, Plan
+from gauntlet.harness.records.rundir import RunDirectory
+from gauntlet.harness.report import write_report
+from gauntlet.harness.run import default_directory
+
+
+def campaign(
+    plan: Plan,
+    seeds: Sequence[int],
+    *,
+    jobs: int | None = None,
+    keep_going: bool = False,
+    shrink: bool = True,
+    say: Callable[[str], None] = lambda _line: None,
+    seconds: float = 5.0,
+) -> Findings:
+    """Runs the plan with each of the seeds, `jobs` at a time (None: as many as there are cores).
+
+    It ends with the first finding, unless it is to keep going. `say` gets a line of progress every so many
+    seconds.
+    """
+    if plan.spec.simulated_etcd:
+        prepare(with_seed(plan, plan.seed), Path())
+        found_programs(plan.target, say)
+    warm_up()
+    return asyncio.run(_campaign(plan, seeds, jobs or 0, keep_going, shrink, say, seconds))
+
+
+def warm_up() -> None:
+    """A short run in this process, so that the seeds' processes inherit the node's modules and tables.
+    Loading them costs about half as much as a seed."""
+    plan = SIMULATED.changed({"workload": "kv", "faults": "none", "duration": 0.5})
+    with TemporaryDirectory(prefix="gauntlet-") as parent:
+        outcome_of(plan, Path(parent, "run"))
+
+
+async def _campaign(
+    plan: Plan,
+    seeds: Sequence[int],
+    jobs: int,
+    keep_going: bool,
+    shrink: bool,
+    say: Callable[[str], None],
+    seconds: float,
+) -> Findings:
+    async with Workers(jobs) as workers:
+        search = Search(workers, say, strict=plan.strict)
+        findings, began = search.findings, time.monotonic()
+
+        def progress() -> None:
+            took = time.monotonic() - began
+            speed = f"{findings.seconds / took:.0f} times as fast as the clock"
+            pace = f"{findings.runs / took:.1f} a second, {speed}"
+            say(f"{findings.runs} seeds, {pace}; {len(findings.counting)} findings")
+
+        def more() -> bool:
+            return not findings.hopeless and (keep_going or not findings.counting)
+
+        telling = asyncio.create_task(every(seconds, progress))
+        await search.seek((with_seed(plan, seed) for seed in seeds), more)
+        telling.cancel()
+        if shrink and findings.counting:
+            say("making the findings small, which takes some dozen runs each")
+            await search.examine()
+    return findings
+
+
+def keep(plan: Plan, parent: Path, observer: Observer | None = None) -> Outcome:
+    """Runs a plan, and leaves its directory, with a report, below `parent`."""
+    outcome = attempt(plan, default_directory(plan, parent), observer)
+    if outcome.directory is not None:
+        if plan.strict:
+            judge(RunDirectory(outcome.directory))
+        write_report(outcome.directory)
+    return outcome

@@ -1,0 +1,222 @@
+"""One sitting of a hunt: begins or resumes it, and searches until the time is up."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import secrets
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import suppress
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+from gauntlet.harness.confinement import cleanup
+from gauntlet.harness.confinement.claim import announcement
+from gauntlet.harness.confinement.room import affordable
+from gauntlet.harness.confinement.terms import MIB
+from gauntlet.harness.engine.observer import Stop, Stopped
+from gauntlet.harness.engine.prepare import prepare
+from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.hunt.budget import Budget
+from gauntlet.harness.hunt.directory import HUNT, HuntDirectory
+from gauntlet.harness.hunt.draw import RATES, drawn, found_programs, settable
+from gauntlet.harness.hunt.findings import Findings
+from gauntlet.harness.hunt.search import Search, commanded, every
+from gauntlet.harness.hunt.simulate import warm_up
+from gauntlet.harness.hunt.workers import Workers, WorkersLost
+from gauntlet.harness.instrumented.build import can_build
+from gauntlet.harness.plan import Plan
+from gauntlet.harness.records.rundir import RUNS
+from gauntlet.harness.tools.cache import ToolError
+from gauntlet.harness.tools.interrupt import answered_by
+from gauntlet.harness.tools.machine import cores, require_linux
+from gauntlet.harness.tools.releases import should_download
+
+EVERY = 10.0  # seconds between two lines of progress
+SECONDS = 600.0  # of hunting, when nobody says how long
+AFTERWARDS = 0.5  # how much more, at most, making findings small may take
+GRACE = 30.0  # seconds beyond that, for what has begun
+PER_CORE = 2  # runs at a time: clusters of processes wait for most of it
+
+Say = Callable[[str], None]
+
+
+def hunt_for(
+    seconds: float | None,
+    out: Path | None,
+    given: Mapping[str, Any],
+    jobs: int | None,
+    dask: str | None,
+    fail_fast: bool,
+    say: Say,
+) -> tuple[HuntDirectory, Search, bool]:
+    """The last of the three says whether it was interrupted."""
+    if out is not None and (out / HUNT).exists():
+        directory = _again(out, given)
+        if seconds is not None:
+            directory.extend(seconds)
+    else:
+        out = out or RUNS / f"hunt-{datetime.now(UTC):%Y%m%dT%H%M%SZ}"
+        directory = _begin(out, seconds or SECONDS, given, jobs, dask, say)
+    try:
+        plan = next(_plans(directory.asked))
+        budget = plan.write_budget
+        if plan.confined:  # in a loop of its own, whose threads have ended before the workers are forked
+            budget = asyncio.run(affordable(plan.target, budget, plan.credentials))
+        if plan.spec.simulated and dask is None:
+            warm_up()
+        workers = _workers(directory.asked["given"], jobs or directory.asked.get("jobs"), dask)
+        search, interrupted = asyncio.run(_go(directory, fail_fast, workers, budget, say, out))
+    finally:
+        directory.close()
+    return directory, search, interrupted
+
+
+def _one_at_a_time(given: Mapping[str, Any], jobs: int | None, dask: str | None) -> bool:
+    if not commanded(given.get("faults", "none")):
+        return False
+    if dask is not None or (jobs or 1) > 1:
+        raise HarnessError("runs side by side would break one cluster together: leave --jobs and --dask out")
+    return True
+
+
+def _workers(given: Mapping[str, Any], jobs: int | None, dask: str | None) -> Workers:
+    if _one_at_a_time(given, jobs, dask):
+        return Workers(1)
+    if dask is None:
+        return Workers(jobs or cores() * (1 if Plan(given["target"]).spec.simulated else PER_CORE))
+    from gauntlet.harness.hunt.machines import Machines  # needs an extra
+
+    return Machines(dask, jobs or 0)
+
+
+def _again(path: Path, given: Mapping[str, Any]) -> HuntDirectory:
+    """A hunt that is there. It stays what it was, apart from what it may do to an external cluster."""
+    directory = HuntDirectory(path)
+    directory.asked["given"].update(
+        {name: given[name] for name in given.keys() & {"disposable", "write_budget"}}
+    )
+    for name, value in given.items():
+        if directory.asked["given"].get(name) != (list(value) if isinstance(value, tuple) else value):
+            raise HarnessError(f"{path} holds a hunt with another {name}: leave that out, or hunt elsewhere")
+    if (plan := next(_plans(directory.asked))).confined:
+        prepare(plan, path)
+    return directory
+
+
+def _begin(
+    path: Path, seconds: float, given: Mapping[str, Any], jobs: int | None, dask: str | None, say: Say
+) -> HuntDirectory:
+    """Whatever is wrong with what was asked for shows here, before anything is written."""
+    given = {"target": Plan().target, "first": secrets.randbelow(2**31), **given}
+    if dask is None and Plan(given["target"]).spec.local:
+        require_linux(given["target"])
+    asked: dict[str, Any] = {"given": given, "seconds": seconds, "jobs": jobs, "settings": []}
+    plan = prepare(next(_plans(asked)), path).plan
+    _one_at_a_time(given, jobs, dask)
+    asked["settings"] = settable(plan.target, say, plan.coverage)
+    asked["delays"] = _draws_delays(plan, dask, say)
+    return HuntDirectory.create(path, asked)
+
+
+def _draws_delays(plan: Plan, dask: str | None, say: Say) -> bool:
+    """Seeds choose lock delays wherever Gauntlet builds etcd. Workers of dask may have no Go."""
+    spec = plan.spec
+    if plan.delays_locks:
+        found_programs(plan.target, say, plan.lock_delays, plan.coverage)
+    if plan.lock_delays or plan.failpoints or not spec.etcds:
+        return False
+    if spec.simulated or plan.coverage:
+        return True
+    if dask or (spec.releases and should_download()) or not all(map(can_build, spec.etcds)):
+        return False
+    try:
+        found_programs(plan.target, say, lock_delays="100%")
+    except ToolError as error:
+        say(f"hunting without lock delays: {error}")
+        return False
+    return True
+
+
+def _plans(asked: Mapping[str, Any], done: Collection[int] = ()) -> Iterator[Plan]:
+    """Of one seed after the other, without those that had their run."""
+    given = dict(asked["given"])
+    target, first = given.pop("target"), given.pop("first")
+    given = {name: tuple(value) if isinstance(value, list) else value for name, value in given.items()}
+    for seed in itertools.count(first):
+        if seed not in done:
+            yield drawn(seed, target, given, asked["settings"], asked.get("delays", False))
+
+
+async def _go(
+    directory: HuntDirectory, fail_fast: bool, workers: Workers, budget: float, say: Say, shown: Path
+) -> tuple[Search, bool]:
+    """Until the time is up, or somebody asks to stop: then the second is true."""
+    loop, stop = asyncio.get_running_loop(), Stop()
+    search = Search(workers, say, directory, bool(directory.asked["given"].get("strict")))
+    findings, until = search.findings, directory.asked["seconds"]
+    before, exact = findings.runs, Plan(directory.asked["given"]["target"]).spec.simulated_etcd
+
+    def more() -> bool:
+        enough = findings.hopeless or (fail_fast and findings.new(search.strict))
+        # The first runs are made even where getting ready has taken all the time.
+        seconds = directory.spent if findings.runs == before else directory.seconds
+        return seconds < until and not enough
+
+    def left() -> float:
+        return 0.0 if search.broken else until * (1 + AFTERWARDS) - directory.seconds
+
+    async def work() -> None:
+        async with workers:
+            _set_terms(search, directory.asked, budget, say)
+            await search.seek(_plans(directory.asked, {each.plan.seed for each in directory.outcomes}), more)
+            if more() and not search.within_budget:
+                say("the search ends early, because its --write-budget is used up")
+            if search.unexamined and left() > 0:
+                say(f"making {len(search.unexamined)} findings small, for {left():.0f} s at most")
+            # Runs that wait for their turn would go on long after the time is up. Replays may finish.
+            with suppress(TimeoutError):
+                async with asyncio.timeout(None if exact else max(left(), 0) + GRACE):
+                    await search.examine(left)
+
+    def progress() -> None:
+        say(f"{directory.seconds:5.0f} s of {until:.0f}: {counts(findings)}")
+
+    telling = asyncio.create_task(every(EVERY, progress))
+    with answered_by(lambda: loop.call_soon_threadsafe(stop.ask)):
+        given = directory.asked["given"]
+        say(f"hunting on {given['target']}, seeds from {given['first']} on, in {shown}")
+        try:
+            await stop.unless(work())
+        except Stopped:
+            return search, True
+        except WorkersLost as error:
+            search.broken = str(error)
+        finally:
+            telling.cancel()
+    return search, False
+
+
+def _set_terms(search: Search, asked: Mapping[str, Any], budget: float, say: Say) -> None:
+    """Gives the search its write budget on an external cluster, and says what will be done there."""
+    plan, jobs = next(_plans(asked)), search.workers.size
+    load = f"{jobs} at a time, runs of up to {asked['given'].get('rate', max(RATES)):g} steps a second each"
+    if plan.confined:
+        search.budget = Budget(budget, jobs)
+        command = cleanup.command(plan.target, plan.prefix, plan.credentials)
+        say(announcement(load, plan.prefix, budget * MIB, command))
+    elif plan.foreign:
+        say(f"disposable cluster: {load}; any of its data may be destroyed")
+
+
+def counts(findings: Findings) -> str:
+    known = sum(each.symptom.known for each in findings)
+    said = [f"{findings.runs} runs", f"{len(findings.new())} new findings", f"{known} known bugs"]
+    if doubted := sum(not each.sure for each in findings):
+        said.append(f"{doubted} unconfirmed")
+    if findings.undecided:
+        said.append(f"{len(findings.undecided)} runs prove nothing")
+    if findings.failed:
+        said.append(f"{findings.failed.total()} failed")
+    return ", ".join(said)

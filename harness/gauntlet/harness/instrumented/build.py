@@ -1,0 +1,176 @@
+"""Builds an instrumented etcd, from a release or a checkout, into the cache."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+import sys
+import tempfile
+import time
+from collections.abc import Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import contextmanager
+from dataclasses import dataclass
+from hashlib import sha256
+from pathlib import Path
+from typing import Final
+
+from gauntlet.harness.instrumented import overlay
+from gauntlet.harness.tools.build import Say, check_version, find_go, has_module, run_go
+from gauntlet.harness.tools.cache import ToolError, ask, building, cache_folder, one_at_a_time
+from gauntlet.harness.tools.find import etcd_version_in
+
+TOOL: Final = "etcd-instrumented"
+SERVER: Final = "go.etcd.io/etcd/server/v3"
+MODULE: Final = "gauntlet.invalid/etcd"
+_ABOUT: Final = "build.json"
+_PROGRESS_SECONDS: Final = 15.0
+
+
+@dataclass(frozen=True, slots=True)
+class Binary:
+    """`digest` tells apart binaries that may run differently."""
+
+    path: Path
+    version: str
+    go: str
+    digest: str
+
+
+def is_checkout(word: str) -> bool:
+    return "/" in word and Path(word).expanduser().is_dir()
+
+
+def can_build(word: str) -> bool:
+    return is_checkout(word) if "/" in word else has_module(word)
+
+
+@dataclass(frozen=True, slots=True)
+class Build:
+    """`source`: a version, or the path of a checkout."""
+
+    source: str
+    simulated: bool = False
+    coverage: bool = False
+
+    def __str__(self) -> str:
+        kind = "for the simulator" if self.simulated else "with lock hooks"
+        return f"etcd {self.source} {kind}{', counting coverage' * self.coverage}"
+
+    def binary(self, say: Say) -> Binary:
+        """From the cache, where it is built first if need be. ToolError."""
+        key = self._key()
+        path = cache_folder() / TOOL / key / "etcd"
+        if not path.exists():
+            with one_at_a_time(TOOL, key):
+                if not path.exists():
+                    with building(TOOL, key) as folder:
+                        self._compile(folder, say)
+        return Binary(path, **json.loads(path.with_name(_ABOUT).read_text()))
+
+    @property
+    def checkout(self) -> Path | None:
+        if "/" not in self.source:
+            return None
+        root = Path(self.source).expanduser().resolve()
+        if not (root / "server" / "go.mod").is_file():
+            raise ToolError(
+                f"{self.source} is not a checkout of etcd 3.5 or later: it has no server/go.mod."
+                " Only a version or a checkout can be instrumented"
+            )
+        return root
+
+    def _key(self) -> str:
+        if self.simulated and sys.platform != "linux":
+            raise ToolError("real etcd in the simulator needs Linux")
+        files = [Path(overlay.__file__), *sorted(overlay.SOURCES.rglob("*.go"))]
+        if root := self.checkout:
+            files += sorted(
+                path for name in ("*.go", "go.mod") for path in root.rglob(name) if path.is_file()
+            )
+        elif not has_module(check_version(self.source)):
+            raise ToolError(f"etcd {self.source} cannot be instrumented: that needs 3.5 or later")
+        kinds = "-simulated" * self.simulated + "-coverage" * self.coverage
+        return f"{'checkout' if root else self.source}{kinds}-{_digest(files)}"
+
+    def _compile(self, folder: Path, say: Say) -> None:
+        _toolchain(str(self))
+        say(f"{self}: fetching the modules")
+        path, began = folder / "etcd", time.monotonic()
+        with self.module() as (go, flags), ThreadPoolExecutor(1) as pool:
+            say(f"{self}: building it once, which takes a minute or two")
+            if self.coverage:
+                covered = f"-coverpkg={MODULE},go.etcd.io/etcd/...,go.etcd.io/raft/..."
+                flags += ["-cover", "-covermode=atomic", covered]
+            compiling = pool.submit(go, "build", *flags, "-ldflags=-w", "-o", str(path), ".")
+            while not wait([compiling], _PROGRESS_SECONDS).done:
+                say(f"{self}: building, {time.monotonic() - began:.0f} s")
+            compiling.result()
+        version = etcd_version_in(ask([str(path), "--version"]))
+        about = {"version": version, "go": go.version, "digest": _digest([path])}
+        (folder / _ABOUT).write_text(json.dumps(about))
+
+    @contextmanager
+    def module(self) -> Iterator[tuple[Go, list[str]]]:
+        """Go in a temporary module that has our files and requires etcd, and the flags for building it."""
+        with tempfile.TemporaryDirectory(prefix="gauntlet-build-") as name:
+            work = Path(name).resolve()
+            go = Go(work, str(self))
+            for path in overlay.SOURCES.rglob("*.go"):  # without their modes: they may be read-only
+                copy = go.module / path.relative_to(overlay.SOURCES)
+                copy.parent.mkdir(parents=True, exist_ok=True)
+                shutil.copyfile(path, copy)
+            go("mod", "init", MODULE)
+            if root := self.checkout:
+                go("mod", "edit", f"-require={SERVER}@v3.0.0", *_replacements(go, root / "server"))
+            else:
+                go("get", f"{SERVER}@v{self.source}")
+            server = Path(go("list", "-m", "-f", "{{.Dir}}", SERVER).strip())
+            tags = "-tags=" + ",".join(
+                ["faketime"] * self.simulated + ["etcd35"] * (server / "wal/wal.go").exists()
+            )
+            listed = go("list", tags, "-f", '{{.ImportPath}} {{join .GoFiles " "}}', *overlay.PACKAGES)
+            files = {
+                package: [go.root / "src" / package / name for name in names]
+                for package, *names in map(str.split, listed.splitlines())
+            }
+            index = overlay.write_overlay(files, self.simulated, work / "overlay")
+            yield go, ["-trimpath", "-buildvcs=false", "-gcflags=all=-dwarf=false", tags, f"-overlay={index}"]
+
+
+class Go:
+    """The installed Go, under another path: it refuses overlays for a toolchain in its module cache."""
+
+    def __init__(self, work: Path, purpose: str) -> None:
+        self.version, root = _toolchain(purpose)
+        self.root, self.module, self._purpose = work / "go", work / "module", purpose
+        self.root.symlink_to(root)
+
+    def __call__(self, *arguments: str) -> str:
+        settings = {"GOROOT": str(self.root), "GOTOOLCHAIN": "local", "GOWORK": "off"}
+        return run_go([str(self.root / "bin" / "go"), *arguments], self.module, self._purpose, **settings)
+
+
+def _toolchain(purpose: str) -> tuple[str, str]:
+    """Its version and its root."""
+    go = find_go(purpose)
+    found = re.search(r"go(1\.\d+)\S*", run_go([go, "version"], Path("/"), purpose))
+    if found is None or found[1] not in overlay.SUPPORTED:
+        raise overlay.unsupported(found[0] if found else go)
+    return found[0], run_go([go, "env", "GOROOT"], Path("/"), purpose).strip()
+
+
+def _replacements(go: Go, server: Path) -> Iterator[str]:
+    """Go ignores those of a required module, so ours repeats them."""
+    yield f"-replace={SERVER}={server}"
+    for each in json.loads(go("mod", "edit", "-json", str(server / "go.mod"))).get("Replace") or ():
+        old, new = ("@".join(each[side].values()) for side in ("Old", "New"))
+        yield f"-replace={old}={new if 'Version' in each['New'] else (server / new).resolve()}"
+
+
+def _digest(files: Iterable[Path]) -> str:
+    digest = sha256()
+    for path in files:
+        digest.update(path.name.encode() + path.read_bytes())
+    return digest.hexdigest()[:12]

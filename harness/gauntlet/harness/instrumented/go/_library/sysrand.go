@@ -1,0 +1,5 @@
+package sysrand
+
+import "runtime"
+
+var gauntletFill = runtime.GauntletFill

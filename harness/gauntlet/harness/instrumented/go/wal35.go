@@ -1,0 +1,7 @@
+//go:build etcd35
+
+package main
+
+import "go.etcd.io/etcd/server/v3/wal"
+
+var segmentBytes = &wal.SegmentSizeBytes

@@ -1,0 +1,1 @@
+"""The known bugs of etcd's releases, for runs and conformance."""

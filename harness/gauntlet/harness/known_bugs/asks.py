@@ -1,0 +1,100 @@
+"""Which requests trigger a known bug that crashes or corrupts a cluster."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from typing import Any, Final
+
+from gauntlet.api.messages import etcdserverpb as pb
+
+Asks = Callable[[str, Any], bool]
+
+
+def _inner(txn: Any) -> Iterator[Any]:
+    """All operations of a txn, those of inner ones included."""
+    for operation in (*txn.success, *txn.failure):
+        if operation.HasField("request_txn"):
+            yield from _inner(operation.request_txn)
+        else:
+            yield operation
+
+
+def changes_a_key_twice(rpc: str, request: Any) -> bool:
+    """In the two ways that etcd does not see: a delete from a key on, and a delete in a later inner txn."""
+    if rpc != "KV/Txn":
+        return False
+    operations = list(_inner(request))
+    ends = [
+        each.request_delete_range.key
+        for each in operations
+        if each.HasField("request_delete_range") and each.request_delete_range.range_end == b"\0"
+    ]
+    puts = [each.request_put.key for each in operations if each.HasField("request_put")]
+    return any(key >= begin for begin in ends for key in puts) or _deletes_what_was_put(request)
+
+
+def _deletes_what_was_put(txn: Any) -> bool:
+    for way in (txn.success, txn.failure):
+        put: set[bytes] = set()  # by the inner txns so far
+        for inner in (each.request_txn for each in way if each.HasField("request_txn")):
+            if _deletes_what_was_put(inner):
+                return True
+            operations = list(_inner(inner))
+            deletes = [
+                each.request_delete_range for each in operations if each.HasField("request_delete_range")
+            ]
+            if any(key == each.key or each.key <= key < each.range_end for each in deletes for key in put):
+                return True
+            put.update(each.request_put.key for each in operations if each.HasField("request_put"))
+    return False
+
+
+def writes_and_reads_the_past(rpc: str, request: Any) -> bool:
+    """Members on which nobody waits leave the reads out, and with them the refusal of their revision."""
+    if rpc != "KV/Txn":
+        return False
+    operations = list(_inner(request))
+    return any(each.HasField("request_range") and each.request_range.revision for each in operations) and any(
+        not each.HasField("request_range") for each in operations
+    )
+
+
+def writes_and_reads(rpc: str, request: Any) -> bool:
+    """Members on which nobody waits leave the reads out, and with them the question who may read."""
+    operations = list(_inner(request)) if rpc == "KV/Txn" else []
+    return len({each.HasField("request_range") for each in operations}) == 2
+
+
+def takes_urls_away(rpc: str, request: Any) -> bool:
+    if rpc != "Cluster/MemberUpdate":
+        return False
+    urls = list(request.peerURLs)
+    return not urls or not all(re.fullmatch(r"https?://[^/:]+:\d+", url) for url in urls)
+
+
+LONGEST_KEY: Final = 32768  # bytes: etcd's database takes no longer ones
+
+
+def names_too_long(rpc: str, request: Any) -> bool:
+    return rpc.startswith("Auth/") and any(
+        len(str(getattr(request, name, "")).encode()) > LONGEST_KEY for name in ("name", "role", "user")
+    )
+
+
+def unknown_alarm_action(rpc: str, request: Any) -> bool:
+    return rpc == "Maintenance/Alarm" and request.action not in request.AlarmAction.values()
+
+
+def unknown_alarm(rpc: str, request: Any) -> bool:
+    return rpc == "Maintenance/Alarm" and request.alarm not in pb.AlarmType.values()
+
+
+def raises_no_alarm(rpc: str, request: Any) -> bool:
+    """An alarm is stored under its own encoding, which is empty for this one."""
+    return rpc == "Maintenance/Alarm" and request == pb.AlarmRequest(action=request.ACTIVATE)
+
+
+def raises_corrupt(rpc: str, request: Any) -> bool:
+    """The one of the two alarms that can be done without: members raise NOSPACE by themselves."""
+    return rpc == "Maintenance/Alarm" and (request.action, request.alarm) == (request.ACTIVATE, pb.CORRUPT)

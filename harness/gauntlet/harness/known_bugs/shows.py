@@ -1,0 +1,123 @@
+"""Which findings a known bug explains."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from gauntlet.checkers.codes import Code
+from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.etcd.observations import deletes, each_of, puts
+from gauntlet.checkers.etcd.versions import within
+from gauntlet.checkers.guarantees import Finding
+from gauntlet.checkers.history import error_of
+from gauntlet.checkers.lock.records import Lock
+from porcupine.history import Operation
+
+Shows = Callable[[Finding, Sequence[Operation]], bool]
+
+
+def codes(*codes: Code) -> Shows:
+    return lambda finding, _operations: finding.has(*codes)
+
+
+def log(pattern: str) -> Shows:
+    """A crash in a member's log. The pattern is searched in its message and then its `callee < caller`s."""
+    return lambda finding, _operations: (
+        finding.has(Code.CRASH_IN_LOG, Code.DATA_RACE)
+        and any(
+            re.search(pattern, f"{each['message']} {' < '.join(each['frames'])}") for each in finding.records
+        )
+    )
+
+
+def only_compares(finding: Finding, operations: Sequence[Operation]) -> bool:
+    call = operations[-1].call if operations else None
+    return finding.has(Code.STALE_RESPONSE) and isinstance(call, c.Txn) and not (call.success or call.failure)
+
+
+def _deletes_a_put_key(finding: Finding, operations: Sequence[Operation]) -> list[tuple[bool, bytes]]:
+    """Of a txn that changed a key twice: (is it nested, its range's end) for each delete of a key it puts."""
+    call = operations[-1].call if operations else None
+    if not finding.has(Code.TXN_CHANGED_KEY_TWICE) or not isinstance(call, c.Txn):
+        return []
+    return [
+        (isinstance(each, c.Txn), end)
+        for each in (*call.success, *call.failure)
+        for key, end in deletes(each)
+        if any(within(put.key, key, end) for put in puts(call))
+    ]
+
+
+def inner_txns_change_a_key_twice(finding: Finding, operations: Sequence[Operation]) -> bool:
+    return any(nested for nested, _ in _deletes_a_put_key(finding, operations))
+
+
+def open_delete_of_a_put_key(finding: Finding, operations: Sequence[Operation]) -> bool:
+    return any(end == c.FROM_KEY for _, end in _deletes_a_put_key(finding, operations))
+
+
+def refused_for_a_read(*errors: str) -> Shows:
+    """A txn with a read was refused with one of these, and applied."""
+    return lambda finding, operations: (
+        finding.has(Code.REFUSED_WRITE_APPLIED)
+        and any(
+            error_of(each).get("message") in errors
+            and any(isinstance(part, c.Range) for part in each_of(each.call))
+            for each in operations
+        )
+    )
+
+
+def stayed_leader(*faults: str) -> Shows:
+    """While it had one of these faults itself."""
+    return lambda finding, _operations: (
+        finding.guarantee == "leaders" and any(each.get("fault") in faults for each in finding.records)
+    )
+
+
+def with_call(rpc: str, code: Code) -> Shows:
+    return lambda finding, operations: (
+        finding.has(code)
+        and any(isinstance(each.call, c.Other) and each.call.rpc == rpc for each in operations)
+    )
+
+
+LAG: Final = 2_000_000_000  # ns by which a leader that serves may be behind in carrying entries out
+STALLED_LAG: Final = 10_000_000_000  # the same where its database stalls
+
+
+def _soon_after(
+    operations: Sequence[Operation], first: tuple[type, ...], asked: tuple[type, ...], lag: int
+) -> bool:
+    """Was the second of them asked while a leader may not have carried out the first?"""
+    if len(operations) != 2 or not (
+        isinstance(operations[0].call, first) and isinstance(operations[1].call, asked)
+    ):
+        return False
+    return operations[1].call_time_ns - (operations[0].return_time_ns or 0) < lag
+
+
+def renewed_too_late(finding: Finding, operations: Sequence[Operation], lag: int = LAG) -> bool:
+    return finding.has(Code.LEASE_CAME_BACK) and _soon_after(operations, (object,), (c.KeepAlive,), lag)
+
+
+def before_the_leader_knew(finding: Finding, operations: Sequence[Operation], lag: int = LAG) -> bool:
+    """It answered of a lease without the grant or the end that another member had told of."""
+    early = finding.has(Code.LEASE_ENDED_EARLY, Code.LEASE_ENDED_EARLY_WITH_REUSED_ID)
+    first = (object,) if finding.has(Code.LEASE_CAME_BACK) else (c.Grant,) if early else ()
+    return _soon_after(operations, first, (c.KeepAlive, c.TimeToLive), lag)
+
+
+def lock_without_its_key(finding: Finding, operations: Sequence[Operation]) -> bool:
+    return finding.has(Code.GRANTED_WITHOUT_KEY) and any(isinstance(each.call, Lock) for each in operations)
+
+
+ABANDONED: Final = "removal of a waiter that gave up"  # the name of a trial, as members.json stores it
+
+
+def waiter_of_a_user_stayed(finding: Finding, _operations: Sequence[Operation]) -> bool:
+    return finding.has(Code.SERVICE_UNAVAILABLE) and any(
+        each.get("service") == ABANDONED and each.get("logged_in") for each in finding.records
+    )

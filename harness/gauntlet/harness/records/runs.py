@@ -1,0 +1,119 @@
+"""The runs below a folder, each with what one wants to know before its report is opened.
+
+A run is a directory with a plan.json, at any depth: pytest and clusters under test keep theirs in folders of
+their own. One that has no verdict is told as what it is: running (or killed), failed, not judged, broken.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import msgspec
+from gauntlet.harness.errors import HarnessError, printable
+from gauntlet.harness.plan import UNLIMITED, load_of
+from gauntlet.harness.records.rundir import FAILED, RUNNING, RunDirectory, RunDirectoryError, RunFormatError
+from gauntlet.harness.records.schema import Results, results_of
+from gauntlet.harness.spec import TargetSpec
+
+BROKEN, NOT_JUDGED = "broken", "not judged"
+UNSUPPORTED = "unsupported"  # of a format that this release cannot read
+
+
+@dataclass(frozen=True, slots=True)
+class RunSummary:
+    """`state` is the verdict, or what became of a run without one; `about` says more in a sentence. Numbers
+    that a run does not tell are None."""
+
+    path: Path
+    state: str
+    about: str = ""
+    started: str = ""  # ISO 8601, UTC
+    target: str = ""
+    workload: str = ""
+    faults: str = ""
+    seed: int | None = None
+    duration: float | None = None  # seconds of load, as planned
+    operations: int | None = None
+    service: Mapping[str, Any] = field(default_factory=dict)  # of `gauntlet.checkers.stats`
+
+    @property
+    def short_target(self) -> str:
+        return TargetSpec.parse(self.target).short
+
+    def to_json(self) -> dict[str, Any]:
+        return dict(msgspec.to_builtins(self, enc_hook=str))
+
+
+def find_runs(folder: Path) -> list[RunSummary]:
+    """The oldest first. HarnessError for a folder that is not there."""
+    if not folder.is_dir():
+        raise HarnessError(f"{folder} is not a folder; `gauntlet run` makes gauntlet-runs")
+    found = [summary(path) for path in _directories(folder)]
+    return sorted(found, key=lambda run: (run.started, run.path))
+
+
+def _directories(folder: Path) -> Iterator[Path]:
+    """Directories of runs; and those right in the folder that hold neither a run nor a cluster."""
+    if RunDirectory(folder).plan_file.exists():
+        yield folder
+        return
+    for child in sorted(folder.iterdir()):
+        if child.is_dir():
+            runs = [Path(path) for path, _, files in os.walk(child) if "plan.json" in files]
+            yield from runs
+            if not runs and not _only_clusters(child):
+                yield child
+
+
+def _only_clusters(folder: Path) -> bool:
+    """Is it what a cluster leaves that a test used without a run, or a folder of those?"""
+    inside = list(folder.iterdir()) if folder.is_dir() else []
+    return bool(inside) and all(
+        path == RunDirectory(folder).members or _only_clusters(path) for path in inside
+    )
+
+
+def summary(path: Path) -> RunSummary:
+    """Of a directory that may be anything."""
+    run = RunDirectory(path)
+    if not run.plan_file.exists():
+        return RunSummary(path, BROKEN, "no run: it has no plan.json")
+    try:
+        plan = run.read_plan()
+        results = results_of(run)
+    except RunDirectoryError as error:
+        state = UNSUPPORTED if isinstance(error, RunFormatError) else BROKEN
+        return RunSummary(path, state, str(error).removeprefix(f"{path}/"))
+    state, about = _outcome(plan, results)
+    stats = results.stats if results else {}
+    return RunSummary(
+        path,
+        state,
+        printable(about),
+        str(plan.get("started", "")),
+        str(plan.get("target", "")),
+        load_of(plan),
+        str(plan.get("phases") or plan.get("faults", "")),
+        plan.get("seed"),
+        None if plan.get("duration") == UNLIMITED else plan.get("duration"),
+        stats.get("operations"),
+        stats.get("service") or {},
+    )
+
+
+def _outcome(plan: Mapping[str, Any], results: Results | None) -> tuple[str, str]:
+    if results is not None:
+        why, reason = results.explanation or {}, results.undecided and results.undecided.reason
+        left_out = f"faults left out: {', '.join(results.left_out)}" * bool(results.left_out)
+        reason = reason or results.failed_command
+        said = reason or why.get("headline") or why.get("label"), results.suppressed, left_out
+        return results.verdict.value, "; ".join(filter(None, said))
+    if plan.get("state") == FAILED:
+        return FAILED, str(plan.get("error", "no reason given"))
+    if plan.get("state") == RUNNING:
+        return RUNNING, "it has not ended, or was killed"
+    return NOT_JUDGED, "gauntlet recheck judges it"

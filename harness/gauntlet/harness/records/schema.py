@@ -1,0 +1,280 @@
+"""The records of a run directory. The fields are the JSON keys; times are ns since the run began.
+
+A field that earlier releases did not write has a default. Fields of later releases are ignored.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from pathlib import Path
+from typing import Any, TypeVar
+
+from gauntlet.checkers.verdict import CheckResult, Explanation
+from gauntlet.harness.records import earlier
+from gauntlet.harness.records.rundir import RunDirectory, RunDirectoryError
+from msgspec import Struct, ValidationError, convert, field, to_builtins
+from porcupine.search import Verdict
+
+T = TypeVar("T")
+
+
+class Evidence(Struct):
+    took_effect: bool = False
+    refused: str | None = None
+    error: str = ""
+    proof: str = ""
+
+
+class FaultRecord(Struct):
+    """A line of faults.jsonl, as far as the harness reads it. Checks get all of it, as `Run.faults`."""
+
+    id: str = ""
+    name: str = "fault"
+    kind: str = ""
+    about: str = ""
+    words: str = ""
+    start_ns: int = 0
+    end_ns: int | None = None
+    served_ns: int | None = None
+    measured: dict[str, float] = {}
+    targets: list[str] = []
+    paused: list[str] = []
+    files: list[str] = []
+    checks: list[str] = []
+    params: dict[str, Any] = {}
+    evidence: Evidence = field(default_factory=Evidence)
+
+    def __post_init__(self) -> None:
+        self.words = self.words or self.name
+
+
+class Incident(Struct):
+    error: str
+    log: str = ""
+    at_ns: int = 0
+
+
+class Hashes(Struct):
+    """Of every member at one revision. `equal` is None while that is not known."""
+
+    revision: int = 0
+    members: dict[str, dict[str, Any]] = {}
+    equal: bool | None = None
+
+
+class Examined(Struct):
+    """How many `members` of an external cluster were reached, `of` how many it lists; 0: unknown."""
+
+    members: int
+    of: int
+
+    @property
+    def partly(self) -> bool:
+        return not 0 < self.of <= self.members
+
+    def __str__(self) -> str:
+        return f"{self.members} of {self.of or 'an unknown number of'} members examined"
+
+
+class Account(Struct):
+    """What a confined run did. `written` and `budget` are bytes."""
+
+    prefix: str
+    written: int
+    budget: int
+    slowed: bool
+    refusals: dict[str, int]
+    trouble: str
+
+
+class Clients(Struct):
+    clients: list[int]
+    answered: bool
+    probes: list[int] = []
+    prompt_readers: list[int] = []  # of `clients`, those known to read their streams without delay
+    triers: list[int] = []  # of `probes`, those who made the trials
+
+
+class Trial(Struct):
+    """One service at one member after the faults. `seconds`: of the last request, with its retries."""
+
+    service: str
+    member: str
+    at_ns: int
+    requests: int = 0
+    served: bool = False
+    seconds: float = 0.0
+    error: str = ""
+    lost: int = 0  # requests that failed, and whose retry was served at once
+    helped: bool = False  # it was served only after other writes
+    control_seconds: float = 0.0
+    control_healthy: bool = False
+    not_owed: str = ""  # why it was not tried
+    logged_in: bool = False
+
+
+class Leftover(Struct):
+    member: str
+    resource: str
+    before: int
+    after: int
+
+
+class Machine(Struct):
+    cores: int
+    load: list[float]
+    at: str = ""
+
+
+class Ending(StrEnum):
+    EXITED = "exited"  # by itself
+    KILLED = "killed"  # by a fault
+    STOPPED = "stopped"  # at the end of the run
+
+
+class Exit(Struct):
+    """Of a copy of the command. A negative `code` is a signal."""
+
+    process: str
+    at_ns: int
+    code: int
+    ending: Ending
+
+    @property
+    def failed(self) -> bool:
+        return self.ending is Ending.EXITED and self.code != 0
+
+    def __str__(self) -> str:
+        how = f"signal {-self.code}" if self.code < 0 else f"exit code {self.code}"
+        if self.ending is Ending.STOPPED:
+            return f"{self.process} was still running at the end, and was stopped ({how})"
+        return f"{self.process} {'ended with' if self.ending is Ending.EXITED else 'was killed by'} {how}"
+
+
+class Members(Struct):
+    """members.json."""
+
+    versions: dict[str, str] = {}
+    machine: dict[str, Machine] = {}  # at the `begin`, which is second 0, and at the `end`
+    workload: Clients | None = None
+    died: list[Incident] = []
+    unhealthy: Incident | None = None
+    faults_broke_off: str | None = None
+    broke_off_unserved: bool = False  # because of the members, not of the harness
+    unserved_member: str = ""
+    recovery_seconds: float | None = None
+    trials: list[Trial] = []
+    leftovers: list[Leftover] = []
+    hashes: Hashes | None = None
+    examined: Examined | None = None
+    guard: Account | None = None
+    exits: list[Exit] = []
+    ended_before_faults: bool = False  # the application did
+
+    def to_json(self) -> dict[str, Any]:
+        """Earlier releases expect an optional part to be absent, not null."""
+        optional = ("workload", "examined", "guard", "exits", "ended_before_faults")
+        return {name: value for name, value in to_builtins(self).items() if value or name not in optional}
+
+
+class Undecided(Struct):
+    """`reason`: a sentence without its end. `advice`: what to try, the most likely first."""
+
+    reason: str
+    advice: list[str] = []
+
+
+class Part(Struct):
+    verdict: Verdict
+    summary: str
+
+
+class Parts(Struct):
+    """Of the verdict on a run with an application. A standing cluster has no `command`."""
+
+    store: Part
+    application: Part
+    command: Part | None = None
+
+    @property
+    def blamed(self) -> str:
+        """The first invalid part, which may have caused the others to be; empty if there is none."""
+        return next((name for name, _, part in self.listed() if part.verdict is Verdict.INVALID), "")
+
+    def listed(self) -> list[tuple[str, str, Part]]:
+        """Each with its name and its verdict as a word."""
+        checked = {"store": self.store, "application": self.application}
+        found = [(name, str(part.verdict), part) for name, part in checked.items()]
+        if self.command:
+            found.append(
+                ("command", "ok" if self.command.verdict is Verdict.VALID else "failed", self.command)
+            )
+        return found
+
+
+class Results(Struct):
+    """results.json. `stats` and `faults` repeat the details of those checks."""
+
+    verdict: Verdict = Verdict.UNKNOWN
+    exit_code: int = 2
+    undecided: Undecided | None = None
+    explanation: Explanation | None = None
+    checks: list[CheckResult] = []
+    stats: dict[str, Any] = {}
+    faults: dict[str, Any] = {}
+    state: str | None = None
+    command: str = ""
+    run_dir: str = ""
+    certificate: str = ""
+    versions: dict[str, Any] = {}
+    judged_in_seconds: float = 0.0
+    parts: Parts | None = None
+
+    @property
+    def failed_command(self) -> str:
+        """How the command ended, if only that makes the run invalid."""
+        parts = self.parts
+        return parts.command.summary if parts and parts.command and parts.blamed == "command" else ""
+
+    @property
+    def notes(self) -> list[str]:
+        """What the application did that may or may not be a mistake."""
+        details = next((each.details for each in self.checks if each.name == "application"), {})
+        texts = [each["text"] for each in details.get("remarks", ())[:3]]
+        more = details.get("remarks_in_all", 0) - len(texts)
+        return texts + [f"And {more:,} more."] * (more > 0)
+
+    @property
+    def suppressed(self) -> str:
+        """How much the known bugs explain, for the line of the verdict; empty for nothing."""
+        met = [each for check in self.checks for each in check.details.get("known_bugs", {}).items()]
+        times, bugs = sum(found["times"] for _, found in met), len(dict(met))
+        return (
+            f"{times:,} violation{'s' * (times > 1)} suppressed as {bugs} known bug{'s' * (bugs > 1)}"
+            * bool(met)
+        )
+
+    @property
+    def left_out(self) -> list[str]:
+        """The faults that were asked for, and that the target or the machine could not do."""
+        return list(self.faults.get("left_out", ()))
+
+
+def members_of(run: RunDirectory) -> Members:
+    return _typed(earlier.members(run.read_members()), Members, run.members_file)
+
+
+def faults_of(run: RunDirectory) -> list[FaultRecord]:
+    return _typed(run.faults(), list[FaultRecord], run.faults_file)
+
+
+def results_of(run: RunDirectory) -> Results | None:
+    """None for a run that has not been checked."""
+    return _typed(run.read_results(), Results, run.results_file) if run.results_file.exists() else None
+
+
+def _typed(value: object, kind: type[T], path: Path) -> T:
+    try:
+        return convert(value, kind)
+    except ValidationError as error:
+        raise RunDirectoryError(f"{path} is damaged: {error}") from error

@@ -1,0 +1,210 @@
+"""The relay's sockets.
+
+Rules:
+1. Each connection of the application is one connection to the member, with the same bytes. The relay answers
+   nothing itself, so pings, flow control and time-outs work end to end.
+2. A close is passed on as a close. A reset, or a member that cannot be reached, is passed on as a reset.
+3. A request is decoded before it is forwarded and a response after, so the recorded times enclose the effect.
+4. Whatever goes wrong in decoding, the bytes keep flowing, and the history says that it is incomplete.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import ssl
+import struct
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Any, Final, NamedTuple
+
+from gauntlet.api.errors import Code, RpcError
+from gauntlet.api.wire.frames import PREFACE
+from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.relay.calls import Caller, Undecodable
+from gauntlet.harness.relay.exchanges import UNREADABLE
+from gauntlet.harness.relay.http1 import Http1
+from gauntlet.harness.relay.http2 import Http2
+from gauntlet.harness.tasks import ended
+from gauntlet.harness.transport.tls import Tls
+from gauntlet.workloads.client import History
+
+Address = tuple[str, int]
+_Socket = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+
+LOST: Final = RpcError(Code.UNAVAILABLE, "the connection to the member was lost")
+_PROTOCOLS: Final = ("h2", "http/1.1")
+_READ: Final = 1 << 18  # bytes
+
+
+class Route(NamedTuple):
+    """Who opened a connection, how often that process was restarted, and where the connection goes."""
+
+    process: str
+    life: int
+    upstream: Address
+
+
+class Decoder:
+    """Of one connection. The client's first bytes tell the protocol, though the member may speak first."""
+
+    def __init__(self, caller: Caller) -> None:
+        self.caller = caller
+        self._protocol: Http1 | Http2 | None = None
+        self._early = {True: b"", False: b""}
+        self._closed = False
+
+    def feed(self, data: bytes, from_client: bool) -> None:
+        if self._closed:
+            return
+        try:
+            if self._protocol is not None:
+                self._protocol.feed(data, from_client)
+                return
+            self._early[from_client] += data
+            if not PREFACE.startswith(sent := self._early[True]):
+                self._protocol = (Http2 if sent.startswith(PREFACE) else Http1)(self.caller)
+                self._protocol.feed(sent.removeprefix(PREFACE), True)
+                self._protocol.feed(self._early[False], False)
+        except Exception as error:  # rule 4
+            known = isinstance(error, Undecodable)
+            self.caller.undecoded(str(error) if known else f"malformed HTTP ({type(error).__name__})")
+            self.close(UNREADABLE)
+
+    def close(self, error: RpcError | None) -> None:
+        """Ends the open calls; None: by the application's choice. Only the first close counts."""
+        closed, self._closed = self._closed, True
+        if self._protocol is not None and not closed:
+            self._protocol.close(error)
+
+
+class Relay:
+    """Before all members of a cluster, since a token from one is shown to the others."""
+
+    def __init__(
+        self,
+        history: History,
+        new_client: Callable[[], int],
+        before_compaction: Callable[[int], Awaitable[None]],
+    ) -> None:
+        """`new_client` gives an unused number. A compaction waits for `before_compaction(revision)`."""
+        self._history, self._new_client, self._before_compaction = history, new_client, before_compaction
+        self._logins: dict[str, dict[str, Any]] = {}
+        self._callers: dict[tuple[str, str, int], Caller] = {}
+        self._servers: list[asyncio.Server] = []
+        self._connections: set[asyncio.Task[None]] = set()
+        self._closed = False
+
+    async def listen(
+        self,
+        member: str,
+        address: Address,
+        route: Callable[[Address], Awaitable[Route]],
+        tls: ssl.SSLContext | None = None,
+        upstream_tls: Tls | None = None,
+    ) -> None:
+        """`route` gets the peer's address of each connection. HarnessError if `address` is taken."""
+        secure: dict[str, dict[str, Any]] = {protocol: {} for protocol in _PROTOCOLS}
+        if tls is not None:
+            tls.set_alpn_protocols(_PROTOCOLS)
+        if upstream_tls is not None:
+            for protocol, options in secure.items():
+                options.update(ssl=upstream_tls.context(), server_hostname=upstream_tls.server_name)
+                options["ssl"].set_alpn_protocols([protocol])
+
+        async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            session, peer = writer.get_extra_info("ssl_object"), writer.get_extra_info("peername")
+            options = secure[(session and session.selected_alpn_protocol()) or "http/1.1"]
+            try:
+                if peer is None:  # it has already reset the connection
+                    return
+                process, life, target = await route(peer[:2])
+                try:
+                    upstream = await asyncio.open_connection(*target, **options)
+                except OSError:
+                    return
+                await self._join((reader, writer), upstream, Decoder(self._caller(member, process, life)))
+            finally:
+                _reset(writer)
+
+        def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            if self._closed:  # during its TLS handshake
+                _reset(writer)
+                return
+            self._connections.add(
+                task := asyncio.create_task(serve(reader, writer), name=f"relay of {member}")
+            )
+            task.add_done_callback(self._connections.discard)
+
+        try:
+            self._servers.append(await asyncio.start_server(accept, *address, ssl=tls, backlog=1024))
+        except OSError as error:
+            raise HarnessError(f"the relay of {member} cannot listen: {error.strerror}") from error
+
+    async def close(self) -> None:
+        """Resets the connections, and records their open calls as cancelled."""
+        self._closed = True
+        for server in self._servers:
+            server.close()
+        await asyncio.sleep(0)  # a task that is cancelled before its start would not close its socket
+        await ended(*self._connections)
+
+    def _caller(self, member: str, process: str, life: int) -> Caller:
+        about = {"member": member, "process": process, "life": life}
+        return self._callers.setdefault(
+            (member, process, life), Caller(self._history, about, self._new_client, self._logins)
+        )
+
+    async def _join(self, client: _Socket, member: _Socket, decoder: Decoder) -> None:
+        requests = asyncio.create_task(self._requests(client[0], member[1], decoder))
+        try:
+            while data := await member[0].read(_READ):
+                if client[1].is_closing():
+                    decoder.close(None)
+                    return
+                client[1].write(data)
+                decoder.feed(data, False)
+                with suppress(OSError):  # the other direction notices
+                    await client[1].drain()
+            decoder.close(LOST)
+            client[1].close()
+            member[1].close()
+        except OSError:
+            decoder.close(LOST)
+        finally:
+            requests.cancel()
+            _reset(member[1])
+            decoder.close(None)
+
+    async def _requests(
+        self, client: asyncio.StreamReader, member: asyncio.StreamWriter, decoder: Decoder
+    ) -> None:
+        compactions = decoder.caller.compactions
+        try:
+            while data := await client.read(_READ):
+                decoder.feed(data, True)
+                if compactions:
+                    revision = max(compactions)
+                    compactions.clear()
+                    await self._before_compaction(revision)
+                if member.is_closing():
+                    return
+                member.write(data)
+                with suppress(OSError):  # the other direction notices
+                    await member.drain()
+            if member.can_write_eof():
+                member.write_eof()
+            else:
+                member.close()
+        except OSError:
+            _reset(member)
+        decoder.close(None)
+
+
+def _reset(writer: asyncio.StreamWriter) -> None:
+    """Leaves one alone that is being closed in order."""
+    if not writer.is_closing():
+        with suppress(OSError):
+            if raw := writer.get_extra_info("socket"):
+                raw.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        writer.transport.abort()

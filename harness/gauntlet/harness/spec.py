@@ -1,0 +1,179 @@
+"""The syntax of --target, and of versions. No other module takes either apart."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from difflib import get_close_matches
+from enum import StrEnum
+from functools import cache
+from typing import Final, NamedTuple
+
+from gauntlet.harness.errors import unknown
+
+# What `etcd:3.6` stands for: the newest patch releases that Gauntlet has been run against.
+NEWEST: Final = {"3.4": "3.4.23", "3.5": "3.5.36", "3.6": "3.6.17", "3.7": "3.7.4"}
+_PROXIES: Final = ("grpc", "gateway")
+_PROXY: Final = re.compile(r"proxy:(?:(grpc|gateway)(?:@([^:,]+))?:)?")
+_VERSION: Final = re.compile(r"v?([0-9]+)(?:\.([0-9]+))?(?:\.([0-9]+))?(?:[-+][\w.+-]*)?")
+_ENDPOINT: Final = re.compile(r"(?:(https?)://)?((?:[\w.-]+|\[[\w:.%]+\]):([0-9]{1,5}))/?")
+
+
+class Version(NamedTuple):
+    major: int
+    minor: int = 0
+    patch: int = 0
+
+    @classmethod
+    def find(cls, text: str) -> Version | None:
+        """None if the text is no version. A suffix such as `-alpha.0` is ignored; missing numbers are 0."""
+        found = _VERSION.fullmatch(text)
+        return found and cls(*map(int, found.groups("0")))
+
+    @classmethod
+    def parse(cls, text: str) -> Version:
+        if (version := cls.find(text)) is None:
+            raise ValueError(f"not a version: {text!r}")
+        return version
+
+    def __str__(self) -> str:
+        return f"{self.major}.{self.minor}.{self.patch}"
+
+
+class Kind(StrEnum):
+    REFERENCE = "reference"
+    SIMULATED = "simulated"
+    ETCD = "etcd"
+    COMMAND = "command"
+    DOCKER = "docker"
+    ENDPOINTS = "endpoints"
+
+
+@dataclass(frozen=True, slots=True)
+class TargetSpec:
+    """`[proxy:[PROXY[@PROGRAM]:]]KIND[:ARGUMENT]`. `members` is the text without the proxy."""
+
+    text: str
+    members: str
+    kind: Kind | None
+    argument: str
+    proxy: str  # grpc, gateway, or empty
+    proxy_program: str
+
+    @staticmethod
+    @cache
+    def parse(text: str) -> TargetSpec:
+        """Takes any text, so that every saved run opens; see `mistake`."""
+        found = _PROXY.match(text)
+        members = text[found.end() :] if found else text
+        word, colon, argument = members.partition(":")
+        known = word in {*Kind} and bool(colon) != (word in (Kind.REFERENCE, Kind.SIMULATED))
+        known = known or members.startswith("simulated:etcd:")
+        proxy = (found[1] or "grpc", _program(found[2] or Kind.REFERENCE)) if found else ("", "")
+        return TargetSpec(text, members, Kind(word) if known else None, argument, *proxy)
+
+    @property
+    def simulated(self) -> bool:
+        return self.kind is Kind.SIMULATED
+
+    @property
+    def simulated_etcd(self) -> bool:
+        """Is it `simulated:etcd:...`?"""
+        return self.simulated and bool(self.argument)
+
+    @property
+    def external(self) -> bool:
+        """Is it a cluster that Gauntlet does not start?"""
+        return self.kind is Kind.ENDPOINTS
+
+    @property
+    def local(self) -> bool:
+        """Are its members processes that Gauntlet starts?"""
+        return self.kind in (Kind.REFERENCE, Kind.ETCD, Kind.COMMAND)
+
+    @property
+    def takes_flags(self) -> bool:
+        """Can its members be given etcd's flags? Any program can say so, by `{flags}`."""
+        return self.kind is not Kind.COMMAND or "{flags}" in self.argument
+
+    @property
+    def has_own_flags(self) -> bool:
+        """May its members have settings that the run did not give them?"""
+        return self.kind is Kind.COMMAND
+
+    @property
+    def programs(self) -> list[str]:
+        """What members run, each a version, a path or `reference`: one for all, or one for each."""
+        if self.simulated_etcd:
+            return self.parse(self.argument).programs
+        if self.kind is Kind.ETCD:
+            return [_program(word.strip()) for word in self.argument.split(",")]
+        return [self.members] if self.kind is Kind.REFERENCE else []
+
+    @property
+    def etcds(self) -> list[str]:
+        """The programs other than our node, each once."""
+        return [word for word in dict.fromkeys(self.programs) if word != Kind.REFERENCE]
+
+    @property
+    def releases(self) -> list[str]:
+        """The programs that are releases of etcd, each once."""
+        return [word for word in dict.fromkeys(self.programs) if Version.find(word)]
+
+    @property
+    def endpoints(self) -> dict[str, str]:
+        """The scheme, possibly empty, by `HOST:PORT`, of a list as etcdctl takes or prints it. ValueError."""
+        found: dict[str, str] = {}
+        for part in re.split(r"\s*,\s*|\s+", self.argument.strip()):
+            parsed = _ENDPOINT.fullmatch(part)
+            if parsed is None or not 0 < int(parsed[3]) < 65536:
+                raise ValueError(
+                    f"{part!r} is not HOST:PORT, nor its http or https URL (in --target endpoints:...)"
+                )
+            if parsed[2] in found:
+                raise ValueError(f"{parsed[2]} is given twice")
+            found[parsed[2]] = parsed[1] or ""
+        if {*found.values()} > {"https"}:
+            raise ValueError(f"{self.members}: either all or none are https")
+        return found
+
+    @property
+    def short(self) -> str:
+        """Without the folders of programs, for headings."""
+        return (
+            re.sub(r"[^:,@]*/(?=[^,])", "", self.text)
+            if self.kind in (Kind.ETCD, Kind.SIMULATED)
+            else self.text
+        )
+
+    @property
+    def mistake(self) -> str | None:
+        """Why this is no kind of target, in a line."""
+        word, rest = re.split("[:@]", self.members)[0], self.argument
+        if self.proxy and self.simulated:
+            return f"{self.text}: simulated members have no address that a proxy could dial"
+        if self.kind is not None:
+            return None
+        if self.proxy and word in ("", "proxy"):
+            return (
+                f"{self.text!r} is not proxy:TARGET, proxy:KIND:TARGET or proxy:KIND@VERSION:TARGET,"
+                " where KIND is grpc or gateway, and TARGET is not itself a proxy"
+            )
+        if self.proxy and get_close_matches(word, _PROXIES):
+            return unknown("kind of proxy", word, _PROXIES)
+        if word in ("http", "https") or rest.partition(",")[0].isdigit():  # a URL, or HOST:PORT
+            return unknown("target", self.members, [f"endpoints:{self.members}"])
+        if word == Kind.SIMULATED:
+            return unknown(
+                "target", self.members, [f"simulated:etcd:{rest if Version.find(rest) else 'VERSION'}"]
+            )
+        forms = ["reference", "simulated", f"etcd:{rest or 'VERSION'}", "etcd:/path/to/etcd"]
+        forms += ["command:PROGRAM ... {port} ... {data}", "docker:IMAGE", "proxy:TARGET"]
+        return unknown("target", self.members, [*forms, f"endpoints:{rest or 'HOST:PORT,...'}"])
+
+
+def _program(word: str) -> str:
+    if word in (".", ".."):
+        return f"{word}/"
+    version = word.removeprefix("v")
+    return NEWEST.get(version, version) if Version.find(word) else str(word)

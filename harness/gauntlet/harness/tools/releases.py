@@ -1,0 +1,132 @@
+"""Downloads the official release archives of etcd and Toxiproxy into the cache.
+
+Nothing is unpacked before its SHA-256 matches the list that is published with the release. GAUNTLET_MIRROR
+replaces https://github.com for both files; the value `off` forbids downloads.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import platform
+import re
+import shutil
+import sys
+import tarfile
+import tempfile
+import zipfile
+import zlib
+from collections.abc import Callable, Iterator
+from pathlib import Path, PurePosixPath
+from typing import IO, NamedTuple
+
+from gauntlet.harness.tools.cache import ToolError, building, cache_folder
+
+MIRROR = "GAUNTLET_MIRROR"
+_OFFICIAL = "https://github.com"
+_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}  # where Go's name differs
+_SILENCE_SECONDS = 30.0
+_MIB = 1 << 20
+_LARGEST_LIST, _LARGEST_ARCHIVE = _MIB, 512 * _MIB
+
+
+class Release(NamedTuple):
+    repository: str
+    archive: str
+    checksums: str
+    programs: tuple[str, ...]  # only the first is required: etcd 3.4 has no etcdutl
+
+
+def release_of(tool: str, version: str) -> Release:
+    """For this machine. The names come from etcd's scripts/release.sh and Toxiproxy's .goreleaser.yml."""
+    system, architecture = sys.platform, _ARCHITECTURES.get(platform.machine(), platform.machine())
+    if tool == "toxiproxy":
+        archive = f"toxiproxy_{version}_{system}_{architecture}.tar.gz"
+        return Release("Shopify/toxiproxy", archive, "checksums.txt", ("toxiproxy-server",))
+    archive = f"etcd-v{version}-{system}-{architecture}.{'tar.gz' if system == 'linux' else 'zip'}"
+    return Release("etcd-io/etcd", archive, "SHA256SUMS", ("etcd", "etcdctl", "etcdutl"))
+
+
+def should_download(buildable: bool = True) -> bool:
+    """A build with Go comes first, unless a mirror is set."""
+    if mirror := os.environ.get(MIRROR):
+        return mirror != "off"
+    return not (buildable and shutil.which("go"))
+
+
+def download(tool: str, version: str, say: Callable[[str], None]) -> Path:
+    """The main program of `etcd` or `toxiproxy`. After a ToolError the cache has nothing of this version."""
+    release, mirror = release_of(tool, version), os.environ.get(MIRROR) or _OFFICIAL
+    if not mirror.startswith(("https://", "http://")):
+        raise ToolError(f"{MIRROR} must be `off` or a URL that begins with https:// or http://")
+    base = f"{mirror.rstrip('/')}/{release.repository}/releases/download/v{version}"
+    url = f"{base}/{release.archive}"
+    say(f"{tool} {version}: downloading {_shown(url)}")
+    expected = _checksum(f"{base}/{release.checksums}", release.archive)
+    with building(tool, version) as folder, tempfile.TemporaryFile(dir=folder) as archive:
+        archive.writelines(_get(url, _LARGEST_ARCHIVE))
+        archive.seek(0)
+        if (found := hashlib.file_digest(archive, "sha256").hexdigest()) != expected:
+            raise ToolError(f"{_shown(url)} has the SHA-256 {found}, but {release.checksums} says {expected}")
+        archive.seek(0)
+        _unpack(release, archive, folder)
+    return cache_folder() / tool / version / release.programs[0]
+
+
+def _checksum(url: str, archive: str) -> str:
+    listed = b"".join(_get(url, _LARGEST_LIST)).decode("utf-8-sig", "replace")
+    found = re.search(rf"^([0-9a-fA-F]{{64}}) +\*?(?:\./)?{re.escape(archive)}\s*$", listed, re.MULTILINE)
+    if found is None:
+        raise ToolError(f"{_shown(url)} has no checksum for {archive}: was it released for this platform?")
+    return found[1].lower()
+
+
+def _get(url: str, limit: int) -> Iterator[bytes]:
+    import requests  # slow to load, and rarely needed
+
+    failed = f"cannot download {_shown(url)}"
+    try:
+        with requests.get(url, stream=True, timeout=_SILENCE_SECONDS) as response:
+            if not response.ok:
+                advice = f"check the version and {MIRROR}"
+                raise ToolError(f"{failed}: {response.status_code} {response.reason}; {advice}")
+            size = 0
+            for chunk in response.iter_content(_MIB):
+                if (size := size + len(chunk)) > limit:
+                    raise ToolError(f"{failed}: it is larger than {limit // _MIB} MiB")
+                yield chunk
+    except requests.RequestException as error:
+        advice = f"set {MIRROR} to a mirror that this machine reaches, or put the program on PATH"
+        raise ToolError(f"{failed}: {type(error).__name__}; {advice}", _shown(str(error))) from error
+
+
+def _shown(text: str) -> str:
+    """Without the credentials that a mirror's URL may hold."""
+    return re.sub(r"://\S*@", "://", text)
+
+
+def _unpack(release: Release, archive: IO[bytes], folder: Path) -> None:
+    """Takes only the programs, and ignores the directories that the archive names."""
+    try:
+        for path, content in _files(archive, zipped=release.archive.endswith(".zip")):
+            if (name := PurePosixPath(path).name) in release.programs:
+                with (folder / name).open("wb") as program:
+                    shutil.copyfileobj(content, program)
+                (folder / name).chmod(0o755)
+    except (OSError, EOFError, tarfile.TarError, zipfile.BadZipFile, zlib.error) as error:
+        raise ToolError(f"cannot unpack {release.archive}: {error}") from error
+    if not (folder / release.programs[0]).exists():
+        raise ToolError(f"{release.archive} does not contain {release.programs[0]}")
+
+
+def _files(archive: IO[bytes], zipped: bool) -> Iterator[tuple[str, IO[bytes]]]:
+    if zipped:
+        with zipfile.ZipFile(archive) as entries:
+            yield from (
+                (each.filename, entries.open(each)) for each in entries.infolist() if not each.is_dir()
+            )
+        return
+    with tarfile.open(fileobj=archive, mode="r:gz") as members:
+        for member in members:
+            if member.isfile() and (content := members.extractfile(member)):
+                yield member.name, content

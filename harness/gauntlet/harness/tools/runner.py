@@ -1,0 +1,114 @@
+"""An event loop that can be driven both from plain code and from inside another event loop.
+
+A thread runs one loop at a time, so for a caller inside a loop the work moves to a second thread. That thread
+lasts until `close`, because Linux kills our child processes when the thread that started them ends.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import threading
+from collections.abc import Callable, Coroutine, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor, wait
+from contextlib import ExitStack, contextmanager, nullcontext
+from typing import Any, TypeVar
+
+from gauntlet.harness.tools.interrupt import answered_by, interrupted
+
+T = TypeVar("T")
+
+
+class Runner:
+    def __init__(self) -> None:
+        self.closed = False
+        self._runner = asyncio.Runner()
+        self._thread = ThreadPoolExecutor(1, "gauntlet")
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._abandoned: Future[None] | None = None  # done once the caller of the thread's job stops waiting
+
+    def run(self, work: Coroutine[Any, Any, T]) -> T:
+        return self.blocking(lambda: self._runner.run(self._cancellable(work)))
+
+    def blocking(self, job: Callable[[], T]) -> T:
+        """Calls a function that uses `run`."""
+        if not self._in_another_loop():
+            return job()
+        # asyncio's own handler of Ctrl-C would wait for the loop that we block.
+        with self.submitted(job) as result, answered_by(interrupted) if _gets_signals() else nullcontext():
+            return result.result()
+
+    async def awaiting(self, job: Callable[[], T]) -> T:
+        """The same without blocking the caller's loop. If cancelled, it blocks for the job's cleanup."""
+        with self.submitted(job) as result:
+            return await asyncio.wrap_future(result)
+
+    def close(self) -> None:
+        self.blocking(self._runner.close)
+        self._thread.shutdown(wait=False)
+        self.closed = True
+
+    def _in_another_loop(self) -> bool:
+        try:
+            return asyncio.get_running_loop() is not self._loop
+        except RuntimeError:
+            return False
+
+    @contextmanager
+    def submitted(self, job: Callable[[], T]) -> Iterator[Future[T]]:
+        """The job runs during the block. If it is not done by the end, it is cancelled and waited for."""
+        abandoned: Future[None] = Future()
+
+        def in_thread() -> T:
+            self._abandoned = abandoned
+            try:
+                return job()
+            finally:
+                self._abandoned = None
+
+        result = self._thread.submit(in_thread)
+        try:
+            with _SIGNALS.raised() if _gets_signals() else nullcontext():
+                yield result
+        finally:
+            if not result.cancel():
+                abandoned.set_result(None)
+                wait([result])
+
+    async def _cancellable(self, work: Coroutine[Any, Any, T]) -> T:
+        """Only the first coroutine of a job is cancelled: later ones clean up."""
+        loop = self._loop = asyncio.get_running_loop()
+        abandoned, self._abandoned = self._abandoned, None
+        if abandoned is None:
+            return await work
+        task = loop.create_task(work)
+        abandoned.add_done_callback(lambda _: task.done() or loop.call_soon_threadsafe(task.cancel))
+        return await task
+
+
+def _gets_signals() -> bool:
+    return threading.current_thread() is threading.main_thread()
+
+
+class _Signals:
+    """While the main thread waits for jobs, which may end in any order, SIGTERM raises KeyboardInterrupt as
+    Ctrl-C does. So a cancelled CI job still removes its keys from an external cluster."""
+
+    def __init__(self) -> None:
+        self._waiting = 0
+        self._handlers = ExitStack()
+
+    @contextmanager
+    def raised(self) -> Iterator[None]:
+        if not self._waiting:
+            self._handlers.enter_context(answered_by(interrupted, (signal.SIGTERM, signal.SIGHUP)))
+        self._waiting += 1
+        try:
+            yield
+        finally:
+            self._waiting -= 1
+            if not self._waiting:
+                self._handlers.close()
+
+
+_SIGNALS = _Signals()

@@ -1,0 +1,131 @@
+"""Cleans up after a harness that was killed, and so could not do it itself.
+
+While any cleanup is registered, this file runs as a process in a session of its own. It reads the list
+from a pipe. When the pipe closes, the harness has died: it kills the process groups on the last list, then
+tidies the directories.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from pkgutil import resolve_name
+from shutil import rmtree
+from tempfile import TemporaryDirectory
+
+Cleanup = int | tuple[str, str]  # a process group; or `module:function` with the directory that it takes
+_EXIT_SECONDS = 2.0  # for killed processes; zombies that nobody reaps stay in their group
+
+
+class _Watchdog:
+    def __init__(self) -> None:
+        self._cleanups: dict[object, Cleanup] = {}
+        self._lock = threading.RLock()
+        self._process: subprocess.Popen[bytes] | None = None
+        self._pipe = -1
+
+    def register(self, cleanup: Cleanup) -> Callable[[], None]:
+        def unregister() -> None:
+            with self._lock:
+                if self._cleanups.pop(unregister, None) is not None:
+                    self._send()
+
+        with self._lock:
+            if self._process is None:
+                self._start()
+            self._cleanups[unregister] = cleanup
+            self._send()
+        return unregister
+
+    def _start(self) -> None:
+        theirs, self._pipe = os.pipe()
+        with open(theirs, "rb") as lists:
+            self._process = subprocess.Popen(
+                [sys.executable, "-P", __file__],
+                stdin=lists,
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.DEVNULL,
+                start_new_session=True,
+            )
+
+    def _send(self) -> None:
+        if self._cleanups:
+            with suppress(BrokenPipeError), open(self._pipe, "w", closefd=False) as pipe:
+                print(json.dumps(list(self._cleanups.values())), file=pipe)
+        elif self._process is not None:
+            self._process.kill()
+            self._process.wait()
+            self._process = None
+            os.close(self._pipe)
+
+    def after_fork(self) -> None:
+        """A forked process must not hold its parent's pipe open."""
+        if self._process is not None:
+            os.close(self._pipe)
+            self._process.returncode = 0  # it is not this process's child
+        self._cleanups, self._lock, self._process = {}, threading.RLock(), None
+
+
+_WATCHDOG = _Watchdog()
+os.register_at_fork(after_in_child=_WATCHDOG.after_fork)
+
+
+def guard_group(group: int) -> Callable[[], None]:
+    """The process group is killed if this process dies before the result is called."""
+    return _WATCHDOG.register(group)
+
+
+def guard_directory(directory: Path, tidy: Callable[[Path], object]) -> Callable[[], None]:
+    """`tidy`, a module's function, gets the directory if this process dies before the result is called."""
+    return _WATCHDOG.register((f"{tidy.__module__}:{tidy.__name__}", str(directory.absolute())))
+
+
+@contextmanager
+def scratch(prefix: str = "gauntlet-", parent: Path | None = None) -> Iterator[Path]:
+    """A temporary directory that is removed after SIGKILL too."""
+    directory = TemporaryDirectory(prefix=prefix, dir=parent)
+    unregister = guard_directory(Path(directory.name), rmtree)
+    try:
+        with directory:
+            yield Path(directory.name)
+    finally:
+        unregister()
+
+
+def signal_group(group: int, number: int) -> bool:
+    """False if the group has no process left."""
+    try:
+        os.killpg(group, number)
+    except (ProcessLookupError, PermissionError):
+        return False
+    return True
+
+
+def _main() -> None:
+    cleanups: list[Cleanup] = []
+    for line in sys.stdin:
+        if line.endswith("\n"):
+            cleanups = json.loads(line)
+    groups = [each for each in cleanups if isinstance(each, int) and signal_group(each, signal.SIGKILL)]
+    deadline = time.monotonic() + _EXIT_SECONDS
+    while any(signal_group(group, 0) for group in groups) and time.monotonic() < deadline:
+        time.sleep(0.02)
+    for function, directory in (each for each in cleanups if not isinstance(each, int)):
+        for _ in range(10):  # the members of a hunt's workers may still be writing
+            with suppress(OSError):
+                if os.path.exists(directory):
+                    resolve_name(function)(Path(directory))
+                break
+            time.sleep(0.1)
+
+
+if __name__ == "__main__":
+    _main()

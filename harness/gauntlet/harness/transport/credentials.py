@@ -1,0 +1,73 @@
+"""Who we are to somebody's cluster: certificates, a user, a password. None of it goes into a run's record.
+
+In the environment by etcdctl's names, or in a TOML file by those in brackets; what the file has comes first:
+
+    ETCDCTL_CACERT (cacert)      PEM file of those whom to trust; else the system's
+    ETCDCTL_CERT (cert), ETCDCTL_KEY (key)      PEM files of our own certificate
+    ETCDCTL_USER (user)          NAME, or NAME:PASSWORD
+    ETCDCTL_PASSWORD (password)
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final, Self
+
+from gauntlet.harness.config import MAX_MIB, read_toml
+from gauntlet.harness.errors import HarnessError, unknown
+from gauntlet.harness.transport.tls import Tls
+
+NAMES: Final = ("cacert", "cert", "key", "user", "password")
+
+
+class CredentialsError(HarnessError):
+    """They cannot be read, or make no sense together; never says what they are."""
+
+
+@dataclass(frozen=True, slots=True)
+class Credentials:
+    """`tls` is None when nothing asks for it."""
+
+    tls: Tls | None = None
+    user: str = ""
+    password: str = field(default="", repr=False)
+
+    @classmethod
+    def read(cls, file: str = "", environment: Mapping[str, str] = os.environ) -> Self:
+        """file: its path, or nothing."""
+        given = {name: environment.get(f"ETCDCTL_{name.upper()}", "") for name in NAMES}
+        if file:
+            given |= _read_file(Path(file).expanduser())
+        if bool(given["cert"]) != bool(given["key"]):
+            raise CredentialsError("a certificate goes with its key: one of the two is missing")
+        user, colon, password = given["user"].partition(":")
+        ca, certificate, key = (_read_pem(name, given[name]) for name in ("cacert", "cert", "key"))
+        tls = Tls(ca, certificate, key) if ca or certificate else None
+        return cls(tls, user, password if colon else given["password"])
+
+
+def _read_file(path: Path) -> dict[str, str]:
+    try:
+        found = read_toml(path)
+    except OSError as error:
+        raise CredentialsError(f"{path} cannot be read: {error.strerror}") from error
+    except ValueError:  # its text may hold the password
+        raise CredentialsError(f"{path} is no TOML in UTF-8 of at most {MAX_MIB} MiB") from None
+    for name, value in found.items():
+        if name not in NAMES:
+            raise CredentialsError(f"{path}: {unknown('name', name, NAMES)}")
+        if not isinstance(value, str):
+            raise CredentialsError(f"{path}: {name} takes text in quotes")
+    return found
+
+
+def _read_pem(name: str, path: str) -> bytes | None:
+    if not path:
+        return None
+    try:
+        return Path(path).expanduser().read_bytes()
+    except OSError as error:
+        raise CredentialsError(f"{name}: {path} cannot be read: {error.strerror}") from error

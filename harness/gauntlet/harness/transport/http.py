@@ -1,0 +1,147 @@
+"""The harness's HTTP client: one request per connection, on api.wire. Every network failure is an OSError."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import json
+import ssl
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, Self
+
+from gauntlet.api.wire.http1_client import HttpClientConnection, HttpClientError
+from gauntlet.api.wire.origin import Origin
+from gauntlet.harness.transport.tls import Tls
+
+
+@dataclass(frozen=True, slots=True)
+class HttpAnswer:
+    status: int
+    headers: Mapping[str, str]  # names in lower case; repeated values are joined by ", "
+    body: bytes = b""
+
+    def json(self) -> Any:
+        """ValueError when the body is not JSON."""
+        return json.loads(self.body)
+
+    @property
+    def text(self) -> str:
+        return self.body.decode("utf-8", "replace")
+
+
+class _VerbatimHost(Origin):
+    @property
+    def authority(self) -> str:
+        return self.host
+
+
+@functools.cache
+def _context(tls: Tls) -> ssl.SSLContext:
+    """Accepts any certificate: a proxy changes the host name, and nothing secret is sent over it."""
+    context = tls.context()
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    return context
+
+
+class HttpCall:
+    """A request in flight, closed by `async with`. The on_* methods make it a ResponseSink."""
+
+    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, origin: Origin) -> None:
+        self._reader, self._writer = reader, writer
+        # Fed by `_more`, so that it reads and closes only when the caller asks for something.
+        self._connection = HttpClientConnection(origin)
+        self._connection.connection_made(writer.transport)
+        self._head: HttpAnswer | None = None
+        self._body = bytearray()
+        self._ended = False
+        self._error: HttpClientError | None = None
+
+    @classmethod
+    async def send(
+        cls,
+        address: str,
+        method: str,
+        path: str,
+        body: bytes | None = None,
+        headers: Mapping[str, str] | None = None,
+        tls: Tls | None = None,
+        close: bool = True,
+    ) -> Self:
+        """address: HOST:PORT. close: ask the server to close the connection after its response."""
+        host, _, port = address.rpartition(":")
+        fields = ({"Connection": "close"} if close else {}) | dict(headers or {})
+        origin = _VerbatimHost("https" if tls else "http", fields.pop("Host", address), int(port))
+        reader, writer = await asyncio.open_connection(host.strip("[]"), int(port), ssl=tls and _context(tls))
+        call = cls(reader, writer, origin)
+        call._connection.begin(method, path, fields, body, call)
+        return call
+
+    async def head(self) -> HttpAnswer:
+        while self._head is None:
+            await self._more()
+        return self._head
+
+    async def line(self) -> bytes:
+        """The next line of the body without its newline; empty at the end of the body."""
+        while b"\n" not in self._body and not self._ended:
+            await self._more()
+        line, _, self._body = self._body.partition(b"\n")
+        return bytes(line)
+
+    async def whole(self) -> HttpAnswer:
+        head = await self.head()
+        while not self._ended:
+            await self._more()
+        return HttpAnswer(head.status, head.headers, bytes(self._body))
+
+    async def _more(self) -> None:
+        if self._error is not None:
+            raise ConnectionError(f"no complete response: {self._error}") from self._error
+        if data := await self._reader.read(1 << 20):
+            self._connection.data_received(data)
+        else:
+            self._connection.eof_received()
+            self._connection.connection_lost(None)
+
+    def on_head(self, status: int, headers: dict[str, str]) -> None:
+        self._head = HttpAnswer(status, headers)
+
+    def on_data(self, data: bytes) -> None:
+        self._body += data
+
+    def on_end(self) -> None:
+        self._ended = True
+
+    def on_error(self, error: HttpClientError) -> None:
+        self._error = error
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        if self._connection.origin.scheme == "https":
+            self._writer.transport.abort()  # a TLS shutdown would wait for a stalled peer
+        else:
+            self._writer.close()
+        with contextlib.suppress(OSError):
+            await self._writer.wait_closed()
+
+
+async def request(
+    address: str,
+    method: str,
+    path: str,
+    body: bytes | None = None,
+    headers: Mapping[str, str] | None = None,
+    timeout: float | None = 10.0,
+    *,
+    tls: Tls | None = None,
+    close: bool = True,
+) -> HttpAnswer:
+    """TimeoutError after `timeout` seconds; ConnectionRefusedError only if nothing was sent."""
+    async with asyncio.timeout(timeout):
+        async with await HttpCall.send(address, method, path, body, headers, tls, close) as call:
+            return await call.whole()

@@ -1,0 +1,142 @@
+"""A member of a simulated cluster that has real etcd. It may run our node too, before or after."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections import Counter
+from collections.abc import Callable
+
+from gauntlet.harness.instrumented.settings import delay_environment
+from gauntlet.harness.targets.base import DAMAGED, MENDED, TURNED_AWAY, TargetError, TargetOptions
+from gauntlet.harness.targets.data import Damage, data_of, flip_bit
+from gauntlet.harness.targets.programs import Program, as_spelled
+from gauntlet.harness.targets.short_log import short_log
+from gauntlet.reference.server.release import VERSION
+from gauntlet.simulation.cluster import Cluster
+from gauntlet.simulation.etcd.disk import copy_in, copy_out
+from gauntlet.simulation.etcd.life import EtcdLife, Launch
+from gauntlet.simulation.member import SimulatedMember
+from gauntlet.simulation.process import NodeLife, Process
+
+MOST_MISSED = 2000  # entries: writing more takes too long
+LOOKS, LOOK_SECONDS = 300, 0.005  # at the log, before a kill
+_CALLER = re.compile(r'"caller":"[^"]+"')
+
+
+class EtcdMember(SimulatedMember):
+    def __init__(
+        self,
+        process: Process,
+        cluster: Cluster,
+        options: TargetOptions,
+        program: Program,
+        program_for: Callable[[EtcdMember, str], Program],
+        aims: bool,
+    ) -> None:
+        super().__init__(process, process.machine.host, cluster.join, aims)
+        self._cluster, self._options, self._program_for = cluster, options, program_for
+        self._data = data_of(options.directory, self.name)
+        self._damage: Damage | None = None
+        self._run(program)
+
+    @property
+    def program(self) -> str:
+        return self.runs.name
+
+    def install(self, program: str) -> None:
+        if self.process.running:
+            raise TargetError(f"{self.name} is running")
+        self._run(self._program_for(self, program))
+
+    def _run(self, program: Program) -> None:
+        self.runs, self.version = program, program.version or VERSION
+        self._cluster.install(self.name, self._new_life if program.binary else NodeLife)
+        held = short_log(0, self._flags(), "")[1]
+        self.log_entries = held if held and held <= MOST_MISSED else None
+
+    def _flags(self) -> list[str]:
+        """etcd refuses a setting that it gets both as a flag and from the environment."""
+        given, environment = self._options.flags_of(self.name), self._options.env_of(self.name)
+        named = " ".join((*given, *environment)).lower().replace("_", "-")
+        flags: list[str] = []
+        for flag in self._cluster.own_flags[self.name]:
+            name = flag[2:].partition("=")[0]
+            if name == "snapshot-catchup-entries":
+                flags += (
+                    ()
+                    if name in named
+                    else [f"--{'experimental-' * (self.runs.release == (3, 5))}{flag[2:]}"]
+                )
+            elif f"ETCD_{name.upper().replace('-', '_')}" not in environment:
+                flags.append(flag)
+        return as_spelled([*flags, *given, "--data-dir=."], self.runs.release)
+
+    def _new_life(self, process: Process) -> EtcdLife:
+        options, binary = self._options, self.runs.binary
+        assert binary is not None
+        environment = {
+            "GAUNTLET_SEGMENT_BYTES": str(self._cluster.options.segment_bytes),
+            **delay_environment(options.lock_delays, options.seed),
+            **options.env_of(self.name),
+        }
+        return EtcdLife(
+            process, Launch(binary.path, self._flags(), environment, self._data, options.coverage)
+        )
+
+    @property
+    def turned_away(self) -> bool:
+        said = bool(self.process.ended) and any(map(TURNED_AWAY.search, self.log_tail()))
+        return said or super().turned_away
+
+    @property
+    def must_stop_in_time(self) -> bool:
+        return not self.runs.is_etcd
+
+    async def _aim(self) -> None:
+        """Mostly at rare work, which a random moment seldom hits: soon after an unusual line of the log."""
+        lines, random = self.process.log.lines, self._random
+        seen, read = Counter(_CALLER.findall("".join(lines))), len(lines)
+        for _ in range(LOOKS if random.random() < 0.7 else 0):
+            await asyncio.sleep(LOOK_SECONDS)
+            fresh, read = _CALLER.findall("".join(lines[read:])), len(lines)
+            seen.update(fresh)
+            if any(random.random() * seen[each] < 1 for each in fresh):
+                await asyncio.sleep(0.2 * random.random() ** 3)
+                return
+        await super()._aim()
+
+    async def flip_bit(self) -> str:
+        """Only where etcd has checksums, as on a real disk."""
+        copy_out(self.process.files, self._data)
+        damage = self._damage = flip_bit(self._data, self._random)
+        self.damaged_file = damage.file.name if damage else ""
+        if damage is not None:
+            copy_in(self.process.files, self._data, damage.file)
+            self.excused = True
+            self.process.log.write(f"{DAMAGED}\n")
+        return str(damage or "")
+
+    async def mend_disk(self) -> bool:
+        await super().mend_disk()
+        process, stalls = self.process, self.process.stalls
+        stalls.database, stalls.other_files, stalls.database_ms = False, False, 0
+        damage, self._damage = self._damage, None
+        if damage is not None:
+            process.log.write(f"{MENDED}\n")
+            if not process.running:
+                copy_out(process.files, self._data)
+                if not damage.undo():
+                    return False
+                copy_in(process.files, self._data, damage.file)
+        return True
+
+    async def stall_disk(self, but_database: bool = False) -> None:
+        self.process.stalls.other_files, self.process.stalls.database = True, not but_database
+
+    async def stall_database(self, ms: int) -> bool:
+        self.process.stalls.database_ms = ms
+        return True
+
+    async def hold_log(self, held: bool) -> None:
+        self.process.stalls.log = held

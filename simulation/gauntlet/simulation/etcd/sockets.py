@@ -1,0 +1,82 @@
+"""The sockets of one etcd process, on the simulated network."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from collections.abc import Callable
+from typing import cast
+
+from gauntlet.simulation.loop import Loop
+from gauntlet.simulation.net import Listener, Machine, Transport
+
+Send = Callable[[bytes, int, int, bytes], None]  # a frame, to etcd
+
+
+class Sockets:
+    def __init__(self, loop: Loop, machine: Machine, send: Send) -> None:
+        self.send = send
+        self.connected: dict[int, Transport] = {}
+        self.handlers = {b"L": self._listen, b"D": self._dial, b"W": self._write, b"C": self._close}
+        self._loop, self._machine = loop, machine
+        self._listeners: dict[int, Listener] = {}
+        self._dialing: dict[int, asyncio.Task[None]] = {}
+        self._ids = itertools.count(1 << 31)  # the lower ones are etcd's
+
+    def _listen(self, id: int, _number: int, address: bytes) -> None:
+        machine = self._machine
+        bound = machine.host, int(address.rpartition(b":")[2])
+        machine.bound.add(bound)
+        self._listeners[id] = machine.network.listen(
+            self._loop, machine, bound, lambda: _End(self, next(self._ids), id)
+        )
+
+    def _dial(self, id: int, _number: int, address: bytes) -> None:
+        self._dialing[id] = self._loop.create_task(self._connect(id, address.decode(errors="replace")))
+
+    async def _connect(self, id: int, address: str) -> None:
+        host, _, port = address.rpartition(":")
+        try:
+            await self._loop.create_connection(
+                lambda: _End(self, id), host, int(port) if port.isdecimal() else 0
+            )
+        except OSError:
+            self.send(b"C", id, 0, b"")
+        del self._dialing[id]
+
+    def _write(self, id: int, _number: int, data: bytes) -> None:
+        if transport := self.connected.get(id):
+            transport.write(data)
+
+    def _close(self, id: int, _number: int, _data: bytes) -> None:
+        if socket := self.connected.pop(id, None) or self._listeners.pop(id, None):
+            socket.close()
+        elif dial := self._dialing.pop(id, None):
+            dial.cancel()
+
+
+class _End(asyncio.Protocol):
+    def __init__(self, sockets: Sockets, id: int, listener: int = 0) -> None:
+        self._connected, self._send, self._id, self._listener = sockets.connected, sockets.send, id, listener
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._connected[self._id] = cast(Transport, transport)
+        kind, name = (b"A", "peername") if self._listener else (b"D", "sockname")
+        self._send(kind, self._id, self._listener, "{}:{}".format(*transport.get_extra_info(name)).encode())
+
+    def data_received(self, data: bytes) -> None:
+        self._send(b"W", self._id, 0, data)
+
+    def eof_received(self) -> bool:
+        self._send(b"E", self._id, 0, b"")
+        return True
+
+    def connection_lost(self, _error: Exception | None) -> None:
+        if self._connected.pop(self._id, None):
+            self._send(b"C", self._id, 0, b"")
+
+    def pause_writing(self) -> None:
+        self._send(b"F", self._id, 1, b"")
+
+    def resume_writing(self) -> None:
+        self._send(b"F", self._id, 0, b"")

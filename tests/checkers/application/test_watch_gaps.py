@@ -1,0 +1,138 @@
+"""What a process does after its watch broke."""
+
+import pytest
+from support.application_script import APP1, APP1_RESTARTED, APP2, DATA, WORKLOAD, Script, outcome
+from support.history_lines import answer, message
+
+BROKEN = "ended", {"code": "UNAVAILABLE", "message": "connection lost"}
+
+
+class Outage(Script):
+    """app1 got revision 2 on a watch that then ended. Revision 3 writes /data/a, and 4 writes /data/b."""
+
+    def __init__(self, *ending, writer=APP2, **options):
+        super().__init__()
+        self.options = options
+        self.first = self.watch()
+        self.put(APP2)
+        if not options:
+            self.deliver(self.first, 2)
+        for each in ending or [BROKEN]:
+            self.first(*each)
+        self.put(writer, "/data/a")
+        self.put(writer, "/data/b")
+
+    def watch(self, start=0, client=APP1, send=None, watch_id=0, keys=DATA):
+        send = send or self.stream(client)
+        send("request", {"create_request": message(**keys, **self.options, start_revision=start)})
+        send("response", answer(self.revision, created=True, watch_id=watch_id))
+        return send
+
+    def deliver(self, send, *revisions):
+        send("response", answer(self.revision, events=[e for each in revisions for e in self.events[each]]))
+
+
+@pytest.fixture
+def s():
+    return Outage()
+
+
+@pytest.mark.parametrize(("start", "missed"), [(0, "2 changes"), (4, "1 change"), (5, "2 changes")])
+@pytest.mark.parametrize("writer", [APP2, WORKLOAD])
+def test_a_gap_is_shown_with_the_missed_write_and_the_fix(start, missed, writer):
+    s = Outage(writer=writer)
+    s.watch(start)
+    found = s.check().explanation
+    assert (found["code"], found["revision"]) == ("watch-resumed-with-gap", 3)
+    assert (
+        found["headline"]
+        == f"app1 resumed a watch at revision {start or 5} instead of 3, and missed {missed}"
+    )
+    assert [each["client"] for each in found["story"]] == [writer]
+    assert "list the keys again" in found["text"]
+
+
+AFTERWARDS = {
+    "resumes": ("valid", lambda s: s.watch(3)),
+    "overlaps": ("valid", lambda s: s.watch(2)),
+    "restarts": ("valid", lambda s: s.watch(client=APP1_RESTARTED)),
+    "another copy watches": ("valid", lambda s: s.watch(client=APP2)),
+    "watches something else": ("valid", lambda s: s.watch(keys={"key": "/data/a"})),
+    "lists, then watches": ("valid", lambda s: (s.get(APP1, **DATA), s.watch(5))),
+    "watches, then lists": ("valid", lambda s: (s.watch(), s.get(APP1, **DATA))),
+    "lists more": ("valid", lambda s: (s.get(APP1, "/", "0"), s.watch(5))),
+    "lists in pages": (
+        "valid",
+        lambda s: (s.get(APP1, **DATA, limit=1), s.get(APP1, "/data/a\0", "/data0"), s.watch(5)),
+    ),
+    "shares a stream": ("valid", lambda s: s.watch(3, send=s.watch(), watch_id=1)),
+    "has a wider watch": (
+        "valid",
+        lambda s: (s.deliver(s.watch(3, keys={"key": "/", "range_end": "0"}), 3, 4), s.watch()),
+    ),
+    "fails to list": ("note", lambda s: (s.watch(), s.call(APP1, "KV/Range", DATA, lost=True))),
+    "lists much later": ("note", lambda s: (s.watch(), s.tick(10), s.get(APP1, **DATA))),
+    "is killed at once": ("note", lambda s: s.watch()("closed", True)),
+    "watches much later": ("note", lambda s: (s.tick(100), s.watch())),
+    "reads one page": ("invalid", lambda s: (s.get(APP1, **DATA, limit=1), s.watch(5))),
+    "reads another key": ("invalid", lambda s: (s.get(APP1, "/other"), s.watch(5))),
+    "another copy lists": ("invalid", lambda s: (s.get(APP2, **DATA), s.watch(5))),
+    "ignores the list's revision": (
+        "invalid",
+        lambda s: (s.get(APP1, **DATA), s.delete(APP2, "/data/a"), s.watch()),
+    ),
+    "forgets on the second try": ("invalid", lambda s: (s.watch(3)(*BROKEN), s.watch())),
+}
+
+
+@pytest.mark.parametrize("case", AFTERWARDS)
+def test_after_a_broken_watch(s, case):
+    expected, steps = AFTERWARDS[case]
+    steps(s)
+    assert outcome(s.check()) == expected
+
+
+def test_a_compacted_watch_needs_a_list(s):
+    s.call(APP2, "KV/Compact", {"revision": 4})
+    s.watch(3)("response", answer(4, canceled=True, compact_revision=4))
+    s.watch(4)
+    assert outcome(s.check()) == "invalid"
+    s.get(APP1, **DATA)
+    assert outcome(s.check()) == "valid"
+
+
+def test_the_header_of_a_batch_is_no_place_to_resume(s):
+    send = s.watch(3)
+    s.deliver(send, 3)
+    send(*BROKEN)
+    s.watch(5)
+    assert s.check().explanation["revision"] == 4
+
+
+def test_a_progress_notification_is_trusted_even_if_the_store_lied(s):
+    send = s.watch(3)
+    send("request", {"progress_request": {}})
+    send("response", answer(4, watch_id=-1))
+    send(*BROKEN)
+    s.watch(5)
+    assert outcome(s.check()) == "valid"
+
+
+def test_filtered_changes_are_not_missed():
+    s = Outage(filters=["NOPUT"])
+    s.watch()
+    assert outcome(s.check()) == "valid"
+
+
+@pytest.mark.parametrize("ending", [("closed", True), ("request", {"cancel_request": {}})])
+def test_a_watch_that_the_process_ended_need_not_be_continued(ending):
+    s = Outage(ending, BROKEN)
+    s.watch()
+    assert outcome(s.check()) == "note"
+
+
+@pytest.mark.parametrize(("start", "expected"), [(5, "valid"), (0, "invalid")])
+def test_a_watch_may_follow_its_own_write(start, expected):
+    s = Outage(writer=APP1)
+    s.watch(start)
+    assert outcome(s.check()) == expected

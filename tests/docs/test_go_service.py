@@ -1,0 +1,81 @@
+"""examples/go-service: Gauntlet shows its fencing bug, and passes the fixed service."""
+
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+EXAMPLE = Path(__file__).resolve().parents[2] / "examples" / "go-service"
+# With an empty cache the build takes longer than the runs, so it leaves out what it can.
+QUICK_BUILD = ["-tags=grpcnotrace", "-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w"]
+
+
+@pytest.fixture(scope="module")
+def service(tmp_path_factory):
+    if shutil.which("go") is None:
+        pytest.skip("the example needs Go")
+    fetched = subprocess.run(
+        ["go", "mod", "download"], cwd=EXAMPLE, capture_output=True, text=True, check=False
+    )
+    if fetched.returncode and re.search(
+        "dial tcp|GOPROXY=off|requires go|invalid go version", fetched.stderr
+    ):
+        pytest.skip(f"Go cannot get the example's modules or toolchain: {fetched.stderr.strip()}")
+    program = tmp_path_factory.mktemp("go-service") / "invoices"
+    environment = {**os.environ, "CGO_ENABLED": "0", "GOGC": "400"}
+    subprocess.run(["go", "build", *QUICK_BUILD, "-o", program], cwd=EXAMPLE, env=environment, check=True)
+    return program
+
+
+def run(folder, options, *command):
+    """The finished process, the check `application`, and whether the service issued a number twice."""
+    arguments = f"run --copies 2 --lock /leader=/invoices/ {options}".split()
+    done = subprocess.run(
+        [Path(sys.executable).with_name("gauntlet"), *arguments, "--out", folder, "--", *command],
+        capture_output=True,
+        text=True,
+        timeout=600,
+        check=False,
+    )
+    print(done.stdout, done.stderr)
+    (path,) = folder.rglob("results.json")
+    checks = {each["name"]: each for each in json.loads(path.read_text())["checks"]}
+    application = checks.pop("application")
+    assert "invalid" not in {each["verdict"] for each in checks.values()}
+    logs = "".join(each.read_text() for each in path.parent.glob("application/*.log"))
+    issued = re.findall(r"issued invoice (\d+)", logs)
+    return done, application, len(set(issued)) < len(issued)
+
+
+@pytest.mark.newcomer
+def test_the_bug_is_shown_and_the_fix_passes(service, tmp_path):
+    options = "--nodes 1 --faults app-pause --duration 16 --seed 1"
+    with ThreadPoolExecutor() as pool:
+        fixed = pool.submit(run, tmp_path / "fixed", options, service, "-fenced")
+        for attempt in range(4):  # a pause that begins during a write does not trigger the bug
+            done, application, duplicate = run(tmp_path / f"buggy{attempt}", options, service)
+            if duplicate:
+                break
+    assert (done.returncode, application["explanation"]["code"], duplicate) == (
+        1,
+        "write-under-lost-lock",
+        True,
+    )
+    assert "Mutex.IsOwner" in done.stdout
+    done, application, duplicate = fixed.result()
+    assert (done.returncode, application["verdict"], duplicate) == (0, "valid", False)
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("seed", range(1, 11))
+def test_the_fix_passes_ten_seeds(service, seed, tmp_path):
+    faults = "app-pause" if seed % 2 else "app,kill,isolate"
+    options = f"--target etcd:3.7.4 --faults {faults} --duration 20 --seed {seed}"
+    done, application, duplicate = run(tmp_path / "run", options, service, "-fenced")
+    assert (done.returncode, application["verdict"], duplicate) == (0, "valid", False)

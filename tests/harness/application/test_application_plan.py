@@ -1,0 +1,110 @@
+"""What is decided about an application before anything starts, and how the verdict is divided."""
+
+import shlex
+from dataclasses import replace
+from itertools import islice
+
+import pytest
+from gauntlet.checkers.verdict import CheckResult
+from gauntlet.harness.analysis.parts import parts
+from gauntlet.harness.cli.root import call
+from gauntlet.harness.engine.fault_choice import extensions
+from gauntlet.harness.engine.prepare import prepare
+from gauntlet.harness.plan import NotPossible
+from gauntlet.harness.records.schema import Ending, Exit
+from gauntlet.harness.testing import Settings
+from porcupine.search import Verdict
+
+
+@pytest.fixture
+def plans(monkeypatch):
+    made = []
+    monkeypatch.setattr("gauntlet.harness.cli.commands.run.execute", lambda plan, _out: made.append(plan))
+    return made
+
+
+@pytest.mark.parametrize(
+    ("line", "said"),
+    [
+        ("run --", "a command must follow"),
+        ("run true", "unexpected extra argument"),
+        ("run -- ./absent", "no such program"),
+        ("run -- 'echo a'", "use sh -c"),
+        ("run -- echo \udcff", "must be UTF-8"),
+        ("run --copies 2", "--copies needs a command"),
+        ("run --copies 0 -- true", "--copies must be from 1"),
+        ("run --fault-scale nan -- true", "--fault-scale must be"),
+        ("run --lock a= -- true", "NAME=PREFIX"),
+        ("run --ready soon -- true", "it takes connected"),
+        ("run --ready 'output:(' -- true", "--ready output:("),
+        ("run --ready tcp:80 -- true", "HOST:PORT"),
+        ("run -w none", "needs other clients"),
+        ("run -w auth -- true", "cannot run beside"),
+        ("run --target simulated -- true", "cannot connect to a simulated"),
+        ("up --faults app-kill", "needs a command"),
+        ("up -- true", "takes no command"),
+        ("simulate -- true", "takes no command"),
+    ],
+)
+def test_refusals(line, said, capsys, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    assert call(shlex.split(line)) == 3
+    assert said in capsys.readouterr().err
+    assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize("load", [{"application": ["true"]}, {"standing": True}])
+def test_an_external_cluster_must_be_disposable(load, tmp_path):
+    with pytest.raises(NotPossible, match="--disposable"):
+        prepare(Settings.of({"target": "endpoints:never-dialed.invalid:1", **load}).plan, tmp_path)
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "run -- sh -c 'echo {endpoints}' -- --help ''",
+        "run -w mixed --duration 20 --copies 2 --lock a=b --ready output:a --fault-scale 2.5 --digests -- x",
+        "up --faults kill",
+    ],
+)
+def test_the_repeat_command_gives_the_same_plan(line, plans):
+    call(shlex.split(line))
+    call(shlex.split(plans[0].command())[1:])
+    assert plans[0] == plans[1]
+    assert plans[0].unlimited == ("--duration" not in line)
+
+
+def test_project_settings_apply_only_where_they_can(plans, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "pyproject.toml").write_text("[tool.gauntlet]\ncopies = 2\ndigests = true")
+    for line in ("run -- true", "up", "run"):
+        call(line.split())
+    assert [(each.copies, each.digests) for each in plans] == [(2, True), (1, True), (1, False)]
+
+
+def test_faults_are_scaled_and_go_on(tmp_path):
+    plan = Settings.of({"application": ["true"]}).plan
+    plain, long = (prepare(replace(plan, fault_scale=scale), tmp_path) for scale in (1, 10))
+    faults = plain.faults.faults
+    assert [each.end * 10 for each in faults] == [each.end for each in long.faults.faults]
+    faults += [
+        each for more in islice(extensions(plan, plain.target, len(faults)), 8) for each in more.faults
+    ]
+    assert len({each.id for each in faults}) == len(faults) > 200
+    assert not {each.name for each in faults} & {"switch-auth", "app-kill"}
+
+
+@pytest.mark.parametrize(
+    ("store", "use", "ending", "blamed"),
+    [
+        ("invalid", "invalid", Ending.EXITED, "store"),
+        ("valid", "invalid", Ending.EXITED, "application"),
+        ("unknown", "valid", Ending.EXITED, "command"),
+        ("valid", "valid", Ending.STOPPED, ""),
+    ],
+)
+def test_parts_are_independent(store, use, ending, blamed):
+    checks = [CheckResult("etcd", Verdict(store), ""), CheckResult("application", Verdict(use), "")]
+    found = parts(checks, {"etcd"}, [Exit("app1", 0, 1, ending)])
+    assert [word for _, word, _ in found.listed()] == [store, use, "failed" if blamed else "ok"]
+    assert found.blamed == blamed

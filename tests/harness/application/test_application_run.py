@@ -1,0 +1,149 @@
+"""Commands and standing clusters, on one real member."""
+
+import asyncio
+import json
+import os
+import signal
+import subprocess
+import sys
+
+import pytest
+from gauntlet.harness.cli.root import call
+from gauntlet.harness.testing import ClusterUnderTest, HarnessError, PlanError, RunFailed, Settings
+
+# Arguments: how many puts, and the exit code. It uses the endpoint that the member advertises.
+CLIENT = """
+import contextlib, http.client, json, os, sys, time
+
+def post(url, path, body):
+    connection = http.client.HTTPConnection(url.removeprefix("http://"), timeout=5)
+    connection.request("POST", path, json.dumps(body))
+    return json.load(connection.getresponse())
+
+url = post(os.environ["ETCDCTL_ENDPOINTS"], "/v3/cluster/member/list", {})["members"][0]["clientURLs"][0]
+for _ in range(int(sys.argv[1])):
+    with contextlib.suppress(OSError, http.client.HTTPException):
+        post(url, "/v3/kv/put", {"key": "YQ==", "value": "Yg=="})
+        print("<" + "wrote>")
+    time.sleep(0.02)
+sys.exit(int(sys.argv[2]))
+"""
+
+
+def client(puts, code=0):
+    return [sys.executable, "-S", "-c", CLIENT, str(puts), str(code)]
+
+
+def writers(result):
+    lines = map(json.loads, result.directory.history_file.read_text().splitlines())
+    return {
+        (each["process"], each.get("life", 0))
+        for each in lines
+        if "process" in each and each.get("rpc") == "KV/Put"
+    }
+
+
+def written_plan(folder, seconds, *names, quiet=0.1):
+    phases = (
+        f'[[phase]]\nquiet = {quiet}\n[[phase.fault]]\nname = "{name}"\nseconds = {seconds}\n'
+        for name in names
+    )
+    (folder / "plan.toml").write_text("".join(phases))
+    return str(folder / "plan.toml")
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with ClusterUnderTest(
+        Settings.of({"nodes": 1, "faults": "none", "seed": 1}), tmp_path_factory.mktemp("runs")
+    ) as cluster:
+        yield cluster
+
+
+def test_a_failed_command_is_not_held_against_the_store(cluster, capsys):
+    result = cluster.run(application=client(3, code=7), shared=False)
+    assert [word for _, word, _ in result.record.parts.listed()] == ["valid", "valid", "failed"]
+    assert writers(result) == {("app1", 0)}
+    with pytest.raises(RunFailed, match="exit code 7"):
+        result.check()
+    assert "&lt;wrote&gt;" in result.directory.report_file.read_text()
+    assert call(["recheck", str(result.directory.path)]) == 4
+    assert "FAILED: app1 ended with exit code 7" in capsys.readouterr().out
+
+
+def test_copies_take_faults_in_turn(cluster, tmp_path):
+    plan = written_plan(tmp_path, 0.2, "app-kill", "app-pause", "app-cut", quiet=0.2)
+    result = cluster.run(application=client(3000), copies=2, ready="output:wrote", phases=plan, duration=1)
+    assert result.record.parts.store.verdict == "valid"
+    assert [each["words"] for each in result.directory.faults()] == [
+        "app1 killed",
+        "app2 paused",
+        "app1 cut off",
+    ]
+    assert result.record.faults["took_effect"] == 3
+    assert writers(result) >= {("app1", 0), ("app2", 0)}
+    assert [each["process"] for each in result.directory.read_members()["exits"]] == ["app1", "app1", "app2"]
+
+
+@pytest.mark.parametrize(("quiet", "verdict"), [(0, "valid"), (600, "unknown")])
+def test_faults_end_with_the_command(cluster, tmp_path, quiet, verdict):
+    plan = written_plan(tmp_path, 600, "client-cut", quiet=quiet)
+    result = cluster.run(application=client(1 if quiet else 40), phases=plan, ready="output:wrote")
+    assert result.verdict == verdict
+    assert result.record.faults["took_effect"] == (not quiet)
+
+
+@pytest.mark.parametrize(
+    ("values", "said"),
+    [
+        ({"application": ["sh", "-c", "echo oops; exit 2"]}, "exit code 2, and never connected.*oops"),
+        ({"application": ["sleep", "60"], "ready_timeout": 0.1}, "did not connect.*ETCDCTL_ENDPOINTS"),
+        ({"application": ["sleep", "60"], "ready": "exec:true", "duration": 0.5}, "never connected"),
+    ],
+)
+def test_a_command_that_never_connects(cluster, values, said):
+    with pytest.raises(HarnessError, match=said):
+        cluster.run(**values)
+
+
+def test_up_records_each_process_beside_a_workload(cluster):
+    before = cluster.endpoints
+    with cluster.up(workload="register", clients=2, rate=50) as up:
+        assert up.endpoints == cluster.endpoints == before
+        for _ in range(2):
+            subprocess.run(client(2), env=os.environ | up.environment, check=True)
+        assert cluster.call(cluster.target.members["m1"].is_healthy())
+        with pytest.raises(PlanError, match="inside up"):
+            cluster.run()
+    up.result.check()
+    assert len(writers(up.result)) == 2
+    assert cluster.endpoints == before
+
+
+@pytest.mark.parametrize("error", [KeyError, KeyboardInterrupt])
+def test_a_block_that_raises_leaves_the_cluster_usable(cluster, error):
+    with pytest.raises(error), cluster.up(faults="client-cut"):
+        raise error
+    assert cluster.call(cluster.target.members["m1"].is_healthy(through_link=True))
+
+
+def test_up_without_a_client_proves_nothing(cluster):
+    async def scenario():
+        async with cluster.up() as up:
+            assert await cluster.acall(cluster.target.members["m1"].is_healthy())
+        return up.result
+
+    assert "no application was recorded" in asyncio.run(scenario()).record.undecided.reason
+
+
+@pytest.mark.campaign
+def test_gauntlet_up_gives_the_verdict_on_a_signal(tmp_path):
+    command = [sys.executable, "-m", "gauntlet.harness", "up", "--nodes=1", "--faults=none"]
+    with subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.PIPE, text=True) as up:
+        try:
+            exported = next(line for line in up.stdout if line.startswith("export ")).split()[1]
+            subprocess.run(["env", exported, *client(3)], check=True)
+        finally:
+            up.send_signal(signal.SIGTERM)
+        assert "\nVALID" in up.stdout.read()
+    assert up.returncode == 0

@@ -1,0 +1,193 @@
+"""Known bugs: by version, by the request that meets them, by the finding that shows them."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.checkers.cluster import check_cluster
+from gauntlet.checkers.codes import Code
+from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.guarantees import Finding
+from gauntlet.checkers.history import Run
+from gauntlet.harness.engine.prepare import prepare
+from gauntlet.harness.known_bugs.matching import affecting, avoided, meets, recognise
+from gauntlet.harness.plan import Plan, PlanError
+from gauntlet.workloads.client import delete, get, put, txn
+from porcupine.history import Operation
+
+
+def test_a_bug_belongs_to_versions() -> None:
+    new, old = ({bug.reference for bug in affecting([version])} for version in ("3.7.4", "3.6.17"))
+    assert new - old == {"etcd#14758", "etcd#22209", "refused update"}
+    assert old - new == {"etcd#18667", "txn refused for its reads"}
+    older = {bug.reference for bug in affecting(["3.6.8"])}
+    assert older - old == {
+        "CVE-2026-33343",
+        "CVE-2026-33413",
+        "etcd#21681",
+        "etcd#21694",
+        "etcd#22140",
+        "GHSA-xg4h-6gfc-h4m8",
+    }
+    assert affecting(["2.3.0", "nonsense"]) == []
+
+
+@pytest.mark.parametrize(
+    ("rpc", "request_", "met"),
+    [
+        ("KV/Txn", pb.TxnRequest(success=[delete("a", "\0"), put("b")]), True),
+        ("KV/Txn", pb.TxnRequest(success=[delete("c", "\0"), put("b")]), False),
+        ("KV/Txn", pb.TxnRequest(success=[delete("a", "c"), put("b")]), False),
+        ("KV/Txn", pb.TxnRequest(success=[txn((), [put("a")]), txn((), [delete("a")])]), True),
+        ("KV/Txn", pb.TxnRequest(success=[txn((), [put("a")]), txn((), [delete("b")])]), False),
+        ("KV/Txn", pb.TxnRequest(success=[txn((), [put("a")], [delete("a")])]), False),
+        ("Cluster/MemberUpdate", pb.MemberUpdateRequest(ID=1), True),
+        ("Cluster/MemberUpdate", pb.MemberUpdateRequest(ID=1, peerURLs=["http://127.0.0.1:1"]), False),
+        ("Auth/RoleAdd", pb.AuthRoleAddRequest(name="n" * 40_000), True),
+        ("Auth/RoleAdd", pb.AuthRoleAddRequest(name="n"), False),
+        ("Maintenance/Alarm", pb.AlarmRequest(action=3), True),  # type: ignore[arg-type]  # has no name
+        ("Maintenance/Alarm", pb.AlarmRequest(action=pb.AlarmRequest.DEACTIVATE), False),
+    ],
+)
+def test_requests_that_would_end_a_cluster(rpc: str, request_: Any, met: bool) -> None:
+    assert meets(affecting(["3.7.4"]))(rpc, request_, "") is met
+    assert not meets([])(rpc, request_, "")
+
+
+def test_a_request_is_kept_from_the_versions_that_have_the_bug() -> None:
+    past = pb.TxnRequest(success=[put("a"), get("b", revision=3)])
+    assert meets(affecting(["3.6.17"]))("KV/Txn", past, "")
+    assert not meets(affecting(["3.7.4"]))("KV/Txn", past, "")
+    assert not meets(affecting(["3.6.17"]))("KV/Txn", pb.TxnRequest(success=[get("b", revision=3)]), "")
+
+
+@pytest.mark.parametrize(
+    ("version", "action", "alarm", "met"),
+    [
+        ("3.5.36", "ACTIVATE", "CORRUPT", True),
+        ("3.5.36", "DEACTIVATE", "CORRUPT", False),
+        ("3.5.36", "ACTIVATE", "NOSPACE", False),
+        ("3.6.17", "ACTIVATE", "CORRUPT", False),
+    ],
+)
+def test_one_alarm_is_not_raised_where_two_make_members_differ(
+    version: str, action: str, alarm: str, met: bool
+) -> None:
+    request = pb.AlarmRequest(action=action, alarm=alarm)
+    assert meets(affecting([version]))("Maintenance/Alarm", request, "") is met
+
+
+def test_some_requests_are_kept_only_from_users() -> None:
+    """Who may read everything is not refused for a read."""
+    both = pb.TxnRequest(success=[put("a")], failure=[get("b")])
+    avoid = meets(affecting(["3.6.17"]))
+    assert [avoid("KV/Txn", both, user) for user in ("", "root", "ann")] == [False, False, True]
+    assert not avoid("KV/Txn", pb.TxnRequest(success=[put("a")]), "ann")
+    assert not meets(affecting(["3.7.4"]))("KV/Txn", both, "ann")
+
+
+def test_two_ways_to_change_a_key_twice() -> None:
+    name = recognise(affecting(["3.7.4"]))
+    finding = Finding("writes", Code.TXN_CHANGED_KEY_TWICE, "")
+    plain = c.Txn((), (c.Delete(b"a", b"\0"), c.Put(b"b", b"")), ())
+    inner = c.Txn((), (c.Txn((), (c.Put(b"a", b""),), ()), c.Txn((), (c.Delete(b"a", b""),), ())), ())
+    assert name(finding, [Operation(1, plain, 0)]) == "etcd#22395"
+    assert name(finding, [Operation(1, inner, 0)]) == "etcd#16380"
+    assert name(finding, [Operation(1, c.Txn((), (inner.success[0],) * 2), 0)]) is None
+
+
+@pytest.mark.parametrize(
+    ("said", "reference"),
+    [
+        ("panic: index out of range [0] (in txn.put < txn.executeTxn < txn.txn)", "etcd#22395"),
+        ("panic: range failed to find revision pair (in mvcc.(*storeTxnCommon).rangeKeys)", "etcd#22376"),
+        ("panic: failed NewURLs (in rafthttp.(*Transport).UpdatePeer < etcdserver.apply)", "etcd#9173"),
+        ("panic: nil pointer (in v3rpc.(*maintenanceServer).Alarm < v3rpc.Server)", "alarm action"),
+        ("failed to write to a bucket: key too large (in backend.unsafePut)", "name above"),
+        ("panic: nil pointer (in lease.(*lessor).Grant)", ""),
+        (
+            "nil pointer dereference (in backend.(*baseReadTx).UnsafeRange < schema.unsafeGetUser)",
+            "users read",
+        ),
+        ("etcdserver.verifySnapshotIndex < etcdserver.createMergedSnapshotMessage", "etcd#20426"),
+        ("etcdserver.verifySnapshotIndex < etcdserver.applySnapshot", ""),
+        ("nil pointer processInternalRaftRequestOnce < s.Compact < v3compactor.Run", "compaction before"),
+        ("nil pointer processInternalRaftRequestOnce < s.Compact < v3rpc.Compact", ""),
+    ],
+)
+def test_panics_are_told_apart_by_where_they_began(said: str, reference: str) -> None:
+    found = recognise(affecting(["3.7.4"]))(
+        Finding("logs", Code.CRASH_IN_LOG, "", [{"message": said, "frames": []}]), []
+    )
+    assert (found or "").startswith(reference)
+    assert bool(found) == bool(reference)
+
+
+def test_a_strict_run_avoids_only_the_bugs_that_it_is_told() -> None:
+    def sends(**asked: Any) -> list[bool]:
+        meet = meets(avoided(Plan(target="etcd:3.7.4", **asked), ["3.7.4"]))
+        update, role = pb.MemberUpdateRequest(ID=1), pb.AuthRoleAddRequest(name="n" * 40_000)
+        return [not meet("Cluster/MemberUpdate", update, ""), not meet("Auth/RoleAdd", role, "")]
+
+    assert sends() == [False, False]
+    assert sends(strict=True) == [True, True]
+    assert sends(strict=True, avoid=("etcd#9173",)) == [False, True]
+    with pytest.raises(PlanError, match="'etcd#9173'"):
+        prepare(Plan(avoid=("9173",)), Path())
+
+
+def test_a_leader_that_is_behind_excuses_only_its_own_answers_and_not_for_long() -> None:
+    old, new = (recognise(affecting([version])) for version in ("3.5.0", "3.7.4"))
+    granted, renewed, refused = (
+        Operation(1, each, 0, 1) for each in (c.Grant(7, 5), c.KeepAlive(7), c.Put(b"a"))
+    )
+    revoked, much_later = Operation(1, c.Revoke(7), 0, 1), Operation(1, c.KeepAlive(7), 30 * 10**9)
+    early = Finding("lives", Code.LEASE_ENDED_EARLY, "")
+    assert old(early, [granted, renewed]) == "etcd#13932"
+    assert old(early, [granted, refused]) is old(early, [renewed, renewed]) is None
+    assert new(early, [granted, renewed]) is None
+    back = Finding("final", Code.LEASE_CAME_BACK, "")
+    assert new(back, [revoked, renewed]) == "etcd#14758"
+    assert new(back, [revoked, much_later]) is old(early, [granted, much_later]) is None
+    later = Operation(1, c.KeepAlive(7), 5 * 10**9)
+    assert new(back, [revoked, later]) is None
+    assert recognise(affecting(["3.7.4"]), ["stalled-database"])(back, [revoked, later]) == "etcd#14758"
+
+
+def test_a_bug_that_needs_a_fault_excuses_no_run_without_it() -> None:
+    early, bugs = Finding("lives", Code.LEASE_ENDED_EARLY, ""), affecting(["3.5.0"])
+    assert recognise(bugs, ["kill", "stalled-disk"])(early, []) == "etcd#15247"
+    assert recognise(bugs, ["kill"])(early, []) is None
+
+
+@pytest.mark.parametrize(("version", "bug"), [("3.5.15", "etcd#18089"), ("3.5.16", "etcd#19179")])
+def test_a_delete_that_is_lost_at_the_compaction_is_one_bug_or_another(version: str, bug: str) -> None:
+    lost = Finding("reliable", Code.LOST_DELETE_AT_COMPACTION, "")
+    assert recognise(affecting([version]))(lost, []) == bug
+
+
+@pytest.mark.parametrize(
+    ("name", "member", "start", "excused"),
+    [
+        ("stalled-disk", "m1", 0, True),
+        ("stalled-disk", "m2", 0, False),
+        ("stalled-disk", "m1", 20, False),
+        ("isolate", "m1", 0, False),
+    ],
+)
+def test_only_its_own_disk_excuses_a_leader_that_stays(
+    name: str, member: str, start: int, excused: bool
+) -> None:
+    run = Run(
+        rivals=[{"at_ns": step * 10**8, "terms": {"m1": 2, "m2": 3}} for step in range(10, 80)],
+        faults=[
+            {"name": name, "targets": [member], "start_ns": start * 10**9, "end_ns": (start + 8) * 10**9}
+        ],
+        election_ms=1000,
+        known=recognise(affecting(["3.7.4"])),
+    )
+    found = check_cluster(run).details
+    assert ([*found["known_bugs"]], len(found["findings"])) == ((["etcd#13527"], 0) if excused else ([], 1))

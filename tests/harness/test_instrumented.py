@@ -1,0 +1,94 @@
+"""What needs no build: refusals, coverage of a patch, and replays of our own node."""
+
+import json
+import shlex
+import subprocess
+
+import pytest
+from gauntlet.harness.cli.commands.simulate import simulate
+from gauntlet.harness.cli.root import call
+from gauntlet.harness.hunt.draw import drawn, with_seed
+from gauntlet.harness.instrumented.coverage import Profile
+from gauntlet.harness.instrumented.patch import Patch
+from gauntlet.harness.plan import Plan
+from gauntlet.harness.tools.cache import ToolError
+
+
+@pytest.mark.parametrize(
+    ("command", "words"),
+    [
+        ("simulate --target simulated:etcd:3.7.4", "needs Go 1.25, 1.26 or 1.27, not go1.19.8"),
+        ("hunt --target simulated:etcd:3.7.4", "needs Go 1.25"),
+        ("run --target simulated:etcd:3.4.23", "needs 3.5 or later"),
+        ("run --target simulated:3.7.4", "simulated:etcd:3.7.4"),
+        ("run --target simulated:etcd:.", "has no server/go.mod"),
+        ("run --target simulated:etcd:3.5,3.7,3.7", "cannot be in one cluster"),
+        ("run --target etcd:3.7 --lock-delays 0.3", "a share from 1% to 100%"),
+        ("run --lock-delays 30%", "needs a release or a checkout"),
+        ("hunt --target etcd:3.6,3.7,3.7 --coverage", "measures one etcd"),
+        ("hunt --target simulated:etcd:3.7 --since main", "needs a git checkout"),
+        ("simulate --target reference", "cannot be simulated"),
+        ("simulate --seed 1 --dump-at 3", "needs --target simulated:etcd"),
+    ],
+)
+def test_refusals_leave_nothing_behind(command, words, tmp_path, monkeypatch, capsys):
+    go = tmp_path / "go"
+    go.write_text("#!/bin/sh\necho go version go1.19.8 linux/amd64\n")
+    go.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    monkeypatch.setenv("GAUNTLET_CACHE", str(tmp_path / "cache"))
+    monkeypatch.chdir(tmp_path)
+    assert call(command.split()) == 3
+    assert words in capsys.readouterr().err
+    assert not (tmp_path / "gauntlet-runs").exists()
+
+
+def test_the_command_of_a_hunted_run_gives_its_plan():
+    plans = [
+        drawn(seed, "simulated:etcd:3.7.4", {"strict": True}, [["--pre-vote=false"]], True)
+        for seed in range(20)
+    ]
+    assert {plan.delays_locks for plan in plans} == {True, False}
+    for plan in plans:
+        given = simulate.make_context("simulate", shlex.split(plan.command())[2:]).params
+        assert with_seed(Plan.from_json(given), plan.seed) == plan
+
+
+def test_a_replay_that_diverges_says_where(tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    assert call(["simulate", "--seed", "1", "-w", "kv", "--faults", "none", "--duration", "6"]) == 0
+    [run] = tmp_path.glob("gauntlet-runs/*")
+    assert call(["replay", str(run)]) == 0
+    plan = run / "plan.json"
+    plan.write_text(json.dumps({**json.loads(plan.read_text()), "until": 5.0}))
+    assert call(["replay", str(run)]) == 2
+    said = capsys.readouterr().out.partition("DIVERGED: between ")[2]
+    assert 3 < float(said.split()[0]) < float(said.split()[2])
+    assert "history.jsonl, line " in said
+
+
+def test_lines_of_a_patch_that_no_run_reached(tmp_path):
+    def profile(*counts):
+        blocks = zip(("1.10,3.7 2", "3.7,6.3 1", "7.2,7.7 1", "7.7,7.14 1"), counts, strict=True)
+        return Profile.parse(
+            "mode: set\n" + "".join(f"go.etcd.io/etcd/server/v3/a.go:{at} {n}\n" for at, n in blocks)
+        )
+
+    (source := tmp_path / "server/a.go").parent.mkdir()
+    source.write_text("func f() {\n\told()\n}\n")
+    for command in ("init", "add .", "-c user.name=t -c user.email=t@example.com commit -m old"):
+        subprocess.run(["git", *command.split()], cwd=tmp_path, check=True, capture_output=True)
+    source.write_text("func f() {\n\told()\n\tif a {\n\t\t// why\n\t\tnew()\n\t}\n\tif b { c() }\n}\n")
+    for name in ("untracked.go", "a_test.go"):
+        source.with_name(name).write_text("const a = 1\n")
+    patch = Patch.since(tmp_path, "HEAD")
+    assert [*patch.report(profile(1, 0, 1, 0))] == [
+        "1 of 3 changed lines with statements reached",
+        "not reached: server/a.go:5: new()",
+        "not reached: server/a.go:7: if b { c() }",
+        "not measured: server/untracked.go has no statement in the server's binary",
+    ]
+    merged = Profile.parse(str(profile(1, 0, 1, 1).merged(profile(1, 9, 0, 0))))
+    assert next(patch.report(merged)).startswith("3 of 3")
+    with pytest.raises(ToolError, match="--since nowhere"):
+        Patch.since(tmp_path, "nowhere")

@@ -1,0 +1,201 @@
+"""Nodes that answer nothing wrongly, but stop working. In simulated time."""
+
+import asyncio
+import itertools
+from dataclasses import replace
+
+import pytest
+from gauntlet.api import errors
+from gauntlet.checkers import Tally
+from gauntlet.checkers.silence import Promptness, stalled_watches
+from gauntlet.checkers.watch.records import Delivery
+from gauntlet.harness.engine.phases import Play
+from gauntlet.harness.known_bugs.shows import ABANDONED
+from gauntlet.harness.testing import Plan, Settings, run_once
+from gauntlet.reference.lease_expirer import LeaseExpirer
+from gauntlet.reference.services.kv import KvService
+from gauntlet.reference.services.lease import KeepAliveStream
+from gauntlet.reference.services.watch import WatchStream
+from support.history_lines import answer, call, kv, run_of, watcher
+
+
+@pytest.fixture
+def run(tmp_path):
+    def run(workload, **changes):
+        plan = Plan("simulated", workload=workload, faults="none", duration=2.0, rate=30.0, clients=3)
+        result = run_once(Settings(plan.changed(changes)), tmp_path)
+        (liveness,) = [each for each in result.record.checks if each.name == "liveness"]
+        return result, liveness
+
+    return run
+
+
+@pytest.fixture
+def break_later(monkeypatch):
+    """From the end of the load on, calls `instead(method, *arguments)` in place of a method."""
+    over, recover = [], Play._recover
+
+    async def recovered(self):
+        await recover(self)
+        over.append(True)
+
+    def patch(owner, name, instead):
+        real = getattr(owner, name)
+        monkeypatch.setattr(owner, name, lambda *given: instead(real, *given) if over else real(*given))
+
+    monkeypatch.setattr(Play, "_recover", recovered)
+    return patch
+
+
+def nothing(*_):
+    return True
+
+
+def refuses(_real, _self, _context, _request, reply):
+    reply(errors.NO_LEADER)
+
+
+def only_once(real, self, *given):
+    first, self.used = not hasattr(self, "used"), True
+    return not first or real(self, *given)
+
+
+def test_a_healthy_cluster_serves_everything(run):
+    result, liveness = run("mixed", clients=26, rate=100, faults="kill")
+    result.check()
+    tried = {(each["service"], each["member"]) for each in liveness.details["trials"] if each["served"]}
+    services = (
+        "read",
+        "put",
+        "lease",
+        "event on an old watch",
+        "progress request",
+        "lock for the next waiter",
+        "observation of an election",
+    )
+    assert tried >= {*itertools.product(services, ("m1", "m2", "m3")), ("lease expiry", "m1")}
+    assert liveness.details["recovery_seconds"]
+
+
+@pytest.mark.parametrize(
+    ("owner", "method", "instead", "workload", "service"),
+    [
+        (KvService, "put", nothing, "register", "put"),
+        (KvService, "delete_range", refuses, "watch", "delete"),
+        (KvService, "range", refuses, "register", "read"),
+        (WatchStream, "_deliver", nothing, "watch", "event on an old watch"),
+        (WatchStream, "_progress", only_once, "watch", "progress request"),
+        (WatchStream, "_cancel", nothing, "watch", "creation and cancellation of watches"),
+        (KeepAliveStream, "on_message", only_once, "lock", "lease"),
+        (LeaseExpirer, "tick", nothing, "lock", "lease expiry"),
+    ],
+)
+def test_a_service_that_does_not_come_back(run, break_later, owner, method, instead, workload, service):
+    break_later(owner, method, instead)
+    result, liveness = run(workload, faults="client-latency")
+    assert result.verdict == liveness.verdict == "invalid"
+    assert f"m1 served no {service} for" in liveness.explanation["headline"]
+
+
+def test_a_slow_machine_is_unknown(run, break_later):
+    def late(seconds):
+        return lambda real, *given: asyncio.get_running_loop().call_later(seconds, real, *given)
+
+    break_later(KvService, "put", late(7))
+    break_later(KvService, "range", late(0.4))
+    result, liveness = run("register")
+    assert result.verdict == liveness.verdict == "unknown"
+    assert "slow machine" in result.describe()
+
+
+@pytest.mark.parametrize(
+    ("methods", "error", "why"),
+    [
+        (("put", "txn"), errors.PERMISSION_DENIED, "writes succeeded (most often: etcdserver: permission"),
+        (("delete_range",), errors.NO_LEADER, "served no delete request"),
+    ],
+)
+def test_other_calls_do_not_make_up_for_a_kind_that_always_fails(run, monkeypatch, methods, error, why):
+    for method in methods:
+        monkeypatch.setattr(KvService, method, lambda *given: given[3](error))
+    result, _ = run("watch", nodes=1, duration=4)
+    assert [each for each in result.reasons if each.startswith("stats") and why in each]
+
+
+def test_one_shape_of_request_that_is_never_served(run, monkeypatch):
+    real = KvService.range
+    monkeypatch.setattr(
+        KvService, "range", lambda *given: refuses(real, *given) if given[2].revision else real(*given)
+    )
+    _, liveness = run("kubernetes", rate=100, nodes=1)
+    assert "served no repeat of a failed KV/Range" in liveness.explanation["headline"]
+
+
+def test_a_healthy_member_that_claims_to_have_no_leader(run, monkeypatch):
+    put, number = KvService.put, itertools.count(1)
+    monkeypatch.setattr(
+        KvService, "put", lambda *given: put(*given) if next(number) % 5 else refuses(put, *given)
+    )
+    _, liveness = run("register", duration=8, nodes=1)
+    assert {each["code"] for each in liveness.findings} == {"error-without-cause", "responses-lost"}
+
+
+def test_lost_responses(run, monkeypatch):
+    put, number = KvService.put, itertools.count(1)
+    monkeypatch.setattr(
+        KvService, "put", lambda *given: put(*given[:3], given[3] if next(number) % 15 else nothing)
+    )
+    _, liveness = run("watch", duration=8, clients=9)
+    assert {each["code"] for each in liveness.findings} == {"responses-lost"}
+
+
+def test_a_watch_that_stops_and_a_store_that_knows_it(run, monkeypatch):
+    deliver = WatchStream._deliver
+
+    def tires(self, watch_id, watcher, revision, events):
+        return (b"/watch/" in watcher.key and revision > 20) or deliver(
+            self, watch_id, watcher, revision, events
+        )
+
+    monkeypatch.setattr(WatchStream, "_deliver", tires)
+    monkeypatch.setattr(WatchStream, "_progress", nothing)
+    result, liveness = run("watch", duration=6, rate=60)
+    codes = {each["code"] for each in liveness.findings}
+    assert codes == {"watch-stalled", "service-unavailable"}
+    result, _ = run("watch", duration=6, rate=60, known=sorted(codes))
+    result.check()
+    assert result.record.suppressed.endswith("violations suppressed as 2 known bugs")
+
+
+@pytest.mark.parametrize("ignores", [False, True])
+def test_streams_that_require_a_leader(run, monkeypatch, ignores):
+    monkeypatch.setattr(Plan, "election_ms", 1000)  # the simulator chooses at most that
+    if ignores:
+        monkeypatch.setattr("gauntlet.reference.services.base._WithLeader._leader_lost", nothing)
+    _, liveness = run("register", faults="leaderless", rate=5)
+    assert liveness.details["guarantees"]["require_leader"]["state"] == ("invalid" if ignores else "valid")
+
+
+def test_a_stream_that_outlasts_its_server_is_no_silent_watch():
+    event = answer(2, events=[{"kv": kv("a", "1", 2, 2, 1)}])
+    history = run_of(
+        *(call("KV/Range", 2 + n / 10, {"key": "b"}, answer(2)) for n in range(40)),
+        watcher({"key": "a", "start_revision": 2}, (0.1, {"created": True}), (2, event)),
+    )
+    (heard,) = history.watches
+    history.watches = [
+        heard,
+        replace(heard, deliveries=[heard.deliveries[0], Delivery("closed", 7 * 10**9, 0)]),
+    ]
+    power = {"kind": "machine", "restarts": True, "targets": ["m1"], "start_ns": 10**9, "end_ns": 10**9 + 1}
+    for history.faults, findings in (([], 1), ([power], 0)):
+        stalled_watches(history, {heard.client}, Promptness(history), tally := Tally(("delivers",)))
+        assert len(tally.findings) == findings
+
+
+def test_a_waiter_of_a_user_leaves_the_queue_unless_the_store_has_etcds_bug(run):
+    result, liveness = run("lock", auth=True, nodes=1)
+    result.check()
+    last = liveness.details["trials"][-1]
+    assert (last["service"], last["served"], last["logged_in"]) == (ABANDONED, True, True)
+    assert "known bug etcd#13330" in run("lock", auth=True, nodes=1, bugs_of="3.7.4")[1].summary
