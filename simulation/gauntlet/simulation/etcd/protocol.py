@@ -19,7 +19,7 @@ ID, a number and data:
     f h                                      a write was refused; a line of the log waits
     g                                        a line of the log
     !                                        the real disk is full
-    .                                        the step is over; `number` is when the next is due
+    .                                        the step is over; `number` is when the next is due, 0 if at once
 """
 
 from __future__ import annotations

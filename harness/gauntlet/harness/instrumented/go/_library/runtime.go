@@ -3,6 +3,9 @@ package runtime
 // GauntletTick is called at the start of every select statement.
 var GauntletTick func()
 
+// Timers fire this many nanoseconds late, as on Linux, so those that are set together share a step.
+const gauntletSlack = 50000
+
 var (
 	gauntletOrigin int64 // faketime when the machine's monotonic clock shows 0
 	gauntletWall   int64 // the wall clock minus faketime
@@ -22,16 +25,18 @@ func init() {
 
 // GauntletSetClocks sets both clocks, in nanoseconds.
 func GauntletSetClocks(monotonic, wall int64) {
-	faketime = gauntletOrigin + monotonic
-	gauntletWall = wall - faketime
+	faketime = max(faketime, gauntletOrigin+monotonic)
+	gauntletWall = wall - gauntletOrigin - monotonic
 }
 
-// GauntletNext returns the monotonic time at which another goroutine can run.
+// GauntletNext returns the monotonic time at which another goroutine can run, or 0 if one can now.
 func GauntletNext() int64 {
-	if !runqempty(getg().m.p.ptr()) || !sched.runq.empty() {
-		return faketime - gauntletOrigin
+	if runqempty(getg().m.p.ptr()) && sched.runq.empty() {
+		if next := timeSleepUntil(); next > faketime {
+			return next - gauntletOrigin + gauntletSlack
+		}
 	}
-	return timeSleepUntil() - gauntletOrigin
+	return 0
 }
 
 // GauntletDump prints all other goroutines. It neither allocates nor schedules, so the run stays the same.
@@ -41,10 +46,14 @@ func GauntletDump() {
 	systemstack(func() { tracebackothers(getg().m.curg) })
 }
 
+// A reading takes a nanosecond. On Linux no work takes zero time, and etcd relies on that: it resets a ticker
+// to a duration that it has measured.
+//
 //go:nosplit
 func gauntletNow() (int64, int32, int64) {
-	wall := faketime + gauntletWall
-	return wall / 1e9, int32(wall % 1e9), faketime
+	now, wall := faketime, faketime+gauntletWall
+	faketime++
+	return wall / 1e9, int32(wall % 1e9), now
 }
 
 // GauntletFill stands in for the kernel's random bytes.

@@ -4,7 +4,7 @@ package hooks
 
 // etcd in lockstep with the simulator. simulation/etcd/protocol.py describes the messages.
 //
-// The process has one thread. In a step the clocks stand still and goroutines run until all of them block.
+// The process has one thread. In a step the clocks move only when read, and goroutines run until all block.
 
 import (
 	"encoding/binary"
@@ -133,8 +133,8 @@ func Run(etcd func()) {
 			}()
 		}
 		dispatch(input)
-		if settle(now) && collected() {
-			settle(now)
+		if settle() && collected() {
+			settle()
 		}
 		emit('.', 0, runtime.GauntletNext(), "")
 		flush()
@@ -142,11 +142,11 @@ func Run(etcd func()) {
 }
 
 // settle reports whether all goroutines have blocked within the quantum.
-func settle(now int64) bool {
-	for ; work <= quantum && runtime.GauntletNext() <= now; work += 10 {
+func settle() bool {
+	for ; work <= quantum && runtime.GauntletNext() == 0; work += 10 {
 		runtime.Gosched()
 	}
-	return runtime.GauntletNext() > now
+	return runtime.GauntletNext() > 0
 }
 
 // collected runs the garbage collector if that is due. Left to itself it would preempt goroutines, also
