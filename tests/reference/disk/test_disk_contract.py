@@ -125,7 +125,10 @@ class SimulatedPlace:
             if workers is self._workers:  # else its process is gone
                 call()
 
-        process = SimpleNamespace(world=self._world, files=self._system, speed=DiskSpeed(), slow_ms=0)
+        def disk_time(worker: str, random: Random) -> int:
+            return random.randint(*DiskSpeed().of(worker))
+
+        process = SimpleNamespace(world=self._world, files=self._system, disk_time=disk_time)
         life: Any = SimpleNamespace(name="", process=process, loop=SimpleNamespace(call_soon=call_soon))
 
         def make_worker(name: str, on_failure: Callable[[Exception], None], /) -> Worker:
