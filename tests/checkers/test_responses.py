@@ -168,10 +168,13 @@ def test_a_known_bug_explains_only_its_own_range(options, kvs, excused):
     assert bool(codes("etcd", GRANT, puts, read, known=ETCD)) is not excused
 
 
-@pytest.mark.parametrize(("created", "watches", "excused"), [(3, 1, True), (1, 1, False), (3, 5, False)])
-def test_only_a_race_explains_a_missing_previous_value(created, watches, excused):
+@pytest.mark.parametrize(
+    ("confirmed", "header", "watches", "excused"),
+    [(4, 3, 1, True), (4, 1, 1, True), (1, 1, 1, False), (2.5, 2, 1, False), (4, 3, 5, False)],
+)
+def test_only_a_race_explains_a_missing_previous_value(confirmed, header, watches, excused):
     puts = [call("KV/Put", at, PUT, answer(at)) for at in (2, 3)]
-    sent = (4, answer(created, created=True)), (5, answer(3, events=[{"kv": kv("a", "1", 3, 2, 2)}]))
+    sent = (confirmed, answer(header, created=True)), (5, answer(3, events=[{"kv": kv("a", "1", 3, 2, 2)}]))
     watchers = [watcher({"key": "a", "prev_kv": True, "start_revision": 3}, *sent) for _ in range(watches)]
     assert codes("watch", puts, *watchers, known=ETCD) == (set() if excused else {"missing-prev-kv"})
 

@@ -10,11 +10,11 @@ from contextlib import suppress
 from gauntlet.api import errors
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.targets.base import (
-    TURNED_AWAY,
     DiskCounts,
     Member,
     TargetError,
 )
+from gauntlet.harness.targets.joining import TURNED_AWAY
 from gauntlet.harness.targets.unsynced import in_words
 from gauntlet.reference.server.release import VERSION
 from gauntlet.simulation.cluster import CLIENT_PORT, LINK_PORT, peer_url

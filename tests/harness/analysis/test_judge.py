@@ -25,6 +25,7 @@ from gauntlet.harness.hunt.symptoms import Symptom, symptoms
 from gauntlet.harness.records.rundir import RunDirectory, RunDirectoryError
 from gauntlet.harness.records.schema import Members
 from gauntlet.harness.targets.base import DAMAGED, MENDED
+from gauntlet.harness.targets.joining import was_turned_away
 from gauntlet.simulation.testing import simulated_cluster
 from porcupine.search import Verdict
 
@@ -413,9 +414,26 @@ def test_who_joins_too_early_is_no_finding() -> None:
     assert not list(findings("m4", [fatal % "incompatible with current running cluster"]))
     assert not list(findings("m4", [fatal % "cannot fetch cluster info from peer urls: could not retrieve"]))
     assert len(list(findings("m4", [fatal % "no such host"]))) == 1
-    verified = '{"level":"fatal","msg":"Verification failed","error":"%s","stacktrace":"embed.StartEtcd"}\n'
-    assert not list(findings("m4", [verified % "open member/wal: no such file or directory"]))
-    assert list(findings("m4", [verified % "backend.ConsistentIndex (9) must be <= WAL[HardState.commit]"]))
+
+
+@pytest.mark.parametrize(
+    ("initialized", "state", "error", "turned_away"),
+    [
+        ("false", "existing", "open member/wal: no such file or directory", True),
+        ("true", "existing", "open member/wal: no such file or directory", False),
+        ("false", "new", "open member/wal: no such file or directory", False),
+        ("false", "existing", "backend.ConsistentIndex (9) must be <= WAL[HardState.commit]", False),
+    ],
+)
+def test_only_a_newcomer_may_have_no_log_to_verify(initialized, state, error, turned_away):
+    started = f'"member-initialized":{initialized},"initial-cluster-state":"{state}"'
+    log = [
+        f'{{"level":"info","msg":"starting an etcd server",{started}}}\n',
+        f'{{"level":"fatal","msg":"Verification failed","error":"{error}","stacktrace":"embed.StartEtcd"}}\n',
+    ]
+    assert was_turned_away(log) is turned_away
+    assert len(list(findings("m4", log))) == (not turned_away)
+    assert not was_turned_away([*log, log[0]])
 
 
 def test_who_is_removed_as_it_starts_is_no_finding() -> None:

@@ -65,6 +65,7 @@ class Known:
             answer = c.answer_of(operation)
             if operation.is_ok and c.effective(answer):
                 answered.setdefault(answer.revision or 0, operation)
+        self._answered = answered
         last = max((*told, *answered), default=self.store.last)
         newest = self.shown.before(NEVER)
         if newest is not None and not self.watched:
@@ -85,6 +86,13 @@ class Known:
         self.inference.run()
         unsure = [*self.inference.gaps[:1], *self.disputed[:1]]
         self._until = min(unsure, default=NEVER) if self.watched else 0
+
+    def began_by(self, revision: int, moment: int) -> bool | None:
+        """Had the write of this revision begun by then? None if the history does not tell."""
+        if write := self._answered.get(revision):
+            return write.call_time_ns <= moment
+        seen = self.shown.first(revision)
+        return True if seen is not None and seen[0] <= moment else None
 
     def _jump(self, operations: Sequence[Operation], revisions: set[int]) -> tuple[int, int] | None:
         """The first two revisions with more between them than anybody can have written. Knowledge ends

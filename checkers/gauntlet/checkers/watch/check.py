@@ -18,7 +18,12 @@ from gauntlet.checkers.watch.compare import compare
 from gauntlet.checkers.watch.event_log import Compaction, Effects, EventLog
 from gauntlet.checkers.watch.history import told_by
 from gauntlet.checkers.watch.records import Watcher
-from gauntlet.checkers.watch.single_watcher import Circumstances, SingleWatcher, rarely_without_prev
+from gauntlet.checkers.watch.single_watcher import (
+    BeganBy,
+    Circumstances,
+    SingleWatcher,
+    rarely_without_prev,
+)
 from porcupine.gc_paused import gc_paused
 from porcupine.history import Operation
 
@@ -36,6 +41,7 @@ def judge_watchers(
     faults: Sequence[Mapping[str, Any]] = (),
     not_proven: Mapping[str, str] | None = None,
     tally: Tally | None = None,
+    began_by: BeganBy | None = None,
 ) -> CheckResult:
     """effects: what each revision did, None without a history. complete: it tells of every revision between
     its first and last, but for those `guessed`; last: that one, where there are no effects at all.
@@ -44,8 +50,9 @@ def judge_watchers(
     for guarantee, why in (not_proven or {}).items():
         tally.doubt(guarantee, why)
     from_negative = [watcher for watcher in watchers if watcher.request.from_negative]
+    rarely = rarely_without_prev(watchers, began_by)
     circumstances = Circumstances(
-        compactions, effects is not None and complete, from_negative, rarely_without_prev(watchers)
+        compactions, effects is not None and complete, from_negative, rarely, began_by
     )
     events = 0
     with gc_paused():
@@ -115,6 +122,7 @@ def check_watch(run: Run, tally: Tally) -> CheckResult:
         faults=run.faults,
         not_proven={} if told.effects is not None else {"reliable": told.why},
         tally=tally,
+        began_by=told.began_by,
     )
     if result.explanation is not None:
         _name_write(result.explanation, run.history)

@@ -12,6 +12,7 @@ from gauntlet.checkers.etcd.versions import Change
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.watch.event_log import Compaction, Effect
 from gauntlet.checkers.watch.records import text_of
+from gauntlet.checkers.watch.single_watcher import BeganBy
 from porcupine.history import Operation
 from porcupine.search import Verdict
 
@@ -25,6 +26,7 @@ class Told:
     last: int = -1  # the last revision that is known
     guessed: Sequence[int] = ()  # revisions before it that only the watchers can speak of
     why: str = ""
+    began_by: BeganBy | None = None
 
 
 def told_by(run: Run) -> Told:
@@ -32,7 +34,7 @@ def told_by(run: Run) -> Told:
     if not run.history:
         return Told(None, why="there is no history of the keys")
     known = known_store(run)
-    told = Told(compactions_of(run.history), last=known.store.last)
+    told = Told(compactions_of(run.history), last=known.store.last, began_by=known.began_by)
     assert told.compactions is not None
     if known.store.first > 1:  # somebody may have compacted what was there before
         told.compactions.append(Compaction(known.store.first, 0))

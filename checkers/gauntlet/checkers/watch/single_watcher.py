@@ -22,7 +22,7 @@ did, `compare` judges by that instead.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from gauntlet.checkers.codes import Code
@@ -30,7 +30,8 @@ from gauntlet.checkers.guarantees import Finding, Tally, seconds
 from gauntlet.checkers.watch.event_log import Compaction
 from gauntlet.checkers.watch.records import Delivery, Event, KeyValue, Watcher, event_json
 
-SLOW_CONFIRMATION_NS = 5_000_000
+BeganBy = Callable[[int, int], bool | None]
+"""Had the write of this revision begun by this time, in ns? None if the history does not tell."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,26 +42,27 @@ class Circumstances:
     history: bool = False  # does a whole history do rule 11
     from_negative: Sequence[Watcher] = ()  # all that asked for such a revision
     rarely: bool = True  # do only some watches begin without previous values, as by a race?
+    began_by: BeganBy | None = None
 
 
-def while_created(watcher: Watcher, delivery: Delivery, event: Event) -> bool:
-    """Had it happened when the server confirmed the watch? Events can be one ahead of the header, which
-    the server reads first. If it was slow to confirm, more have waited, and follow at once."""
+def while_created(watcher: Watcher, event: Event, began_by: BeganBy | None) -> bool:
+    """Can it have happened before the watch was confirmed? Where nothing tells the time of a write, the
+    confirmation's header decides. Events can be one ahead of that, because the server reads it first."""
     first = watcher.deliveries[0]
-    if 2 * (delivery.at_ns - first.at_ns) < first.at_ns - watcher.call_ns > SLOW_CONFIRMATION_NS:
-        return True
+    if began_by is not None and (began := began_by(event.mod_revision, first.at_ns)) is not None:
+        return began
     return first.kind != "created" or not first.revision or event.mod_revision <= first.revision + 1
 
 
-def rarely_without_prev(watchers: Sequence[Watcher]) -> bool:
+def rarely_without_prev(watchers: Sequence[Watcher], began_by: BeganBy | None) -> bool:
     """False if five or more watches began with events that need a previous value, and none got one."""
     lacking = 0
     for watcher in (each for each in watchers if each.request.prev_kv):
-        sent = (
-            (each, *pair) for each in watcher.deliveries for pair in zip(each.events, each.prev, strict=True)
-        )
         early = [
-            prev for each, event, prev in sent if not event.is_create and while_created(watcher, each, event)
+            prev
+            for each in watcher.deliveries
+            for event, prev in zip(each.events, each.prev, strict=True)
+            if not event.is_create and while_created(watcher, event, began_by)
         ]
         if any(early):
             return True
@@ -298,7 +300,7 @@ class SingleWatcher:
             elif (
                 not self._had_prev
                 and self.circumstances.rarely
-                and while_created(self.watcher, delivery, event)
+                and while_created(self.watcher, event, self.circumstances.began_by)
             ):
                 label = Code.MISSING_PREV_KV_AT_START
             self._fail("prev_kv", label, text, (delivery, event))

@@ -19,8 +19,9 @@ from gauntlet.checkers.codes import Code
 from gauntlet.checkers.guarantees import Finding, Tally
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.verdict import CheckResult
-from gauntlet.harness.targets.base import DAMAGED, MENDED, RESTORED, TURNED_AWAY
+from gauntlet.harness.targets.base import DAMAGED, MENDED, RESTORED
 from gauntlet.harness.targets.failpoints import PANIC
+from gauntlet.harness.targets.joining import with_rejections
 
 NAME: Final = "logs"
 FOLDER: Final = "logs"  # in Run.notes: where they are
@@ -34,8 +35,6 @@ _BAD: Final = re.compile(
 _DISK_FAILED: Final = re.compile("(?i)no space left on device|input/output error|function not implemented")
 # Said by an etcd that is removed as it starts. Whether it had a reason to end, the check `members` asks.
 _ON_ITS_WAY_OUT: Final = '"msg":"listener failed","error":"server is stopping"'
-# The same with ETCD_VERIFY, from a newcomer that was turned away before it had a log.
-_NOTHING_TO_VERIFY: Final = re.compile(r'"Verification failed".*wal: no such file.*embed\.StartEtcd')
 _CUT: Final = "repaired WAL"
 _LEADS: Final = re.compile(r"([0-9a-f]+) became leader at term (\d+)")
 _FRAME: Final = re.compile(
@@ -84,11 +83,9 @@ def _elections(lines: Iterable[str], leaders: dict[tuple[int, str], str], tally:
 
 def findings(member: str, lines: Iterable[str]) -> Iterator[Finding]:
     """One for each bad line that begins a story of its own: a stack's other lines belong to it."""
-    reading = _without_refusals(lines)
+    reading = _without_refusals(line for line, rejected in with_rejections(lines) if not rejected)
     for line in reading:
-        if not _BAD.search(line) or TURNED_AWAY.search(line) or PANIC in line or _ON_ITS_WAY_OUT in line:
-            continue
-        if _NOTHING_TO_VERIFY.search(line):
+        if not _BAD.search(line) or PANIC in line or _ON_ITS_WAY_OUT in line:
             continue
         said, frames = _of_a_logged_traceback(line) or _of_a_crash(line, reading)
         if _DISK_FAILED.search(line) or _DISK_FAILED.search(said):

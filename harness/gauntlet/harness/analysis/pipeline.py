@@ -211,7 +211,6 @@ def _known(plan: Plan, versions: list[str], faults: list[FaultRecord], logs: Pat
         if took_damage_for_an_end(logs / f"{member}.log")
     ]
     had = ["pause" if each.paused else each.name for each in faults]
-    had += ["stalled-database"] * plan.delays_locks  # they too make a member apply entries late
     of_etcd = recognise([bug for bug in affecting(versions) if bug not in unasked], had, cuts)
     return lambda finding, operations: (
         finding.code if finding.code in plan.known else of_etcd(finding, operations)

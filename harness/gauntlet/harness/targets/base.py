@@ -54,10 +54,6 @@ WATCHED_SECONDS = 3.0  # to see whether a member gets on
 # Lines of ours in a member's log. Between them it may refuse its files as loudly as it likes.
 DAMAGED, MENDED = "gauntlet: a file of this member is damaged", "gauntlet: that fault is over"
 RESTORED = "gauntlet: the cluster was restored, and its terms begin again"
-# How a newcomer ends whose list of members is not the cluster's, or who gets no list or version from it.
-TURNED_AWAY = re.compile(
-    "error validating peerURLs|cannot fetch cluster info|incompatible with current running cluster"
-)
 
 
 class StatusClient(Protocol):

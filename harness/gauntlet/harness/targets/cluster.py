@@ -45,7 +45,6 @@ from gauntlet.harness.targets.base import (
     PROCESS,
     PROGRAMS,
     TRACED,
-    TURNED_AWAY,
     DiskCounts,
     Member,
     MemberDied,
@@ -67,6 +66,7 @@ from gauntlet.harness.targets.data import (
 )
 from gauntlet.harness.targets.disk import Disk, can_trace
 from gauntlet.harness.targets.failpoints import PANIC, VARIABLE, Failpoints
+from gauntlet.harness.targets.joining import ATTEMPT_LINES, was_turned_away
 from gauntlet.harness.targets.links import CLIENT, PEER, Links
 from gauntlet.harness.targets.packets import can_lose_packets
 from gauntlet.harness.targets.proc import open_files, process_state
@@ -145,7 +145,7 @@ class LocalMember(Member):
 
     @property
     def turned_away(self) -> bool:
-        return self.pid is None and any(map(TURNED_AWAY.search, self.log_tail()))
+        return self.pid is None and was_turned_away(self.log_tail(ATTEMPT_LINES))
 
     @property
     def program(self) -> str:

@@ -8,8 +8,9 @@ from collections import Counter
 from collections.abc import Callable
 
 from gauntlet.harness.instrumented.settings import delay_environment
-from gauntlet.harness.targets.base import DAMAGED, MENDED, TURNED_AWAY, TargetError, TargetOptions
+from gauntlet.harness.targets.base import DAMAGED, MENDED, TargetError, TargetOptions
 from gauntlet.harness.targets.data import Damage, data_of, flip_bit
+from gauntlet.harness.targets.joining import ATTEMPT_LINES, was_turned_away
 from gauntlet.harness.targets.programs import Program, as_spelled
 from gauntlet.harness.targets.short_log import short_log
 from gauntlet.reference.server.release import VERSION
@@ -86,7 +87,7 @@ class EtcdMember(SimulatedMember):
 
     @property
     def turned_away(self) -> bool:
-        said = bool(self.process.ended) and any(map(TURNED_AWAY.search, self.log_tail()))
+        said = bool(self.process.ended) and was_turned_away(self.log_tail(ATTEMPT_LINES))
         return said or super().turned_away
 
     @property
