@@ -163,7 +163,7 @@ def test_packages_offer_workloads_and_faults_under_a_name(tmp_path: Path) -> Non
         "[gauntlet.workloads]\nshop = theirs:Shop\n[gauntlet.faults]\naxe = theirs:Axe\n"
     )
     command = [sys.executable, "-m", "gauntlet.harness", "run", "--target", "simulated", "--seed", "1"]
-    command += ["-w", "shop", "--faults", "axe", "--duration", "4", "--rate", "20"]
+    command += ["-w", "shop", "--faults", "axe", "--duration", "4", "--rate", "20", "-v"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     assert "axe 1" in done.stdout

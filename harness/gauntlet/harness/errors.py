@@ -31,6 +31,11 @@ def unknown(what: str, name: str, known: Iterable[str], listed_by: str = "") -> 
     return names.unknown(what, name, known, listed_by)
 
 
+def counted(number: int, noun: str) -> str:
+    """`1 finding`, `2 findings`."""
+    return f"{number:,} {noun}{'s' * (number != 1)}"
+
+
 def printable(line: str) -> str:
     """`porcupine.escape.printable`, which only a line with control characters waits for."""
     if line.isprintable():

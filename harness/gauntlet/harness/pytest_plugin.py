@@ -315,6 +315,7 @@ def _report_ignored(terminalreporter: pytest.TerminalReporter, reports: list[Any
 
 
 def _note(item: pytest.Item, result: RunResult) -> None:
+    result.directory.update_plan(test=item.nodeid)
     values = (
         result.directory.read_plan()["seed"],
         str(result.directory.path),

@@ -63,7 +63,7 @@ class Watch:
             sys.exit(3)
 
 sys.meta_path.insert(0, Watch())
-sys.argv = ["gauntlet", "run"]
+sys.argv = ["gauntlet", "run", "-v"]
 main()
 """
     done = subprocess.run(

@@ -137,14 +137,14 @@ def test_a_reader_who_has_gone_is_no_verdict(tmp_path: Path, unbuffered: str) ->
 
 def shown(path: Path, width: int | None = None) -> list[str]:
     result = conclude(RunDirectory.open(path))
-    return [cli_result.headline(result), *cli_result.body(result, width)]
+    return [cli_result.headline(result), *cli_result.body(result, width, verbose=True)]
 
 
 def test_failures_under_faults_are_explained(write_run: WriteRun, operation: Operation) -> None:
     lines = [operation(n, RANGE, n, n, {}, {"header": {"revision": 1}}) for n in range(9)]
     path = write_run([*lines, operation(9, RANGE, 20, 21, {})])
     said = shown(path)
-    assert said[0] == "VALID: every answer of the cluster can be explained"
+    assert said[0] == "VALID: the history is linearizable, and no guarantee was violated"
     assert said[1] == "operations   9 ok, 1 failed, 0 unknown"
     assert said[2].strip() == cli_result.FAILURES
     assert cli_result.FAILURES not in "".join(shown(path.rename(path.with_name("again")), 40))

@@ -46,7 +46,7 @@ def planned(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Planned:
     monkeypatch.chdir(tmp_path / "tests" / "chaos")
     asked: list[tuple[Plan, Path | None]] = []
 
-    def run(plan: Plan, out: Path | None) -> int:
+    def run(plan: Plan, out: Path | None, *_output: bool) -> int:
         asked.append((plan, out))
         return 0
 

@@ -150,7 +150,7 @@ def test_shrinking_is_confined_too(tmp_path, out):
         f"command:{sys.executable} {mutant} compares_ignored {{flags}}", tmp_path / "etcd"
     ) as used:
         options = "--first 1 --fail-fast --jobs 2 -w kubernetes --duration 2 --rate 300 --faults none"
-        assert "made small: " in gauntlet(used, f"hunt --for 2m {options}", code=1)
+        assert "shrunk: " in gauntlet(used, f"hunt --for 2m {options}", code=1)
         used.assert_unharmed()
 
 

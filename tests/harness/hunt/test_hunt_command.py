@@ -33,10 +33,12 @@ def test_a_hunt_finds_a_mutant_reports_it_and_goes_on(tmp_path: Path) -> None:
     done = run(*BROKEN, "hunt", "--target", "simulated", *options, *limits, "--out", out)
     assert done.returncode == 1
     report = next(out.glob("findings/*/report.md")).read_text()
-    assert "**Promised:**" in report
+    assert "**Guarantee:**" in report
     command = next(line for line in report.splitlines() if "gauntlet simulate" in line).split()
     assert run(*BROKEN, *command[1:], "--out", tmp_path / "again").returncode == 1
-    assert "report.md" in (out / "index.html").read_text()
+    [page] = out.glob("findings/*/report.html")
+    assert page.relative_to(out).as_posix() in (out / "index.html").read_text()
+    assert "<strong>Guarantee:</strong>" in page.read_text()
 
     runs = (out / "runs.jsonl").read_text().splitlines()
     kept = set(out.glob("runs/*"))

@@ -1,12 +1,11 @@
 """What a hunt makes of a user's check, and of a target with several parts."""
 
-from collections import Counter
 from unittest.mock import Mock
 
-from gauntlet.harness.cli.commands.hunt import _show
+from gauntlet.harness.cli.terminal.hunt_result import HuntResult
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.draw import settable
-from gauntlet.harness.hunt.findings import Finding
+from gauntlet.harness.hunt.findings import Finding, Findings
 from gauntlet.harness.hunt.report import markdown
 from gauntlet.harness.hunt.symptoms import KNOWN, Symptom
 from gauntlet.harness.plan import Plan
@@ -21,15 +20,16 @@ def test_the_guarantee_of_a_users_check_is_its_description(tmp_path, monkeypatch
     source = "from gauntlet.checkers import Check\nclass NoPuts(Check):\n    'No put succeeds.'\n"
     (tmp_path / "no_puts.py").write_text(f"{source}    promises = ('logs',)\n    judge = print\n")
     monkeypatch.syspath_prepend(tmp_path)
-    assert "**Promised:** No put succeeds. (no_puts:NoPuts)" in report("reference", "no_puts:NoPuts", "logs")
+    assert "**Guarantee:** No put succeeds. (no_puts:NoPuts)" in report("reference", "no_puts:NoPuts", "logs")
 
 
-def test_the_printed_command_does_not_suppress_its_known_bug(tmp_path, capsys):
+def test_the_printed_command_does_not_suppress_its_known_bug(tmp_path):
     finding = Finding(Symptom(KNOWN, "etcd#22612"), Outcome(Plan("etcd:3.7.4")))
-    findings = Mock(failed=Counter(), __iter__=lambda _: iter([finding]))
-    search = Mock(findings=findings, strict=True, unexamined=[])
-    _show(search, Mock(folder=lambda _: tmp_path), tmp_path)
-    assert "--seed 1 --strict" in capsys.readouterr().out
+    search = Mock(findings=Findings(runs=1, found={finding.symptom: finding}), strict=True, unexamined=[])
+    directory = Mock(folder=lambda _: tmp_path, coverage=Mock(reached=0), seconds=1)
+    *lines, verdict = HuntResult(search, directory, tmp_path, (), False).lines()
+    assert "--seed 1 --strict" in "\n".join(lines)
+    assert verdict.startswith("INVALID: ")
 
 
 def test_each_release_is_installed_by_itself():

@@ -336,9 +336,9 @@ def test_nothing_is_fetched_and_nothing_breaks_out(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("verdict", "says"),
     [
-        ("valid", "Every answer of the cluster can be explained."),
+        ("valid", "No guarantee was violated."),
         ("unknown", "No pass: the run proves nothing either way. In short."),
-        (None, "Nobody has judged this run yet."),
+        (None, "This run has not been checked yet."),
     ],
 )
 def test_other_verdicts(tmp_path: Path, verdict: str | None, says: str) -> None:

@@ -77,7 +77,7 @@ def test_the_page_leads_to_every_report(folder: Path) -> None:
     assert "m2 answered &lt;&#x27;a&#x27;&gt;, 2.7 s after" in page
     assert "only 4 of 10 succeeded" in page
     table = page.partition("<tbody")[2]
-    assert table.index("8 Dec 2026") < table.index("2 Dec 2026"), "the newest first"
+    assert re.findall(r">(\d) Dec 2026", table) == list("2876453"), "failures first, then the newest"
     trends = page.partition('id="trends"')[2].partition("</section>")[0]
     assert "register on etcd:etcd" in trends
     assert trends.count("<circle") == 3 * 3, "three measures of three runs that can be compared"

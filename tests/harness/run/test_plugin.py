@@ -250,6 +250,7 @@ def test_tests_share_a_cluster_where_that_is_sound(
     for test in ("first", "second", "smaller", "alone", "wrong", "wrong_again"):
         (run,) = (out / f"test_it.py_test_{test}").iterdir()
         assert run.joinpath("report.html").relative_to(out).as_posix() in index
+        assert f"<code>test_it.py::test_{test}</code>" in index
         assert run.joinpath("members", "m1.log").exists()
         assert run.joinpath("members", "m1.data").exists() is test.startswith("wrong")
 

@@ -15,7 +15,7 @@ COMMAND_FAILED: Final = 4  # the exit code where nothing else is invalid
 
 def parts(checks: Sequence[CheckResult], required: Container[str], exits: Sequence[Exit]) -> Parts:
     of_store = [each for each in checks if each.name != APPLICATION]
-    store = Part(overall(of_store, required), "its responses can be explained")
+    store = Part(overall(of_store, required), "no guarantee was violated")
     if store.verdict is not Verdict.VALID:
         counted = (each for each in of_store if each.exercised or each.name in required)
         store.summary = f"see {', '.join(each.name for each in counted if each.verdict is store.verdict)}"

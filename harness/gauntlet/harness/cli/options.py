@@ -119,6 +119,10 @@ cluster = partial(option, group=CLUSTER)
 load = partial(option, group=LOAD)
 output = partial(option, group="Output")
 as_json = option("--json", "as_json", is_flag=True, help="Print JSON.")
+verbose = output("-v", "--verbose", is_flag=True, help="Print every check, and the whole of a violation.")
+result_as_json = output(
+    "--json", "as_json", is_flag=True, help="Print the result as JSON. Progress goes to standard error."
+)
 seed_option = partial(
     option, "--seed", metavar="N", type=int, default=lambda: secrets.randbelow(2**31), show_default=False
 )

@@ -3,7 +3,7 @@
     hunt.json        what was asked for, and what members can be told
     runs.jsonl       a line for each run that ended, with the second of the hunt at which it did
     runs/            the run directories that are shown: of each finding the first run, and the smallest
-    findings/NAME/   report.md, for those who maintain the store, and finding.json
+    findings/NAME/   report.md for the store's maintainers, the same as report.html, and finding.json
     index.html       the findings, and all runs
     coverage.out     with --coverage: the statements that any run has reached
 
@@ -35,6 +35,7 @@ from gauntlet.harness.records.rundir import LineWriter, write_lines
 from gauntlet.harness.records.runs import RunSummary
 from gauntlet.harness.report.html import table, text
 from gauntlet.harness.report.index import link, write_index
+from gauntlet.harness.report.markdown import page_of
 from porcupine.files import only_utf8, plain_or_gzip, read_document, read_lines
 from porcupine.search import Verdict
 
@@ -95,6 +96,8 @@ def _stored(name: str, outcome: Outcome) -> dict[str, Any]:
     """Readers of format 1 refuse further fields inside an outcome, so those stand beside it."""
     value = outcome.to_json()
     del value["coverage"]
+    if value["summary"]:
+        del value["summary"]["test"]
     return {"written": value.pop("written"), "sites": value.pop("sites"), name: value}
 
 
@@ -192,17 +195,32 @@ class HuntDirectory:
         runs = [_counted(each, each.summary) for each in self.outcomes if each.summary is not None]
         rows = [
             (
-                f'<a href="{link(self.path, self.folder(each) / REPORT)}">{text(each.title)}</a>',
+                f'<a href="{link(self.path, self._write_page(each))}">{text(each.title)}</a>',
                 self._linked(each.example),
                 f"{each.times}",
                 f"{each.showed} of {each.tries}" if each.tries else "",
             )
-            for each in findings
+            for each in sorted(findings, key=lambda each: each.symptom.known)
         ]
-        heads = ("Finding", "Run that shows it", "Seen in runs", "Again in")
+        heads = ("Finding", "Example", "Runs", "Reproduced")
         return write_index(
             self.path, runs, (table(heads, rows, (2, 3)) if rows else "") + self._covered(patch)
         )
+
+    def _write_page(self, finding: Finding) -> Path:
+        """What the index links to. An interrupted hunt may not have written the report."""
+        source = self.folder(finding) / REPORT
+        if not source.exists():
+            return finding.example.directory or self.path
+        run = finding.example.directory
+        links = {"All findings": "../../index.html", "This report as Markdown": REPORT}
+        links |= {"The run": link(source.parent, run)} if run else {}
+        footer = " · ".join(f'<a href="{to}">{name}</a>' for name, to in links.items())
+        markdown = source.read_text(encoding="utf-8", errors="replace")
+        write_lines(
+            page := source.with_suffix(".html"), [page_of(markdown, finding.title, "finding", footer)]
+        )
+        return page
 
     def _covered(self, patch: Sequence[str]) -> str:
         rows = [

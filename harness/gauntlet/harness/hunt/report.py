@@ -103,14 +103,14 @@ def markdown(
     yield f"{_cluster(plan, versions)}. Found by Gauntlet {gauntlet_version()}."
     if bug := finding.bug:
         yield f"Known as {finding.title}{bug.url and f' ({bug.url})'}."
-    yield from ("", f"**Promised:** {_promised(about)}")
+    yield from ("", f"**Guarantee:** {_promised(about)}")
     yield from ("", f"**What happened:** {about['text']}", "")
     if about["check"] == LOGS and about.get("story"):
-        yield from ("These calls were the last before it ended; one of them may be the cause.", "")
+        yield from ("These calls were the last before it crashed; one of them may be the cause.", "")
     yield from (f"    {line}".rstrip() for line in rest[1:] if line != about["text"])
     if plan.spec.simulated_etcd or plan.delays_locks or plan.coverage:
         yield from _instrumented(finding.example, built)
-    yield from ("", "**How to see it:**", "")
+    yield from ("", "**To reproduce:**", "")
     if script:
         yield f"Start a single fresh member and run the script below: `python {SCRIPT} 127.0.0.1:2379`."
         yield f"It showed this {_rate(finding)}. The run that found it:"

@@ -130,7 +130,7 @@ class Search:
         if not finding.showed:
             await self._make_small(finding, lambda: left() > 0)
         if finding.tries:
-            self.say(f"seed {finding.example.plan.seed}, made small: {finding}")
+            self.say(f"seed {finding.example.plan.seed}, shrunk: {finding}")
             await self._write(finding)
 
     async def _make_small(self, finding: Finding, more: Callable[[], bool]) -> None:

@@ -78,7 +78,7 @@ async def _campaign(
         await search.seek((with_seed(plan, seed) for seed in seeds), more)
         telling.cancel()
         if shrink and findings.counting:
-            say("making the findings small, which takes some dozen runs each")
+            say("shrinking the findings, which takes some dozen runs each")
             await search.examine()
     return findings
 

@@ -17,7 +17,7 @@ from gauntlet.harness.confinement.room import affordable
 from gauntlet.harness.confinement.terms import MIB
 from gauntlet.harness.engine.observer import Stop, Stopped
 from gauntlet.harness.engine.prepare import prepare
-from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.errors import HarnessError, counted
 from gauntlet.harness.hunt.budget import Budget
 from gauntlet.harness.hunt.directory import HUNT, HuntDirectory
 from gauntlet.harness.hunt.draw import RATES, drawn, found_programs, settable
@@ -174,7 +174,7 @@ async def _go(
             if more() and not search.within_budget:
                 say("the search ends early, because its --write-budget is used up")
             if search.unexamined and left() > 0:
-                say(f"making {len(search.unexamined)} findings small, for {left():.0f} s at most")
+                say(f"shrinking {counted(len(search.unexamined), 'finding')}, for {left():.0f} s at most")
             # Runs that wait for their turn would go on long after the time is up. Replays may finish.
             with suppress(TimeoutError):
                 async with asyncio.timeout(None if exact else max(left(), 0) + GRACE):
@@ -212,7 +212,11 @@ def _set_terms(search: Search, asked: Mapping[str, Any], budget: float, say: Say
 
 def counts(findings: Findings) -> str:
     known = sum(each.symptom.known for each in findings)
-    said = [f"{findings.runs} runs", f"{len(findings.new())} new findings", f"{known} known bugs"]
+    said = [
+        counted(findings.runs, "run"),
+        counted(len(findings.new()), "new finding"),
+        counted(known, "known bug"),
+    ]
     if doubted := sum(not each.sure for each in findings):
         said.append(f"{doubted} unconfirmed")
     if findings.undecided:

@@ -39,6 +39,7 @@ class RunSummary:
     duration: float | None = None  # seconds of load, as planned
     operations: int | None = None
     service: Mapping[str, Any] = field(default_factory=dict)  # of `gauntlet.checkers.stats`
+    test: str = ""  # the pytest test that made it
 
     @property
     def short_target(self) -> str:
@@ -102,6 +103,7 @@ def summary(path: Path) -> RunSummary:
         None if plan.get("duration") == UNLIMITED else plan.get("duration"),
         stats.get("operations"),
         stats.get("service") or {},
+        printable(str(plan.get("test", ""))),
     )
 
 

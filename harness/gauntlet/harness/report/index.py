@@ -1,6 +1,6 @@
-"""index.html: all runs of a folder, the newest first; trends of runs that can be compared; filters; links.
+"""index.html: all runs of a folder, failures first, then the newest; trends; filters; links.
 
-Runs of one workload on one target are compared. Their trends are drawn here, as SVG, and need no script.
+Runs with the same test, workload, target and faults are compared. Their trends are SVG, and need no script.
 """
 
 from __future__ import annotations
@@ -23,23 +23,24 @@ MOST_ROWS: Final = 2_000
 MOST_TRENDS: Final = 12  # targets with workloads
 MOST_POINTS: Final = 60  # runs of a trend, the newest
 MEASURES: Final = (
-    ("ok_per_second", "answered operations a second", "/s"),
-    ("p99_ms", "latency that 99 % kept to", " ms"),
-    ("outage_seconds", "out of service", " s"),
+    ("ok_per_second", "successful operations", "/s"),
+    ("p99_ms", "p99 latency", " ms"),
+    ("outage_seconds", "unavailable", " s"),
 )
 _WIDTH, _HEIGHT, _MARGIN = 300, 64, 6  # of a trend, in pixels
 _HEADS: Final = (
-    *("Begun", "Verdict", "Run", "Faults"),
-    *("Seed", "Duration", "Operations", "Answered", "p99", "Out of service"),
+    *("Started", "Verdict", "Run", "Faults"),
+    *("Seed", "Duration", "Operations", "Throughput", "p99", "Unavailable"),
 )
 _FIRST_NUMBER = 4  # of them
+_RANKS: Final = {"valid": 0, "invalid": 2}
 
 
 def write_index(folder: Path, runs: Sequence[RunSummary], findings: str = "") -> Path:
     """`runs`: the oldest first. findings: of a hunt, as HTML; its runs are no two alike, and have no trends.
     HarnessError where the page cannot be written."""
     page = folder / "index.html"
-    newest = list(reversed(runs))
+    ranked = sorted(runs, key=lambda run: _RANKS.get(run.state, 1))[::-1]
     counts = Counter(run.state for run in runs)
     numbers = "".join(
         f"<li><b>{count:,}</b> <span>{text(state)}</span></li>" for state, count in counts.most_common()
@@ -54,8 +55,8 @@ def write_index(folder: Path, runs: Sequence[RunSummary], findings: str = "") ->
             f'<th scope="col" role="columnheader"{" class=n" if number >= _FIRST_NUMBER else ""}>{head}</th>'
             for number, head in enumerate(_HEADS)
         ),
-        rows="".join(_row(folder, run) for run in newest[:MOST_ROWS]),
-        rest=f"{len(runs) - MOST_ROWS:,} older runs are left out." if len(runs) > MOST_ROWS else "",
+        rows="".join(_row(folder, run) for run in ranked[:MOST_ROWS]),
+        rest=f"{len(runs) - MOST_ROWS:,} more runs are left out." if len(runs) > MOST_ROWS else "",
     )
     name = folder.absolute().name
     footer = "Written by <code>gauntlet runs</code>. Run it again to update this page."
@@ -76,6 +77,8 @@ def _row(folder: Path, run: RunSummary) -> str:
     known = run.state if run.state in ("valid", "invalid", "unknown") else "plain"
     about = f'<span class="note">{text(run.about)}</span>' if run.about else ""
     what = text(" on ".join(filter(None, (run.workload, run.short_target))) or run.path.name)
+    if run.test:
+        what = f'<code>{text(run.test)}</code><span class="note">{what}</span>'
     service = run.service
     begun = text(clock(run.started) or run.path.name)
     cells = [
@@ -119,15 +122,16 @@ def _filters(runs: Sequence[RunSummary]) -> str:
 
 def _trends(folder: Path, runs: Sequence[RunSummary]) -> str:
     """Of the targets that were run last."""
-    alike: dict[tuple[str, str], list[RunSummary]] = {}
+    alike: dict[tuple[str, str, str, str], list[RunSummary]] = {}
     for run in reversed(runs):
         if run.service:
-            alike.setdefault((run.workload, run.short_target), []).append(run)
+            alike.setdefault((run.test, run.workload, run.short_target, run.faults), []).append(run)
     shown = [(name, found[:MOST_POINTS][::-1]) for name, found in alike.items() if len(found) > 1]
     trends = "".join(
-        f'<div class="trend"><h3>{text(workload)} on {text(target)}</h3>'
+        f'<div class="trend"><h3>{text(workload)} on {text(target)}'
+        f' <span class="note">{text(test or faults)}</span></h3>'
         f"{''.join(_trend(folder, found, *measure) for measure in MEASURES)}</div>"
-        for (workload, target), found in shown[:MOST_TRENDS]
+        for (test, workload, target, faults), found in shown[:MOST_TRENDS]
     )
     return f'<section id="trends"><h2>Trends</h2>{trends}</section>' if trends else ""
 

@@ -61,7 +61,7 @@ def _numbers(run: RunFiles) -> str:
     log, probes = run.history, run.results.stats.get("probes")
     numbers = [
         (f"{len(log):,}", f"operations, {probes:,} of them probes" if probes else "operations"),
-        (f"{log.outcome.count(0):,}", "answered"),
+        (f"{log.outcome.count(0):,}", "succeeded"),
         (f"{len(log.clients.known):,}", "clients in all"),
         (f"{len(log.keys.known):,}", "keys"),
     ]
@@ -76,7 +76,7 @@ def _numbers(run: RunFiles) -> str:
         numbers.append((f"{run.end_ns / 1e9:.1f} s", "recorded"))
     outage = (run.results.stats.get("service") or {}).get("outage_seconds")
     if outage:
-        numbers.append((f"{outage:.1f} s", "out of service"))
+        numbers.append((f"{outage:.1f} s", "unavailable"))
     items = "".join(f"<li><b>{value}</b> <span>{text(name)}</span></li>" for value, name in numbers)
     return f'<ul class="numbers">{items}</ul>'
 

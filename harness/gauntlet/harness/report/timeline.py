@@ -1,4 +1,5 @@
 """The timeline around the first contradiction: one row a client, one bar an operation from call to return.
+The clients of the contradiction come first.
 
 It opens on the shortest window that holds the contradicting operations. Around it operations are drawn one by
 one as long as a page can hold them; what is further away is counted in pieces of time. Where more happened in
@@ -121,7 +122,8 @@ def _most_telling(inside: list[int], named: list[int], run: RunFiles) -> tuple[l
     chosen = sorted(inside, key=far)[:MOST_BARS] if len(inside) > MOST_BARS else sorted(inside, key=far)
     clients = list(dict.fromkeys(log.client[index] for index in chosen))[:MOST_ROWS]
     names = log.clients.listed()
-    clients.sort(key=lambda client: _client_order(names[client]))
+    involved = {log.client[index] for index in named}
+    clients.sort(key=lambda client: (client not in involved, _client_order(names[client])))
     rows = {client: row for row, client in enumerate(clients)}
     return sorted(index for index in chosen if log.client[index] in rows), rows
 

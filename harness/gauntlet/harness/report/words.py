@@ -2,22 +2,24 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from datetime import datetime
 from typing import NamedTuple
 
+from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.records.schema import Results
 from gauntlet.harness.report.data import COUNTED_NS, RunFiles
 from gauntlet.harness.report.html import sentence
 
 OF_A_HISTORY = {
-    "valid": "Every answer in the history can be explained.",
-    "invalid": "What the history holds should never happen.",
+    "valid": "Every response in the history is correct.",
+    "invalid": "The history violates its model.",
     "unknown": "Not decided.",
 }
 NOT_PROOFS = ("stats", "members", "hashes", "faults", "logs")  # checks of the run, not of answers
 MEANING = {
-    "valid": "Every answer of the cluster can be explained.",
-    "invalid": "The cluster broke a promise.",
+    "valid": "No guarantee was violated.",
+    "invalid": "The cluster violated a guarantee.",
     "unknown": "No pass: the run proves nothing either way.",
 }
 
@@ -31,10 +33,16 @@ class Lead(NamedTuple):
     reasons: list[str]
 
 
+def all_valid(checks: Sequence[CheckResult]) -> str:
+    """What a pass means. Only the check `etcd` decides linearizability."""
+    linearizable = any(each.name == "etcd" and each.exercised for each in checks)
+    return "the history is linearizable, and " * linearizable + "no guarantee was violated"
+
+
 def lead(run: RunFiles) -> Lead:
     results, explanation = run.results, run.explanation()
     if results == Results():
-        return Lead("unknown", "", "Nobody has judged this run yet.", [])
+        return Lead("unknown", "", "This run has not been checked yet.", [])
     verdict = results.verdict.value
     meaning = (OF_A_HISTORY if run.source else MEANING)[verdict]
     if results.failed_command:
@@ -46,8 +54,9 @@ def lead(run: RunFiles) -> Lead:
         return Lead(verdict, meaning, sentence(str(said)), [])
     if verdict == "valid":
         names = ", ".join(check.name for check in results.checks if check.name not in NOT_PROOFS)
+        meaning = meaning if run.source else sentence(all_valid(results.checks))
         meaning = sentence(f"no new violation; {results.suppressed}") if results.suppressed else meaning
-        return Lead(verdict, "", meaning, [f"Judged by {names}."] if names else [])
+        return Lead(verdict, "", meaning, [f"Checks: {names}."] if names else [])
     if undecided := results.undecided:
         return Lead(
             verdict, meaning, sentence(undecided.reason), [f"Try {each}." for each in undecided.advice]

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import click
 from gauntlet.harness.cli.help import command
+from gauntlet.harness.cli.options import result_as_json, verbose
 from gauntlet.harness.cli.values import a_file
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.plan import Plan, PlanError
@@ -15,24 +16,29 @@ from gauntlet.harness.tools.interrupt import answered_by, leave
 
 @command()
 @click.argument("path", metavar="DIR", type=a_file)
-def recheck(path: Path) -> int:
-    """Judge a run again from its files, without a cluster.
+@verbose
+@result_as_json
+def recheck(path: Path, verbose: bool, as_json: bool) -> int:
+    """Check a run again from its files, without a cluster.
 
     DIR is the directory of the run. Exit codes as for run.
     """
     from gauntlet.harness.cli.terminal.progress import make_display, restored
     from rich.console import Console
 
-    console = Console()
+    console = Console(stderr=as_json)
     directory = RunDirectory.open(path)
     try:
         plan = Plan.from_json(directory.read_plan())
     except PlanError as error:
         raise HarnessError(f"{directory.plan_file}: {error}") from error
-    with answered_by(leave(terminal=restored(console))), make_display(console, plan) as display:
-        from gauntlet.harness.cli.terminal.result import show_result
+    with answered_by(leave(terminal=restored(console))), make_display(console, plan, verbose) as display:
+        from gauntlet.harness.cli.terminal.result import show_json, show_result
         from gauntlet.harness.run import conclude
 
         result = conclude(directory, display.wait_for)
-    show_result(console, result)
+    if as_json:
+        show_json(result)
+    else:
+        show_result(console, result, verbose)
     return result.exit_code

@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 from gauntlet.harness.cli.commands.simulate import UNDECIDED, dump_option, run_one, simulated_target
 from gauntlet.harness.cli.help import command, option
-from gauntlet.harness.cli.options import output
+from gauntlet.harness.cli.options import output, verbose
 from gauntlet.harness.cli.values import a_file
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.rundir import COMPLETE, RUNS, RunDirectory
@@ -19,7 +19,10 @@ from gauntlet.harness.records.rundir import COMPLETE, RUNS, RunDirectory
 @option("--story", is_flag=True, help="Print a line for every change of every member.")
 @dump_option
 @output("--out", metavar="DIR", type=a_file, default=RUNS, help="Where the replay's run directory goes.")
-def replay(directory: Path, target: str | None, story: bool, dump_at: tuple[float, ...], out: Path) -> int:
+@verbose
+def replay(
+    directory: Path, target: str | None, story: bool, dump_at: tuple[float, ...], out: Path, verbose: bool
+) -> int:
     """Repeat a simulated run, and check that it goes the same way.
 
     Exit codes: those of the run (0 valid, 1 invalid, 2 unknown); 2 also if the replay diverged; 3 the harness
@@ -36,7 +39,7 @@ def replay(directory: Path, target: str | None, story: bool, dump_at: tuple[floa
         raise HarnessError(f"{directory} did not run to its end; to run it again: {plan.command()}")
     course_of(original)
     code, again = run_one(
-        plan.changed({"target": simulated_target(target or plan.target)}), out, story, dump_at
+        plan.changed({"target": simulated_target(target or plan.target)}), out, story, dump_at, verbose
     )
     if lines := divergence(original, again) if again else ["the cluster did not start"]:
         print("DIVERGED:", "\n".join(lines))

@@ -9,7 +9,17 @@ from typing import TYPE_CHECKING, Any
 import click
 from click.core import ParameterSource
 from gauntlet.harness.cli.help import Wrapper, option
-from gauntlet.harness.cli.options import FAULTS, FIELDS, F, make_plan, output, plan_options, seed_option
+from gauntlet.harness.cli.options import (
+    FAULTS,
+    FIELDS,
+    F,
+    make_plan,
+    output,
+    plan_options,
+    result_as_json,
+    seed_option,
+    verbose,
+)
 from gauntlet.harness.cli.terminal.layout import folded, near, say, width_of
 from gauntlet.harness.cli.values import a_file, joined
 from gauntlet.harness.config import read_config
@@ -75,6 +85,8 @@ def run_options(function: F) -> F:
             metavar="[HOST:]PORT",
             help="Where that page is served. Else on a free loopback port.",
         ),
+        verbose,
+        result_as_json,
         no_config,
     )
     for add in reversed(options):
@@ -86,7 +98,7 @@ def run_options(function: F) -> F:
 @plan_options(*FIELDS)
 @run_options
 def run(**values: Any) -> int:
-    """Run a workload on a cluster under faults, judge every answer, and write a report.
+    """Run a workload on a cluster under faults, check every response, and write a report.
 
     With `-- COMMAND`, your application is the load. It gets the cluster in ETCDCTL_ENDPOINTS and as
     {endpoints} in its arguments. It runs alone unless you give --workload, and until it exits unless you give
@@ -98,7 +110,9 @@ def run(**values: Any) -> int:
     return run_with(**values)
 
 
-def run_with(out: Path | None, ui: bool, ui_listen: str | None, **values: Any) -> int:
+def run_with(
+    out: Path | None, ui: bool, ui_listen: str | None, verbose: bool, as_json: bool, **values: Any
+) -> int:
     context, target = click.get_current_context(), values["target"]
     from_file = context.get_parameter_source("disposable") is ParameterSource.DEFAULT_MAP
     if values["disposable"] and from_file and (context.default_map or {}).get("target", target) != target:
@@ -106,27 +120,28 @@ def run_with(out: Path | None, ui: bool, ui_listen: str | None, **values: Any) -
         values["disposable"] = False
     plan = make_plan(**values)
     if not (ui or ui_listen):
-        return execute(plan, out)
+        return execute(plan, out, verbose, as_json)
     from gauntlet.harness.cli.terminal.live_page import live_page
     from gauntlet.harness.cli.terminal.serving import wait_for_interrupt
 
+    said = sys.stderr if as_json else sys.stdout
     with live_page(plan, ui_listen or "0") as page:
-        print(f"{page.server.url} follows this run", flush=True)
-        code = execute(plan, out, page)
-        wait_for_interrupt(f"{page.server.url} shows the verdict; press Ctrl-C to stop")
+        print(f"{page.server.url} follows this run", file=said, flush=True)
+        code = execute(plan, out, verbose, as_json, page)
+        wait_for_interrupt(f"{page.server.url} shows the verdict; press Ctrl-C to stop", said)
     return code
 
 
-def execute(plan: Plan, out: Path | None, page: LivePage | None = None) -> int:
+def execute(plan: Plan, out: Path | None, verbose: bool, as_json: bool, page: LivePage | None = None) -> int:
     """The exit code of the verdict. HarnessError when there is none, or when the run was interrupted."""
     import asyncio
 
     from gauntlet.harness.cli.terminal.progress import make_display, restored
     from rich.console import Console
 
-    console = Console()
-    with answered_by(leave(terminal=restored(console))), make_display(console, plan) as display:
-        from gauntlet.harness.cli.terminal.result import headline, show_result
+    console = Console(stderr=as_json)
+    with answered_by(leave(terminal=restored(console))), make_display(console, plan, verbose) as display:
+        from gauntlet.harness.cli.terminal.result import headline, show_json, show_result
         from gauntlet.harness.run import conclude, default_directory, tidy
 
         if page is not None:
@@ -140,7 +155,10 @@ def execute(plan: Plan, out: Path | None, page: LivePage | None = None) -> int:
                 tidy(result)
         except Exception as error:
             raise HarnessError(in_a_line(error, path)) from error
-    show_result(console, result)
+    if as_json:
+        show_json(result)
+    else:
+        show_result(console, result, verbose)
     if result.interrupted:
         raise HarnessError(f"interrupted; what was recorded is judged above and lies in {near(path)}")
     if page is not None:

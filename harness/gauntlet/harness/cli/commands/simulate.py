@@ -9,10 +9,10 @@ from typing import Any
 
 import click
 from gauntlet.harness.cli.help import command, option
-from gauntlet.harness.cli.options import make_plan, output, plan_options
+from gauntlet.harness.cli.options import make_plan, output, plan_options, verbose
 from gauntlet.harness.cli.terminal.layout import near, say
 from gauntlet.harness.cli.values import Duration, a_file
-from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.errors import HarnessError, counted
 from gauntlet.harness.instrumented.settings import goroutines_file
 from gauntlet.harness.plan import SIMULATED, Plan
 from gauntlet.harness.records.rundir import RUNS, RunDirectory
@@ -51,6 +51,7 @@ dump_option = option(
 )
 @plan_options("fault_scale", "lock_delays", "interleaving", defaults=SIMULATED)
 @output("--out", metavar="DIR", type=a_file, default=RUNS, help="Where findings go, and the run of --seed.")
+@verbose
 def simulate(
     seeds: int | None,
     first: int | None,
@@ -62,6 +63,7 @@ def simulate(
     dump_at: tuple[float, ...],
     target: str,
     out: Path,
+    verbose: bool,
     **values: Any,
 ) -> int:
     """Run clusters in simulated time: a seed decides network, disks, clocks and chance.
@@ -84,14 +86,15 @@ def simulate(
         raise click.BadParameter("--dump-at and --coverage are for one run: name it with --seed")
     plan = make_plan(target=simulated_target(target), **values)
     if seed is not None:
-        return run_one(with_seed(plan, seed), out, story, dump_at)[0]
+        return run_one(with_seed(plan, seed), out, story, dump_at, verbose)[0]
     begin = secrets.randbelow(2**31) if first is None else first
     tried = range(begin, begin + (seeds or 100))
     found = campaign(plan, tried, jobs=jobs, keep_going=keep_going, shrink=shrink, say=say)
     print(f"{found.runs} seeds from {begin} on, {found.seconds / 3600:.2f} virtual hours")
     for line in found.describe_undecided():
         print(line)
-    print("\n".join(found.describe()) or "nothing found")
+    for line in found.describe():
+        print(line)
     if known := [f"{each.symptom} ({each.times})" for each in found if not each.counts]:
         print(f"known bugs met: {', '.join(known)}")
     for finding in found.counting:
@@ -100,7 +103,9 @@ def simulate(
     if found.failed and not found.counting:
         raise HarnessError(f"{found.failed.total()} of {found.runs} seeds could not be run")
     if found.counting:
+        print(f"INVALID: {counted(len(found.counting), 'finding')}")
         return FOUND
+    print("UNKNOWN: most runs prove nothing" if found.proves_little else "VALID: nothing found")
     return UNDECIDED if found.proves_little else 0
 
 
@@ -117,7 +122,7 @@ def simulated_target(text: str) -> str:
 
 
 def run_one(
-    plan: Plan, out: Path, story: bool, dump_at: tuple[float, ...]
+    plan: Plan, out: Path, story: bool, dump_at: tuple[float, ...], verbose: bool
 ) -> tuple[int, RunDirectory | None]:
     """Prints the result. Gives the exit code, and the directory unless the cluster did not start."""
     from gauntlet.harness.cli.terminal.result import show_result
@@ -137,16 +142,16 @@ def run_one(
     teller.story, teller.dump_at = story, dump_at
     outcome = keep(plan, out, teller)
     if outcome.directory is None:  # the cluster did not come up
-        print(f"{outcome.verdict.value.upper()}: {outcome}")
         print(f"repeat with  {plan.command()}")
+        print(f"{outcome.verdict.value.upper()}: {outcome}")
         return FOUND, None
     directory = RunDirectory(outcome.directory)
-    show_result(Console(), RunResult(directory, directory.read_results()))
-    print(f"simulated    {outcome.seconds:.3f} virtual seconds, hash {outcome.digest}")
-    for seconds in dump_at:
-        if not (dumps := sorted(directory.members.glob(goroutines_file("*", seconds)))):
-            raise HarnessError(f"--dump-at {seconds:g}: no etcd was running then, or the run was over")
-        print("\n".join(f"goroutines   {near(file)}" for file in dumps))
+    dumps = {seconds: sorted(directory.members.glob(goroutines_file("*", seconds))) for seconds in dump_at}
+    rows = [("simulated", f"{outcome.seconds:.3f} virtual seconds, hash {outcome.digest}")]
+    rows += [("goroutines", str(near(file))) for files in dumps.values() for file in files]
+    show_result(Console(), RunResult(directory, directory.read_results()), verbose, rows)
+    for seconds in (seconds for seconds, files in dumps.items() if not files):
+        raise HarnessError(f"--dump-at {seconds:g}: no etcd was running then, or the run was over")
     if any(plan.strict or not each.known for each in outcome.symptoms):
         return FOUND, directory
     return (0 if outcome.verdict is Verdict.VALID else UNDECIDED), directory

@@ -28,14 +28,15 @@ from rich.table import Table
 from rich.text import Text
 
 LOOK_EVERY = 0.2  # seconds between two looks at the run
-PLAIN_EVERY = 5.0  # seconds between two lines where there is no terminal
+PLAIN_EVERY = 5.0  # seconds between two lines where there is no terminal, with -v
+QUIET_EVERY = 60.0  # the same without: CI services end a job that stays silent
 _RATE_OVER = 2.0  # seconds that the shown rate is an average of
 SHOW_CURSOR = "\x1b[?25h"
 
 
-def make_display(console: Console, plan: Plan) -> Display:
+def make_display(console: Console, plan: Plan, verbose: bool = False) -> Display:
     """The display that suits where the output goes."""
-    return (LiveDisplay if console.is_terminal else PlainDisplay)(console, plan)
+    return LiveDisplay(console, plan) if console.is_terminal else PlainDisplay(console, plan, verbose)
 
 
 class Rate:
@@ -137,20 +138,22 @@ class Display(Observer):
 
 
 class PlainDisplay(Display):
-    """A line when something changes, and one every few seconds."""
+    """A line a minute. verbose: one for every phase, and one every few seconds."""
 
-    def __init__(self, console: Console, plan: Plan) -> None:
+    def __init__(self, console: Console, plan: Plan, verbose: bool = True) -> None:
         super().__init__(console, plan)
-        self._next = 0.0
+        self._verbose = verbose
+        self._last = 0.0
 
     def begin(self, view: View) -> None:
         super().begin(view)
         self.say(f"run directory: {near(view.directory)}")
 
     def draw(self, news: bool = False) -> None:
-        if not news and self.elapsed < self._next:
+        due = self.elapsed - self._last >= (PLAIN_EVERY if self._verbose else QUIET_EVERY)
+        if not (due or (news and self._verbose)):
             return
-        self._next = self.elapsed + PLAIN_EVERY
+        self._last = self.elapsed
         view = self.view
         waited = f" for {self.waited:.0f} s" if self.waited >= 1 else ""
         said = [f"{view.phase}{waited}", self.in_the_way]

@@ -1,36 +1,52 @@
-"""What is printed of a judged run: the verdict and why, what it rests on, the report, how to repeat it."""
+"""What is printed of a checked run. The verdict comes last, and without `-v` all of it fits on one screen."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import json
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final
 
+from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.analysis.parts import APPLICATION
 from gauntlet.harness.application.output import FOLDER
 from gauntlet.harness.cli.terminal.layout import command, folded, near, width_of
+from gauntlet.harness.errors import counted
 from gauntlet.harness.instrumented.coverage import PROFILE, Profile
 from gauntlet.harness.instrumented.settings import instrumentation
-from gauntlet.harness.records.schema import Results
+from gauntlet.harness.records.formats import OUTPUT_FORMAT
+from gauntlet.harness.records.schema import Results, members_of
+from gauntlet.harness.report.words import all_valid
 from gauntlet.harness.run import RunResult
 from porcupine.search import Verdict
 from rich.console import Console
 from rich.text import Text
 
-COLOURS = {Verdict.VALID: "green", Verdict.INVALID: "red", Verdict.UNKNOWN: "yellow"}
-FAILURES = "Operations may fail while faults last; what counts is that none was answered wrongly."
-_LABEL = 13  # columns before what a line says
+COLOURS: Final = {Verdict.VALID: "green", Verdict.INVALID: "red", Verdict.UNKNOWN: "yellow"}
+FAILURES: Final = "Operations may fail during faults. What counts is that no response is wrong."
+SCREEN: Final = 23  # lines; the shell's prompt takes the 24th
+_LEAST_EVIDENCE: Final = 6  # lines that stay, however long the rest is
+_LABEL: Final = 13  # columns before what a line says
+
+Rows = Sequence[tuple[str, str]]
 
 
-def show_result(console: Console, result: RunResult) -> None:
+def show_result(console: Console, result: RunResult, verbose: bool = False, extra: Rows = ()) -> None:
+    """extra: labels and texts of further rows."""
     width = width_of(console.file)
-    console.print(Text(folded(headline(result), width), f"bold {COLOURS[result.verdict]}"), soft_wrap=True)
-    for line in body(result, width):
+    for line in body(result, width, verbose, extra):
         console.print(line, markup=False, highlight=False, soft_wrap=True)
+    console.print(Text(folded(headline(result), width), f"bold {COLOURS[result.verdict]}"), soft_wrap=True)
+
+
+def show_json(result: RunResult) -> None:
+    more = {"headline": headline(result), "report": str(result.directory.report_file)}
+    print(json.dumps(OUTPUT_FORMAT.stamped({**result.results, **more}), indent=2))
 
 
 def headline(result: RunResult) -> str:
     suppressed = result.record.suppressed
     if suppressed and result.verdict is Verdict.VALID:
-        return f"VALID: {suppressed}; every other answer can be explained"
+        return f"VALID: {suppressed}; no other violation"
     return _verdict(result) + (suppressed and f" ({suppressed})")
 
 
@@ -41,69 +57,126 @@ def _verdict(result: RunResult) -> str:
         return f"UNKNOWN: {undecided.reason}, so this run proves nothing"
     if result.verdict is Verdict.INVALID:
         return f"INVALID: {(result.explanation.splitlines() or result.reasons)[0]}"
-    return "VALID: every answer of the cluster can be explained"
+    return f"VALID: {all_valid(result.record.checks)}"
 
 
-def body(result: RunResult, width: int | None) -> Iterator[str]:
-    results = result.record
-    behind = result.explanation.splitlines()[1:]
-    for line in behind:
+def body(result: RunResult, width: int | None, verbose: bool = False, extra: Rows = ()) -> list[str]:
+    """The lines above the verdict."""
+    plan = result.directory.read_plan()
+    rows = [*_outcome(result), *(_details if verbose else _summary)(result, plan)]
+    rows += [*_instrumented(result, plan), *extra]
+    lines = _lines(*(_row(label, text, width) for label, text in rows), *_where_next(result, width))
+    evidence = _lines(*_evidence(result, width))
+    room = max(SCREEN - len(lines) - len(_lines(folded(headline(result), width))) - 1, _LEAST_EVIDENCE)
+    if len(evidence) > room and not verbose:
+        cut = f"[{len(evidence) - room + 1} more lines with -v, and in the report]"
+        head = 0 if result.last_output or result.last_words else room // 3  # the conclusion comes last
+        evidence = [*evidence[:head], cut, *evidence[head + 1 - room :]]
+    return [*evidence, *[""] * bool(evidence), *lines]
+
+
+def _lines(*texts: str) -> list[str]:
+    return [line for text in texts for line in text.split("\n")]
+
+
+def _evidence(result: RunResult, width: int | None) -> Iterator[str]:
+    for line in filter(None, result.explanation.splitlines()[1:]):
         yield folded(line, width, indent=" " * (len(line) - len(line.lstrip()) + 4))
-    if behind:
-        yield ""
-    yield from _parts(result, width)
+    for line in (*result.last_words, *result.last_output):
+        yield folded(line, width, "    ", " " * 8)
+
+
+def _outcome(result: RunResult) -> Iterator[tuple[str, str]]:
+    results = result.record
+    if parts := results.parts:
+        yield from ((name, f"{word}: {part.summary}") for name, word, part in parts.listed())
+        yield from (("note", note) for note in results.notes)
+        if parts.command:
+            yield "output", str(near(result.directory.path / FOLDER))
     if results.undecided:
-        for number, advice in enumerate(results.undecided.advice):
-            yield _row("" if number else "try", advice, width)
+        yield from (("" if n else "try", advice) for n, advice in enumerate(results.undecided.advice))
     invalid = (check for check in results.checks if check.verdict is Verdict.INVALID)
     if codes := {each["code"] for check in invalid for each in check.findings if "code" in each}:
-        yield _row("codes", ", ".join(sorted(codes)), width)
-    numbers = counts(results)
+        yield "codes", ", ".join(sorted(codes))
+
+
+def _operations(results: Results) -> tuple[str, str]:
+    numbers, probes = counts(results), results.stats.get("probes")
     said = ", ".join(f"{numbers.get(outcome, 0):,} {outcome}" for outcome in ("ok", "failed", "unknown"))
-    probes = results.stats.get("probes")
-    yield _row("operations", f"{said}; and {probes:,} probes" if probes else said, width)
-    if numbers.get("failed") and result.verdict is Verdict.VALID:
-        yield _row("", FAILURES, width)
-    by_kind = {kind: sum(each.values()) for kind, each in results.stats.get("counts", {}).items()}
-    if by_kind and result.verdict is not Verdict.INVALID:
-        kinds = sorted(by_kind, key=lambda kind: -by_kind[kind])
-        yield _row("calls", ", ".join(f"{kind} {by_kind[kind]:,}" for kind in kinds), width)
-    if outage := results.stats.get("service", {}).get("outage_seconds"):
-        yield _row("no service", f"{outage:.1f} s, in gaps of a second or more", width)
-    if elections := results.stats.get("elections"):
-        yield _row("elections", f"{elections} of a new leader among the members", width)
-    under = ", ".join(f"{name} {count}" for name, count in results.faults.get("by_name", {}).items())
-    if under:
-        yield _row("under", under, width)
+    return "operations", f"{said}; and {probes:,} probes" if probes else said
+
+
+def _summary(result: RunResult, plan: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """Whatever limits the worth of a pass stays: faults left out, members not examined, known bugs."""
+    results = result.record
+    if result.verdict is not Verdict.INVALID:
+        yield _operations(results)
+        total = results.faults.get("total")
+        injected = f"{results.faults.get('took_effect')} of {total} took effect" if total else "none"
+        yield "faults", "; ".join([injected, *_service(results)])
+        refused = (each["name"] for each in results.faults.get("refused", ()))
+        if missing := dict.fromkeys((*results.left_out, *refused)):
+            yield "left out", ", ".join(missing)
+    if known := dict.fromkeys(bug for check in results.checks for bug in check.known_bugs):
+        yield "known bugs", ", ".join(known)
+    examined = members_of(result.directory).examined
+    shown = {*plan.get("checks", ()), "guard", *["hashes"] * bool(examined and examined.partly)}
+    yield from (_check(each) for each in _checks(results) if each.name in shown)
+    by_word: dict[str, list[str]] = {}
     for check in results.checks:
-        if results.parts and check.name == APPLICATION:
-            continue
-        said = check.verdict if check.exercised else "not exercised"
-        yield _row(check.name, f"{said}: {check.summary}", width)
-    for words in result.last_words:
-        yield f"    {words}"
-    if "instrumented" in results.versions:
-        yield _row("instrumented", instrumentation(result.directory.read_plan()), width)
+        by_word.setdefault(_word(check), []).append(check.name)
+    passed = len(by_word.pop(Verdict.VALID, ()))
+    others = (f"{word}: {', '.join(names)}" for word, names in by_word.items())
+    yield "checks", "; ".join([f"{passed} valid", *others]) + " (details with -v)"
+
+
+def _details(result: RunResult, _plan: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    results = result.record
+    yield _operations(results)
+    if counts(results).get("failed") and result.verdict is Verdict.VALID:
+        yield "", FAILURES
+    if by_kind := {kind: sum(each.values()) for kind, each in results.stats.get("counts", {}).items()}:
+        kinds = sorted(by_kind, key=lambda kind: -by_kind[kind])
+        yield "calls", ", ".join(f"{kind} {by_kind[kind]:,}" for kind in kinds)
+    if service := "; ".join(_service(results)):
+        yield "service", service
+    if by_name := results.faults.get("by_name"):
+        yield "injected", ", ".join(f"{name} {count}" for name, count in by_name.items())
+    yield from map(_check, _checks(results))
+
+
+def _service(results: Results) -> Iterator[str]:
+    if outage := results.stats.get("service", {}).get("outage_seconds"):
+        yield f"unavailable for {outage:.1f} s"
+    if elections := results.stats.get("elections"):
+        yield counted(elections, "leader change")
+
+
+def _checks(results: Results) -> list[CheckResult]:
+    """That of an application has its row among the parts."""
+    return [each for each in results.checks if not (results.parts and each.name == APPLICATION)]
+
+
+def _word(check: CheckResult) -> str:
+    return check.verdict if check.exercised else "not exercised"
+
+
+def _check(check: CheckResult) -> tuple[str, str]:
+    return check.name, f"{_word(check)}: {check.summary}"
+
+
+def _instrumented(result: RunResult, plan: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    if "instrumented" in result.record.versions:
+        yield "instrumented", instrumentation(plan)
         if (profile := Profile.read(result.directory.path)).reached:
-            yield _row("coverage", f"{profile.summary()}; see {PROFILE}", width)
+            yield "coverage", f"{profile.summary()}; see {PROFILE}"
+
+
+def _where_next(result: RunResult, width: int | None) -> Iterator[str]:
     report = str(near(result.directory.report_file))
-    if width is not None and _LABEL + len(report) > width:
-        yield f"report\n{report}"
-    else:
-        yield _row("report", report, width)
+    too_wide = width is not None and _LABEL + len(report) > width
+    yield f"report\n{report}" if too_wide else _row("report", report, width)
     yield command(result.command, width, f"{'repeat with':<{_LABEL}}", "    ")
-
-
-def _parts(result: RunResult, width: int | None) -> Iterator[str]:
-    if (parts := result.record.parts) is None:
-        return
-    for name, word, part in parts.listed():
-        yield _row(name, f"{word}: {part.summary}", width)
-    yield from (f"    {line}" for line in result.last_output)
-    yield from (_row("note", note, width) for note in result.record.notes)
-    if parts.command:
-        yield _row("output", str(near(result.directory.path / FOLDER)), width)
-    yield ""
 
 
 def counts(results: Results) -> dict[str, int]:

@@ -9,7 +9,7 @@ import sys
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
-from typing import Any
+from typing import Any, TextIO
 
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.tools.interrupt import answered_by, interrupted
@@ -36,9 +36,9 @@ def serving(listen: str, **options: Any) -> Iterator[Any]:
         yield server
 
 
-def wait_for_interrupt(message: str) -> None:
+def wait_for_interrupt(message: str, file: TextIO | None = None) -> None:
     with suppress(KeyboardInterrupt), answered_by(interrupted):
-        print(message, flush=True)
+        print(message, file=file, flush=True)
         while True:
             time.sleep(0.5)  # a signal that another thread receives does not end the sleep
 

@@ -1,0 +1,100 @@
+"""What is printed of a hunt, for people or as JSON. The verdict comes last."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from collections.abc import Iterator, Sequence
+from dataclasses import asdict, dataclass, replace
+from pathlib import Path
+from typing import Any
+
+from gauntlet.checkers.verdict import EXIT_CODES
+from gauntlet.harness.cli.terminal.layout import near
+from gauntlet.harness.errors import counted
+from gauntlet.harness.hunt.directory import HuntDirectory
+from gauntlet.harness.hunt.findings import Finding
+from gauntlet.harness.hunt.report import REPORT
+from gauntlet.harness.hunt.search import Search
+from gauntlet.harness.hunt.sitting import counts
+from gauntlet.harness.records.formats import OUTPUT_FORMAT
+from porcupine.search import Verdict
+
+
+@dataclass(frozen=True, slots=True)
+class HuntResult:
+    """`patch`: what is said of its coverage. `cut_short`: the hunt was interrupted, or could not go on."""
+
+    search: Search
+    directory: HuntDirectory
+    page: Path
+    patch: Sequence[str]
+    cut_short: bool
+
+    @property
+    def verdict(self) -> Verdict:
+        if self.search.findings.new(self.search.strict):
+            return Verdict.INVALID
+        return Verdict.UNKNOWN if self.cut_short or self.search.findings.proves_little else Verdict.VALID
+
+    @property
+    def exit_code(self) -> int:
+        return EXIT_CODES[self.verdict]
+
+    def lines(self) -> Iterator[str]:
+        search, directory, findings = self.search, self.directory, self.search.findings
+        if directory.coverage.reached:
+            yield f"coverage: {directory.coverage.summary()}"
+            yield from (f"  {line}" for line in self.patch)
+        for reason, times in findings.failed.most_common(3):
+            yield f"failed {counted(times, 'time')}: {reason}"
+        for finding in (each for each in findings if search.strict or not each.symptom.known):
+            yield str(finding)
+            yield f"  {near(directory.folder(finding) / REPORT)}"
+            yield f"  {_command(finding)}"
+            if finding.example.plan.spec.simulated_etcd and finding.example.directory:
+                yield f"  gauntlet replay {shlex.quote(str(near(finding.example.directory)))}"
+        known = [f"{each.symptom} ({each.times})" for each in findings if each.symptom.known]
+        if known and not search.strict:
+            yield f"known bugs: {', '.join(known)}"
+        if late := search.unexamined:
+            more = f"gauntlet hunt --out {near(directory.path)} --for 10m"
+            yield f"{counted(len(late), 'finding')} not shrunk: {more}"
+        yield f"report: {near(self.page)}"
+        yield f"{self.verdict.upper()}: {counts(findings)} in {directory.seconds:.0f} s"
+
+    def as_json(self) -> str:
+        findings, directory = self.search.findings, self.directory
+        result = {
+            "verdict": self.verdict,
+            "complete": not self.cut_short,
+            "runs": findings.runs,
+            "undecided": len(findings.undecided),
+            "failed": dict(findings.failed),
+            "seconds": round(directory.seconds, 1),
+            "findings": [self._finding(each) for each in findings],
+            "coverage": [directory.coverage.summary(), *self.patch] if directory.coverage.reached else [],
+            "report": str(self.page),
+        }
+        return json.dumps(OUTPUT_FORMAT.stamped(result), indent=2)
+
+    def _finding(self, finding: Finding) -> dict[str, Any]:
+        run = finding.example.directory
+        return {
+            "title": finding.title,
+            "symptom": asdict(finding.symptom),
+            "known": finding.symptom.known,
+            "confirmed": finding.sure,
+            "runs": finding.times,
+            "reproduced": finding.showed,
+            "tries": finding.tries,
+            "command": _command(finding),
+            "run_dir": run and str(run),
+            "report": str(self.directory.folder(finding) / REPORT),
+        }
+
+
+def _command(finding: Finding) -> str:
+    """A known bug fails a run only with --strict."""
+    plan = finding.example.plan
+    return replace(plan, strict=plan.strict or finding.symptom.known).command()
