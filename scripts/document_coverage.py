@@ -328,6 +328,7 @@ def tables() -> tuple[str, list[str]]:
     """The text, and what nobody asks for though nothing excuses it."""
     by_workload = {kind.name(): asked(kind) for kind in (*BUILT_IN, Maintenance)}
     lines, gaps = [], []
+    first_with: dict[str, str] = {}  # the first field that has these values
     for service, infos in groupby(services.values(), lambda info: info.service.rpartition(".")[2]):
         lines += [f"## {service}", ""]
         for info in infos:
@@ -347,7 +348,11 @@ def tables() -> tuple[str, list[str]]:
                 if not by and name not in EXCUSED:
                     gaps.append(f"{rpc}: {name}")
                 who = ", ".join(by) or f"nobody: {EXCUSED.get(name)}"
-                rows.append(f"| `{name}` | {_values(each) if 'api' in by else ''} | {who} |")
+                who = "all of them" if by == callers and len(by) > 3 else who
+                values = _values(each) if "api" in by else ""
+                if values.count(",") > 2 and (first := first_with.setdefault(values, name)) != name:
+                    values = f"as `{first}`"
+                rows.append(f"| `{name}` | {values} | {who} |")
             if rows:
                 lines += ["| field | values that `api` draws | set by |", "|---|---|---|", *rows, ""]
     lines += _responses(gaps)

@@ -59,7 +59,7 @@ def _values(values: Sequence[Any]) -> str:
         if isinstance(values[0][0], list):
             return "two lists of members"
         counts = " or ".join(str(count) for count in sorted({len(value) for value in values}))
-        return counts + (", often the leader among them" if any(LEADER in value for value in values) else "")
+        return counts + ("\\*" if any(LEADER in value for value in values) else "")
     if isinstance(values[0], str) and values[0] in MEMBERS:
         return "a member"
     different = sorted(set(values))
@@ -69,10 +69,15 @@ def _values(values: Sequence[Any]) -> str:
 
 
 def tables() -> str:
-    lines = []
+    lines = ["`members` is how many are hit. With an asterisk, the leader is often among them.", ""]
     faults = sorted(known_faults().values(), key=lambda fault: [*KINDS].index(group_of(fault)))
     for kind, members in groupby(faults, group_of):
-        lines += [f"### {KINDS[kind]}", "", "| fault | what it does | seconds | drawn |", "|---|---|---|---|"]
+        lines += [
+            f"### {KINDS[kind]}",
+            "",
+            "| fault | what it does | seconds | chosen by the seed |",
+            "|---|---|---|---|",
+        ]
         for fault in members:
             few = f" At least {fault.least_members} members." if fault.least_members > 2 else ""
             seconds = " to ".join(f"{each:g}" for each in fault.seconds)
@@ -89,20 +94,21 @@ def _targets() -> list[str]:
         options = TargetOptions(Path(), nodes=len(MEMBERS), toxiproxy=toxiproxy, failpoints=True)
         capabilities[name] = create_target(spec, options).capabilities
     rows: dict[tuple[str, ...], list[str]] = defaultdict(list)
+    notes: dict[str, int] = {}
     for fault in known_faults().values():
         if fault.needs == APPLICATION:
             continue
         refusals = (fault.refusal(capabilities[name], MEMBERS) for name in TARGETS)
-        row = tuple(
-            "yes" if refusal is None else f"no: {refusal.removeprefix(fault.name()).strip()}"
-            for refusal in refusals
-        )
+        reasons = (refusal and refusal.removeprefix(fault.name()).strip() for refusal in refusals)
+        row = tuple(f"no ({notes.setdefault(why, len(notes) + 1)})" if why else "yes" for why in reasons)
         rows[row].append(f"`{fault.name()}`")
     heads = "".join(f" `{name}` |" for name in TARGETS)
     return [
         f"| faults |{heads}",
         "|---" * (len(TARGETS) + 1) + "|",
         *(f"| {', '.join(names)} | {' | '.join(row)} |" for row, names in rows.items()),
+        "",
+        *(f"{number}. It {why}." for why, number in notes.items()),
     ]
 
 
