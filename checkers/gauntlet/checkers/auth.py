@@ -206,12 +206,11 @@ class Rights:
 @checker(
     NAME,
     "Nobody is answered without the right to ask, and nobody refused who has it.",
-    denied="nobody is answered whose rights could not have allowed it, in no branch of a transaction "
-    "either, nor without a login; nobody watches keys, lists those of a lease or revokes it without "
-    "the right to them",
-    granted="nobody is refused whose rights certainly allowed it",
+    denied="no request succeeds without permission or a login; that includes both branches of a txn, "
+    "watches, and listing or revoking a lease's keys",
+    granted="a permitted request is not denied",
     administration="only root changes users, roles and members; a permission is for at least one key",
-    told="who asks for users, roles and permissions, or whether authentication is on, is told what there is",
+    told="users, roles, permissions and the authentication status are reported correctly",
     passwords="a user logs in with the password of that time, and with no other",
     tokens="a token counts at every member from the moment it was given: none that a member calls invalid "
     "is taken by it later",

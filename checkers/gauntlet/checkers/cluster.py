@@ -5,7 +5,7 @@
 2. terms, revisions: the term of a member never goes back, nor does the revision that it has reached; in the
    header of no answer. But etcd hands the events of a revision to its watchers a moment before the store
    counts it: they prove only that the member has reached the one before.
-3. identity: all answers come from one cluster, and a member keeps an id of its own. A restore from a
+3. identity: all responses come from one cluster, and each member keeps its own ID. A restore from a
    snapshot begins another cluster.
 4. learners: a learner becomes a voter by MemberPromote alone, and only one that serves: it can vote for
    nothing before it has started. A member that starts tells its addresses a moment after it can be promoted.
@@ -86,7 +86,7 @@ AWAKE: Final = 500_000_000  # ns for which an answer shows that its member ran
     "corrupt",
     terms="the term of a member never goes back",
     revisions="nor does the revision in its headers; events may be one ahead, as in etcd",
-    identity="all answers come from one cluster, and a member keeps an id of its own",
+    identity="all responses come from one cluster, and each member keeps its own ID",
     learners="a learner becomes a voter only by MemberPromote, and only if it has started",
     compaction="a hash names a compaction no older than the last that its member acknowledged",
     members="a linearizable list of members has all that were added, and none that was removed; the answer "

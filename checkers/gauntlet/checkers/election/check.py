@@ -262,8 +262,7 @@ def _revision(operation: Operation) -> int:
     "There is one leader at a time, and observers never see an older one.",
     granted="a leader has a key of its own",
     one_leader="there is one leader at a revision",
-    leader='who asks for the leader, or observes, is shown who led, with the value of then; "no leader" '
-    "only where nobody led",
+    leader='Leader and Observe return the leader and value of that time, and "no leader" only without one',
     order="no older key is left when a leader is elected",
     observe="an observer is never shown an older leader again",
     proclaim="only the leader proclaims",

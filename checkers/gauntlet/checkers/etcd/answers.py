@@ -3,8 +3,8 @@
 Who watched the whole store says what each revision changed (`versions`). With that, an etcd keeps its
 promises when
 
-1. reads: a read shows what the store held at the revision of its answer, no more and no less;
-2. writes: an answered write stands at its revision, whole and alone;
+1. reads: a read returns exactly what the store held at the revision of its response;
+2. writes: an acknowledged write is applied atomically, at a revision of its own;
 3. real_time: nobody is answered from a state older than what anybody had been shown before the call, but for
    reads that asked for no more (serializable), and a write takes a revision that nobody had been shown yet;
 4. once: each change was asked for by a client, and carried out once, or is the end of a lease; what was

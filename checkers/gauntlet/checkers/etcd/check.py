@@ -62,21 +62,19 @@ class _Provable(Tally):
     NAME,
     "Every answer is what the store held at its revision, none is stale, and each write happened once.",
     reads=Guarantee(
-        "a read shows what the store held at the revision of its answer, no more and no less",
+        "a read returns exactly what the store held at the revision of its response",
         "KV Service operations are atomic and occur in a total order",
     ),
     writes=Guarantee(
-        "an answered write stands at its revision, whole and alone",
+        "an acknowledged write is applied atomically, at a revision of its own",
         "an operation either completes entirely or not at all",
     ),
     real_time=Guarantee(
-        "no answer is older than what anybody had been shown before the call, except for reads that ask for"
-        " no more (serializable)",
+        "no response is older than one that returned before the call, except for serializable reads",
         "a total order, consistent with real-time order of those operations",
     ),
     once=Guarantee(
-        "each change was asked for by somebody, and done once, or is the end of a lease; what was refused "
-        "for certain did not happen",
+        "each change comes from one request or one lease expiry; a definitely rejected request has no effect",
         "an operation either completes entirely or not at all",
     ),
     refusals="an error about the store's content was true at some moment of the call, and a read of a "

@@ -139,7 +139,7 @@ def _leap(clock: Mapping[str, Any]) -> tuple[int, int, int]:
     keys_go="its keys are deleted with it",
     keys_stay="its keys are not deleted before it ends",
     listed="the list of leases and the keys of a lease are exact, as far as the member has applied the log",
-    granted="nobody is shown a lease that nobody was granted",
+    granted="every lease that appears was granted",
 )
 def check_leases(run: Run, tally: Tally) -> CheckResult:
     """The run's leases."""

@@ -90,7 +90,7 @@ def judge_watchers(
         "a list of events is guaranteed to encompass complete revisions",
     ),
     bookmarkable=Guarantee(
-        "after a progress notification comes nothing that it had passed",
+        "no event arrives after a progress notification that covers it",
         "all events up to a revision have been already delivered",
     ),
     resumable=Guarantee(

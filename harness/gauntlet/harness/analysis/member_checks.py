@@ -61,7 +61,7 @@ def check_faults(run: Run, _tally: Tally) -> CheckResult:
     )
 
 
-@checker("members", "No member ended by itself, and every one served again after the faults.")
+@checker("members", "No member crashed, and every one served again after the faults.")
 def check_members(run: Run, tally: Tally) -> CheckResult:
     """Invalid when a member ended by itself, unless a known bug explains it: then the run proves little.
     Unknown when one did not serve again."""

@@ -47,7 +47,7 @@ _CATCHERS: Final = ("runtime.", "schedule.", "zap")  # frames of those who pass 
 
 @checker(
     NAME,
-    "No member's log tells of a panic, a fatal error or a data race; a term has one leader.",
+    "No member's log shows a panic, a fatal error or a data race; a term has one leader.",
     logs="no member panics, whatever it is asked",
     one_leader="a term has one leader",
 )

@@ -56,10 +56,13 @@ _HELP = {
         "duration": ("--duration TIME", "How long the load of a run lasts: seconds, or with a unit, as 2m."),
         "rate": ("--rate N", "Steps a second at the most, of all clients together. Most steps are one call."),
         "clients": ("--clients N", "Clients, spread evenly over the members."),
-        "keys": ("--keys N", "Keys they share."),
-        "timeout": ("--timeout TIME", "When a client gives an operation up: seconds, or as 500ms."),
-        "strict": ("--strict", "Count known bugs of this version too, and send the requests that meet them."),
-        "avoid": ("--avoid BUG", "With --strict, still omit the requests by which this bug ends a cluster."),
+        "keys": ("--keys N", "The number of keys that clients share."),
+        "timeout": ("--timeout TIME", "The timeout of a call: seconds, or as 500ms."),
+        "strict": (
+            "--strict",
+            "Count known bugs of this version too, and send the requests that trigger them.",
+        ),
+        "avoid": ("--avoid BUG", "With --strict, still omit the requests that trigger this bug."),
         "known": (
             "--known CODE",
             "A finding that your store is known to have, by its code; it does not count.",

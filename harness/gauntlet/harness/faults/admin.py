@@ -83,7 +83,7 @@ class Repeated(AdminFault):
 
 
 class Compact(Repeated):
-    """The store is compacted at its newest revision, again and again: whoever is behind has no past left."""
+    """The store is compacted repeatedly at its newest revision."""
 
     @classmethod
     def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
@@ -113,7 +113,7 @@ class Compact(Repeated):
 
 
 class Defragment(Repeated):
-    """Members write their database anew, again and again; meanwhile they carry nothing out."""
+    """Members defragment repeatedly, and apply no entries meanwhile."""
 
     whom = "one one all"
 
@@ -161,7 +161,7 @@ class MoveLeader(Repeated):
 
 
 class NoSpace(AdminFault):
-    """A member says that its database is full, and nobody's writes are taken until the alarm is off."""
+    """A member raises NOSPACE, and writes are rejected until the alarm is cleared."""
 
     _member_id = 0  # once its alarm may be on
 

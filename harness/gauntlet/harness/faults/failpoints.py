@@ -29,7 +29,7 @@ WAKE_SECONDS: Final = 60.0  # for a member that another fault has stopped
 
 
 class CrashAt(Kill):
-    """A member ends at a failpoint, and is started again on its data.
+    """A member crashes at a failpoint, and restarts on its data.
 
     It passes the point so many times first. If it does not come there within a second, another point is armed
     as well; in the end it is killed, and the fault took no effect.
@@ -77,7 +77,7 @@ class CrashAt(Kill):
 
 
 class CrashInRecovery(SnapshotRecovery):
-    """A member that was cut off ends at a failpoint while it takes in a snapshot, and is started again."""
+    """A member crashes at a failpoint while it installs a snapshot, and restarts."""
 
     kind = "process"
     needs = FAILPOINTS
@@ -119,7 +119,7 @@ class CrashInRecovery(SnapshotRecovery):
 
 
 class SleepAt(Fault):
-    """Members wait at some failpoints, so that what is a moment apart otherwise can overtake."""
+    """Members sleep at some failpoints, which widens races."""
 
     kind = "process"
     only_holds = True

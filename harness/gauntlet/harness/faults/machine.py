@@ -187,7 +187,7 @@ class Damaging(Replacing):
 
 
 class BitFlip(Damaging):
-    """While one member is down, one bit of its files is turned over."""
+    """While one member is down, one bit of its files is flipped."""
 
     async def damage(self, member: Member) -> str:
         return await member.flip_bit()
@@ -358,7 +358,7 @@ class StalledDatabase(Stalling):
 
 
 class UnreadLog(Fault):
-    """Nobody reads what one member prints: it waits with the next line until somebody does."""
+    """One member's log output is blocked, so it waits at its next line."""
 
     kind = "machine"
     only_holds = True
@@ -463,7 +463,7 @@ class Clock(Fault):
 
 
 class Crowd(Fault):
-    """Thousands of clients connect to one member, and say nothing.
+    """Thousands of idle clients connect to one member.
 
     They are more than the files that most systems let a process open, until it asks for more. A member may
     turn them away; it has to keep what it needs for its own files and for the other members.

@@ -427,7 +427,7 @@ class Flap(Repeated):
 
 
 class Firewall(Repeated):
-    """Nobody can dial one member; the connections that it dials fall silent and break, again and again.
+    """One member accepts no connections; those that it dials stall and break repeatedly.
 
     Receivers dial the streams, so it has none to send on, and takes etcd's other way: a request for each
     message. Of one that loses its answer, it cannot know whether it arrived.
@@ -548,7 +548,7 @@ class StaleCandidate(LinkFault):
 
 
 class StaleLeader(LinkFault):
-    """The leader stands still until another leads, and wakes up cut off from the others.
+    """The leader is paused until another is elected, and resumes in isolation.
 
     It has not seen the time pass, so two members believe that they lead, and clients reach both. It took
     effect when another was elected meanwhile.

@@ -107,7 +107,7 @@ class Kill(ProcessFault):
 
 
 class Pause(ProcessFault):
-    """Members stand still (SIGSTOP) for a while, then go on; their sockets still accept."""
+    """Members are paused (SIGSTOP), then resumed; their sockets still accept."""
 
     only_holds = True
     seconds = (0.2, 4.0)  # an election takes one to two
@@ -163,7 +163,7 @@ class Restart(ProcessFault):
 
 
 class Upgrade(Restart):
-    """Members go on with the next newer program of the target, one after the other.
+    """A rolling upgrade to the next newer program of the target.
 
     They keep it, until a Downgrade.
     """
@@ -198,7 +198,7 @@ class Upgrade(Restart):
 
 
 class Downgrade(Restart):
-    """All members go back to the next older program of the target, one after the other.
+    """A rolling downgrade to the next older program of the target.
 
     Once all run the newer one, the cluster has to agree to it first, and change what it has stored.
     """

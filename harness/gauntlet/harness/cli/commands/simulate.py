@@ -36,7 +36,7 @@ dump_option = option(
 @option("--keep-going", is_flag=True, help="Collect distinct findings, not just the first.")
 @option("--shrink/--no-shrink", default=True, show_default=False, help="Shrink findings, in more runs.")
 @option("--jobs", metavar="N", type=click.IntRange(1), help="Seeds at a time; one a core when not given.")
-@option("--story", is_flag=True, help="With --seed: a line for every change of every member.")
+@option("--story", is_flag=True, help="With --seed: print every state change of every member.")
 @dump_option
 @plan_options(
     "target",
