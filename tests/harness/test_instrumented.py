@@ -62,8 +62,9 @@ def test_a_replay_that_diverges_says_where(tmp_path, monkeypatch, capsys):
     plan = run / "plan.json"
     plan.write_text(json.dumps({**json.loads(plan.read_text()), "until": 5.0}))
     assert call(["replay", str(run)]) == 2
-    said = capsys.readouterr().out.partition("DIVERGED: between ")[2]
-    assert 3 < float(said.split()[0]) < float(said.split()[2])
+    said = capsys.readouterr().out
+    begin, _, end, *_ = said.splitlines()[-1].removeprefix("DIVERGED: between ").split()
+    assert 3 < float(begin) < float(end)
     assert "history.jsonl, line " in said
 
 

@@ -706,7 +706,9 @@ def _service(run: Run, tally: Tally) -> None:
                 f"{_who(operations[0])} gave no answer to {kind}, nor the {len(operations) - 1} times after "
                 "that, while it carried out what others asked"
             )
-            _fail(tally, "service", Code.NEVER_ANSWERED, text, *operations[:TIMES])
+            finding = Finding.of("service", Code.NEVER_ANSWERED, f"{text}.", *operations[:TIMES])
+            finding.brief = f"{_who(operations[0])} responded to none of {len(operations)} {kind} requests"
+            tally.fail(finding, *operations[:TIMES])
 
 
 def _given_up(operation: Operation) -> bool:

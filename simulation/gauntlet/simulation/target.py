@@ -106,7 +106,8 @@ class SimulatedTarget(Target):
         options = self.options
         world = World(options.seed)
         chosen = self._chosen or self._suited(Options.drawn(world.random("options")))
-        options.say(f"seed {options.seed}: {chosen}")
+        if options.verbose:
+            options.say(f"seed {options.seed}: {chosen}")
         try:
             cluster = Cluster(
                 world,

@@ -473,3 +473,13 @@ def test_deep_nesting_is_refused(write_run, operation, name):
     (path / name).write_text('{"a":' + "[" * 100_000)
     with pytest.raises(RunDirectoryError, match=f"{name}.*nested deeper"):
         judge(RunDirectory(path))
+
+
+@pytest.mark.parametrize(("delayed", "verdict"), [([], "unknown"), (["server/lease/lessor.go:120"], "valid")])
+def test_named_lock_delays_have_to_happen(write_run, operation, delayed, verdict):
+    history = [operation(n, "KV/Range", n, n, {}, {"header": {"revision": 1}}) for n in range(9)]
+    run = RunDirectory(write_run(history))
+    run.update_plan(lock_delays="server/lease/lessor.go:120,nope.go:1", delayed_at=delayed)
+    results = judge(run)
+    assert results["verdict"] == verdict
+    assert delayed or "no lock was delayed at server/lease" in results["undecided"]["reason"]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from gauntlet.checkers.verdict import CheckResult
@@ -13,10 +13,12 @@ CLUSTER = "cluster"  # in Run.notes: a Cluster
 
 @dataclass(frozen=True, slots=True)
 class Cluster:
-    """`left_out`: why, by the name of the fault. `checked`: the results so far, by the name of the check."""
+    """`left_out`: why, by the name of the fault. `checked`: the results so far, by the name of the check.
+    `idle_sites`: the named sites of lock delays, if none of them delayed."""
 
     members: Members
     faults: list[FaultRecord]
     left_out: Mapping[str, str]
     interrupted: bool
     checked: Mapping[str, CheckResult]
+    idle_sites: Sequence[str] = ()

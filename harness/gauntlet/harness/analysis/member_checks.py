@@ -46,6 +46,9 @@ def check_faults(run: Run, _tally: Tally) -> CheckResult:
         )
     if cluster.members.ended_before_faults:
         return CheckResult("faults", Verdict.UNKNOWN, "the application ended before the first fault", details)
+    if cluster.idle_sites:
+        never = f"no lock was delayed at {', '.join(cluster.idle_sites)}"
+        return CheckResult("faults", Verdict.UNKNOWN, never, details)
     summary = f"{details['took_effect']} of {len(done)} faults took effect" if done else "none"
     if named := ", ".join({each.name: f"{each.name} ({each.evidence.refused})" for each in refused}.values()):
         if not done:

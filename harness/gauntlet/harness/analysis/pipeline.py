@@ -21,6 +21,7 @@ from gauntlet.harness.analysis.member_checks import MEMBER_CHECKS
 from gauntlet.harness.analysis.member_logs import FOLDER, took_damage_for_an_end
 from gauntlet.harness.analysis.parts import APPLICATION, COMMAND_FAILED, parts
 from gauntlet.harness.analysis.undecided import why_undecided
+from gauntlet.harness.instrumented.settings import named_in_vain
 from gauntlet.harness.known_bugs.matching import affecting, avoided, recognise
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records import earlier
@@ -89,7 +90,9 @@ def judge(directory: RunDirectory, tell: Tell = quietly, strict: bool | None = N
         (stored.get("schedule") or {}).get("refused") or {},
         stored.get("state") == INTERRUPTED,
     )
-    cluster = Cluster(members_of(directory), faults_of(directory), left_out, interrupted, checked)
+    cluster = Cluster(
+        members_of(directory), faults_of(directory), left_out, interrupted, checked, named_in_vain(stored)
+    )
     beside = (*BESIDE, *(name for each in cluster.faults for name in each.checks))
     absent = {
         "logs": plan.foreign,

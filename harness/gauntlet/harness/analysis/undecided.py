@@ -51,6 +51,8 @@ def why_undecided(
     if first in searched:
         advice = [f"a shorter run: --duration {_round(plan.duration / 2)}", "fewer clients on more keys"]
         return Undecided(f"{first}: {reason}", advice)
+    if first == "faults" and cluster.idle_sites and not cluster.members.faults_broke_off:
+        return Undecided(reason, ["a FILE:LINE that takes a lock, and a workload that reaches it"])
     if first == "faults" and not cluster.members.faults_broke_off:
         return Undecided(reason, ["other faults; the report says what was seen of each"])
     if first == "members" and cluster.members.died:

@@ -56,6 +56,7 @@ class Observer:
     """Sees nothing and says nothing; the others derive from it."""
 
     story = False  # whether it wants a line from `say` for every event of a simulated member
+    verbose = True  # whether it wants the settings that a seed chose for a simulated cluster
     dump_at: tuple[float, ...] = ()  # seconds of the run's clock at which simulated etcd dumps its goroutines
 
     def begin(self, view: View) -> None:

@@ -212,6 +212,7 @@ def _new_target(plan: Plan, members: Path, observer: Observer) -> Target:
         interleaving=plan.interleaving,
         coverage=plan.coverage,
         story=observer.story,
+        verbose=observer.verbose,
         say=observer.say,
         **{name: getattr(plan, name) for name in same},
     )

@@ -154,6 +154,9 @@ def _promised(about: Explanation) -> str:
 def _cluster(plan: Plan, versions: Mapping[str, str]) -> str:
     known = ", ".join(sorted(set(versions.values())))
     members = "a single member" if plan.nodes == 1 else f"{plan.nodes} members"
+    if plan.spec.simulated and not plan.spec.etcds:
+        return f"Gauntlet's node{plan.mutant and f' with the mutant {plan.mutant}'}, simulated, {members}"
+    members += plan.mutant and f", mutant {plan.mutant}"
     name = "etcd" if plan.spec.releases == plan.spec.programs != [] and not plan.spec.proxy else plan.target
     return f"{name} {known}, {members}".replace(" ,", ",")
 
@@ -162,5 +165,5 @@ def _rate(finding: Finding) -> str:
     if finding.example.plan.spec.simulated and finding.tries <= 1:
         return "each time"
     return (
-        f"in {finding.showed} of {finding.tries} tries" if finding.tries else "once; nobody has tried again"
+        f"in {finding.showed} of {finding.tries} tries" if finding.tries else "once, and was not tried again"
     )

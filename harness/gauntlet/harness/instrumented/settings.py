@@ -36,6 +36,11 @@ def delayed_sites(members: Path) -> list[str]:
     return sorted({site for log in logs for site in _DELAYED.findall(log)})
 
 
+def named_in_vain(stored: Mapping[str, Any]) -> list[str]:
+    """The sites that a run's plan.json names, if none of them was ever delayed."""
+    return re.findall(_SITE, stored.get("lock_delays", "")) if stored.get("delayed_at") == [] else []
+
+
 def counters_file(member: str, life: int) -> str:
     """In the members' folder."""
     return f"{member}.{life}.counters"

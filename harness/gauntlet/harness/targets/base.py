@@ -113,6 +113,7 @@ class TargetOptions:
     lock_delays: str = ""  # a share of etcd's lock sites, or their names
     interleaving: int = 0  # beside the seed, it decides how simulated etcd schedules its goroutines
     coverage: bool = False  # etcd counts the statements that it reaches
+    verbose: bool = True  # a simulated cluster says which settings the seed chose
 
     def flags_of(self, member: str) -> list[str]:
         return [*self.flags, *self.member_flags.get(member, ())]

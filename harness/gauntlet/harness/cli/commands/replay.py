@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import click
-from gauntlet.harness.cli.commands.simulate import UNDECIDED, dump_option, run_one, simulated_target
+from gauntlet.harness.cli.commands.simulate import dump_option, run_one, simulated_target
 from gauntlet.harness.cli.help import command, option
 from gauntlet.harness.cli.options import output, verbose
 from gauntlet.harness.cli.values import a_file
@@ -28,7 +28,7 @@ def replay(
     Exit codes: those of the run (0 valid, 1 invalid, 2 unknown); 2 also if the replay diverged; 3 the harness
     failed.
     """
-    from gauntlet.harness.analysis.divergence import course_of, divergence
+    from gauntlet.harness.analysis.divergence import course_of
     from gauntlet.harness.analysis.pipeline import planned
 
     original = RunDirectory.open(directory)
@@ -38,11 +38,5 @@ def replay(
     if stored.get("state") != COMPLETE:
         raise HarnessError(f"{directory} did not run to its end; to run it again: {plan.command()}")
     course_of(original)
-    code, again = run_one(
-        plan.changed({"target": simulated_target(target or plan.target)}), out, story, dump_at, verbose
-    )
-    if lines := divergence(original, again) if again else ["the cluster did not start"]:
-        print("DIVERGED:", "\n".join(lines))
-        return UNDECIDED
-    print("The replay matches the original.")
-    return code
+    plan = plan.changed({"target": simulated_target(target or plan.target)})
+    return run_one(plan, out, story, dump_at, verbose, original)

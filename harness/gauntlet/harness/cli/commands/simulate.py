@@ -86,7 +86,7 @@ def simulate(
         raise click.BadParameter("--dump-at and --coverage are for one run: name it with --seed")
     plan = make_plan(target=simulated_target(target), **values)
     if seed is not None:
-        return run_one(with_seed(plan, seed), out, story, dump_at, verbose)[0]
+        return run_one(with_seed(plan, seed), out, story, dump_at, verbose)
     begin = secrets.randbelow(2**31) if first is None else first
     tried = range(begin, begin + (seeds or 100))
     found = campaign(plan, tried, jobs=jobs, keep_going=keep_going, shrink=shrink, say=say)
@@ -122,13 +122,19 @@ def simulated_target(text: str) -> str:
 
 
 def run_one(
-    plan: Plan, out: Path, story: bool, dump_at: tuple[float, ...], verbose: bool
-) -> tuple[int, RunDirectory | None]:
-    """Prints the result. Gives the exit code, and the directory unless the cluster did not start."""
+    plan: Plan,
+    out: Path,
+    story: bool,
+    dump_at: tuple[float, ...],
+    verbose: bool,
+    original: RunDirectory | None = None,
+) -> int:
+    """Prints the result, and gives the exit code. original: the run that this one has to match."""
+    from gauntlet.harness.analysis.divergence import divergence
     from gauntlet.harness.cli.terminal.result import show_result
     from gauntlet.harness.engine.observer import Observer
     from gauntlet.harness.hunt.simulate import keep
-    from gauntlet.harness.run import RunResult
+    from gauntlet.harness.run import RunResult, tidy
     from porcupine.search import Verdict
     from rich.console import Console
 
@@ -139,19 +145,27 @@ def run_one(
     if dump_at and not (plan.spec.etcds and all(0 <= seconds < math.inf for seconds in dump_at)):
         raise click.BadParameter("--dump-at takes a time from 0 on, and needs --target simulated:etcd:...")
     teller = Teller()
-    teller.story, teller.dump_at = story, dump_at
+    teller.story, teller.dump_at, teller.verbose = story, dump_at, verbose or story
     outcome = keep(plan, out, teller)
-    if outcome.directory is None:  # the cluster did not come up
+    directory = outcome.directory and RunDirectory(outcome.directory)
+    if original and (
+        lines := divergence(original, directory) if directory else ["the cluster did not start"]
+    ):
+        print(*lines[1:], f"DIVERGED: {lines[0]}", sep="\n")
+        return UNDECIDED
+    if directory is None:  # the cluster did not come up
         print(f"repeat with  {plan.command()}")
         print(f"{outcome.verdict.value.upper()}: {outcome}")
-        return FOUND, None
-    directory = RunDirectory(outcome.directory)
-    dumps = {seconds: sorted(directory.members.glob(goroutines_file("*", seconds))) for seconds in dump_at}
+        return FOUND
     rows = [("simulated", f"{outcome.seconds:.3f} virtual seconds, hash {outcome.digest}")]
-    rows += [("goroutines", str(near(file))) for files in dumps.values() for file in files]
-    show_result(Console(), RunResult(directory, directory.read_results()), verbose, rows)
-    for seconds in (seconds for seconds, files in dumps.items() if not files):
-        raise HarnessError(f"--dump-at {seconds:g}: no etcd was running then, or the run was over")
+    rows += [("replay", "matches the original")] * bool(original)
+    for seconds in dump_at:
+        if not (dumps := sorted(directory.members.glob(goroutines_file("*", seconds)))):
+            raise HarnessError(f"--dump-at {seconds:g}: no etcd was running then, or the run was over")
+        rows += [("goroutines", str(near(file))) for file in dumps]
+    result = RunResult(directory, directory.read_results())
+    tidy(result)
+    show_result(Console(), result, verbose, rows)
     if any(plan.strict or not each.known for each in outcome.symptoms):
-        return FOUND, directory
-    return (0 if outcome.verdict is Verdict.VALID else UNDECIDED), directory
+        return FOUND
+    return 0 if outcome.verdict is Verdict.VALID else UNDECIDED

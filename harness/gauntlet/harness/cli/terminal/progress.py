@@ -36,7 +36,9 @@ SHOW_CURSOR = "\x1b[?25h"
 
 def make_display(console: Console, plan: Plan, verbose: bool = False) -> Display:
     """The display that suits where the output goes."""
-    return LiveDisplay(console, plan) if console.is_terminal else PlainDisplay(console, plan, verbose)
+    display = (LiveDisplay if console.is_terminal else PlainDisplay)(console, plan)
+    display.verbose = verbose
+    return display
 
 
 class Rate:
@@ -138,11 +140,10 @@ class Display(Observer):
 
 
 class PlainDisplay(Display):
-    """A line a minute. verbose: one for every phase, and one every few seconds."""
+    """A line a minute. If `verbose`, one for every phase, and one every few seconds."""
 
-    def __init__(self, console: Console, plan: Plan, verbose: bool = True) -> None:
+    def __init__(self, console: Console, plan: Plan) -> None:
         super().__init__(console, plan)
-        self._verbose = verbose
         self._last = 0.0
 
     def begin(self, view: View) -> None:
@@ -150,8 +151,8 @@ class PlainDisplay(Display):
         self.say(f"run directory: {near(view.directory)}")
 
     def draw(self, news: bool = False) -> None:
-        due = self.elapsed - self._last >= (PLAIN_EVERY if self._verbose else QUIET_EVERY)
-        if not (due or (news and self._verbose)):
+        due = self.elapsed - self._last >= (PLAIN_EVERY if self.verbose else QUIET_EVERY)
+        if not (due or (news and self.verbose)):
             return
         self._last = self.elapsed
         view = self.view

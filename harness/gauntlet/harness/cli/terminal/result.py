@@ -113,10 +113,11 @@ def _summary(result: RunResult, plan: Mapping[str, Any]) -> Iterator[tuple[str, 
         yield _operations(results)
         total = results.faults.get("total")
         injected = f"{results.faults.get('took_effect')} of {total} took effect" if total else "none"
+        if refused := dict.fromkeys(each["name"] for each in results.faults.get("refused", ())):
+            injected += f"; refused: {', '.join(refused)}"
         yield "faults", "; ".join([injected, *_service(results)])
-        refused = (each["name"] for each in results.faults.get("refused", ()))
-        if missing := dict.fromkeys((*results.left_out, *refused)):
-            yield "left out", ", ".join(missing)
+        if results.left_out:
+            yield "left out", ", ".join(results.left_out)
     if known := dict.fromkeys(bug for check in results.checks for bug in check.known_bugs):
         yield "known bugs", ", ".join(known)
     examined = members_of(result.directory).examined
