@@ -59,7 +59,7 @@ def write_index(folder: Path, runs: Sequence[RunSummary], findings: str = "") ->
         rest=f"{len(runs) - MOST_ROWS:,} more runs are left out." if len(runs) > MOST_ROWS else "",
     )
     name = folder.absolute().name
-    footer = "Written by <code>gauntlet runs</code>. Run it again to update this page."
+    footer = "" if findings else "Written by <code>gauntlet runs</code>. Run it again to update this page."
     try:
         write_lines(page, [document("index", f"Runs in {name}", f"runs in {name}", body, footer)])
     except RunDirectoryError as error:
