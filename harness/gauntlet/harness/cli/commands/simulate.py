@@ -147,7 +147,7 @@ def run_one(
     teller = Teller()
     teller.story, teller.dump_at, teller.verbose = story, dump_at, verbose or story
     outcome = keep(plan, out, teller)
-    directory = outcome.directory and RunDirectory(outcome.directory)
+    directory = RunDirectory(outcome.directory) if outcome.directory else None
     if original and (
         lines := divergence(original, directory) if directory else ["the cluster did not start"]
     ):
