@@ -19,7 +19,7 @@ from porcupine.search import Verdict
 @pytest.fixture
 def plans(monkeypatch):
     made = []
-    monkeypatch.setattr("gauntlet.harness.cli.commands.run.execute", lambda plan, _out: made.append(plan))
+    monkeypatch.setattr("gauntlet.harness.cli.commands.run.execute", lambda plan, *_: made.append(plan))
     return made
 
 

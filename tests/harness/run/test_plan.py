@@ -32,7 +32,7 @@ def test_json_and_back(plan: Plan) -> None:
 def test_the_command_repeats_the_plan(plan: Plan, monkeypatch: pytest.MonkeyPatch) -> None:
     parsed: list[Plan] = []
 
-    def instead(plan: Plan, out: Path | None) -> int:
+    def instead(plan: Plan, out: Path | None, *_output: bool) -> int:
         parsed.append(plan)
         return 0
 

@@ -26,7 +26,8 @@ def ahead(clock):
     syscall(228, clock, spec)
     return time.clock_gettime(clock) - spec[0] - spec[1] / 1e9
 while True:
-    seconds = ctypes.CDLL(None).time(None) - int(time.time())
+    before, now, after = time.time(), ctypes.CDLL(None).time(None), time.time()
+    seconds = min(abs(now - int(each)) for each in (before, after))  # the clock may jump between them
     print(ahead(0), ahead(1), time.clock_gettime(2) < 1000, seconds, flush=True)
     time.sleep(0.01)
 """
