@@ -226,6 +226,8 @@ def fakes(monkeypatch: pytest.MonkeyPatch) -> list[FakeTarget]:
     def create(spec: str, options: TargetOptions) -> Target:
         if spec.partition(":")[0] != "fake":
             return create_target(spec, options)
+        if spec == "fake:refuses":  # waiting longer cannot change its response
+            monkeypatch.setattr("gauntlet.harness.engine.liveness.PATIENCE", (0.25,))
         made.append(FakeTarget(spec, options))
         return made[-1]
 
