@@ -80,6 +80,7 @@ INSTEAD: dict[str, tuple[str, str]] = {
             "gauntlet replay hunt/runs/NAME --dump-at 3.25s",
         )
     },
+    "tox -e compat": ("", "many minutes, and builds etcd; tox runs its quick tests"),
     "tox -e mutants": ("", "many minutes"),
     "tox -e traces": ("", "needs TLC"),
     "tox -e kills": ("", "many minutes"),
