@@ -64,14 +64,14 @@ class Suite:
         )
         return listed.stdout.split()
 
-    def run(self, name: str) -> Result:
+    def run(self, name: str, again: bool = True) -> Result:
         """Runs one test.
 
         Upstream's tests give a cluster 10 to 30 s of wall clock, its start included, which other work on the
         machine can use up; so what fails is run once more, and the summary says so.
         """
         first = self._run(name, self.logs / f"{name}.log")
-        if first.outcome != "FAIL":
+        if first.outcome != "FAIL" or not again:
             return first
         self.second_tries.append(name)
         return self._run(name, self.logs / f"{name}-again.log")
@@ -83,7 +83,7 @@ class Suite:
             done = subprocess.run(
                 [self.program, "-test.v", *limit, "-test.run", f"^{name}$", "-bin-dir", self.tools],
                 cwd=self.folder,
-                env={**os.environ, "EXPECT_DEBUG": "1"},
+                env={**os.environ, "EXPECT_DEBUG": "1", "RESULTS_DIR": str(self.logs)},
                 stdout=output,
                 stderr=subprocess.STDOUT,
                 timeout=TEST_SECONDS + 60,
@@ -156,7 +156,12 @@ def e2e_suite(tmp_path_factory: pytest.TempPathFactory) -> Suite:
     return set_up(tmp_path_factory.mktemp("e2e"), "e2e")
 
 
-def set_up(work: Path, package: str) -> Suite:
+@pytest.fixture(scope="session")
+def robustness_suite(tmp_path_factory: pytest.TempPathFactory) -> Suite:
+    return set_up(tmp_path_factory.mktemp("robustness"), "robustness", "gauntlet.reference.failpoints")
+
+
+def set_up(work: Path, package: str, node: str = "gauntlet.reference.server.main") -> Suite:
     """A package of upstream's, set on our node, or on the etcd that GAUNTLET_TEST_COMMON_ETCD names."""
     module = json.loads(go(work, "mod", "download", "-json", f"{MODULE}@v{RELEASE}", fetches=True))
     program = cached(f"upstream-{package}", RELEASE, f"{package}.test") or build(work, package)
@@ -172,7 +177,7 @@ def set_up(work: Path, package: str) -> Suite:
     else:
         # The tests hand down little of the environment, so the interpreter is named.
         launcher = tools / "etcd"
-        launcher.write_text(f'#!/bin/sh\nexec "{sys.executable}" -m gauntlet.reference.server.main "$@"\n')
+        launcher.write_text(f'#!/bin/sh\nexec "{sys.executable}" -m {node} "$@"\n')
         launcher.chmod(0o755)
     return Suite(program, folder, tools, logs)
 

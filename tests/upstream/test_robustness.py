@@ -1,0 +1,13 @@
+"""etcd's robustness tests on the node: their own traffic, failpoints and linearizability check."""
+
+import pytest
+
+pytestmark = [pytest.mark.upstream, pytest.mark.slow, pytest.mark.xdist_group("fixed ports")]
+SCENARIOS = 8
+
+
+def test_exploratory(robustness_suite):
+    """Upstream chooses the failpoints at random, so a second try could hide a violation."""
+    result = robustness_suite.run("TestRobustnessExploratory", again=False)
+    assert (result.outcome, result.subtests) == ("PASS", {"PASS": 2 * SCENARIOS}), f"see {result.log}"
+    result.log.unlink()
