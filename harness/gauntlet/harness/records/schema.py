@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from gauntlet.checkers.verdict import CheckResult, Explanation
+from gauntlet.harness.errors import counted
 from gauntlet.harness.records import earlier
 from gauntlet.harness.records.rundir import RunDirectory, RunDirectoryError
 from msgspec import Struct, ValidationError, convert, field, to_builtins
@@ -249,10 +250,7 @@ class Results(Struct):
         """How much the known bugs explain, for the line of the verdict; empty for nothing."""
         met = [each for check in self.checks for each in check.details.get("known_bugs", {}).items()]
         times, bugs = sum(found["times"] for _, found in met), len(dict(met))
-        return (
-            f"{times:,} violation{'s' * (times > 1)} suppressed as {bugs} known bug{'s' * (bugs > 1)}"
-            * bool(met)
-        )
+        return f"{counted(times, 'violation')} suppressed as {counted(bugs, 'known bug')}" if met else ""
 
     @property
     def left_out(self) -> list[str]:
