@@ -33,7 +33,7 @@ TARGETS = {
     "simulated:etcd:OLD,...,NEW": "simulated:etcd:" + "3.6.17," * len(MEMBERS) + "3.7.4",
 }
 KINDS = {
-    "recovery": "Recovery: in every group but `client` and `disaster`",
+    "recovery": "Recovery: in every group but `client`, `disaster` and `app`",
     "network": "Between members: `--faults peer`",
     "client": "Between clients and members: `--faults client`",
     "process": "To the members' processes: `--faults process`",
@@ -69,7 +69,7 @@ def _values(values: Sequence[Any]) -> str:
 
 
 def tables() -> str:
-    lines = ["`members` is how many are hit. With an asterisk, the leader is often among them.", ""]
+    lines = ["`members` is how many of five are hit; an asterisk means that the leader often is.", ""]
     faults = sorted(known_faults().values(), key=lambda fault: [*KINDS].index(group_of(fault)))
     for kind, members in groupby(faults, group_of):
         lines += [
@@ -83,7 +83,7 @@ def tables() -> str:
             seconds = " to ".join(f"{each:g}" for each in fault.seconds)
             lines.append(f"| `{fault.name()}` | {fault.about()}{few} | {seconds} | {parameters(fault)} |")
         lines.append("")
-    return "\n".join([*lines, "### Where", "", *_targets(), "", ""])
+    return "\n".join([*lines, "### Support by target", "", *_targets(), "", ""])
 
 
 def _targets() -> list[str]:

@@ -76,7 +76,7 @@ def test_a_newcomer_that_ends_is_no_pass(tmp_path: Path, monkeypatch: pytest.Mon
     monkeypatch.setattr(SimulatedMember, "join", and_end)
     result = simulate(tmp_path, [{"name": "grow"}])
     assert result.verdict is Verdict.UNKNOWN
-    assert "m4 ended by itself" in result.reasons[0]
+    assert "m4 exited after it was added" in result.reasons[0]
     assert len(answered(result, "Cluster/MemberList")[-1]["response"]["members"]) == 3
 
 

@@ -87,7 +87,7 @@ def test_every_member_gets_its_undo_and_one_that_is_gone_does_not_stand_still(
     ("target", "told", "words"),
     [
         ("endpoints:a:1", "do = 'true'", "mine needs both commands"),
-        ("simulated", "do = 'true'\nundo = 'true'", "mine needs somebody's cluster"),
+        ("simulated", "do = 'true'\nundo = 'true'", "mine needs an external cluster"),
     ],
 )
 def test_what_cannot_be_done_is_refused_before(tmp_path: Path, target: str, told: str, words: str) -> None:

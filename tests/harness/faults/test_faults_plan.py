@@ -80,7 +80,7 @@ def test_a_fault_of_ones_own() -> None:
         ("boom", "`gauntlet faults`"),
         ("Kill", "did you mean kill?"),
         ("cut;kill", "did you mean kill?"),
-        ("none,cut", "none goes with nothing else"),
+        ("none,cut", "none cannot be combined with other faults"),
         ("nowhere:Boom", "no fault 'nowhere:Boom': No module named 'nowhere'"),
         ("json:loads", "json:loads is no Fault"),
     ],

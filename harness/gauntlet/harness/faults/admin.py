@@ -133,7 +133,7 @@ class Defragment(Repeated):
 
 
 class MoveLeader(Repeated):
-    """The leader hands over to the next of some members, again and again."""
+    """Leadership is transferred repeatedly among some members."""
 
     least_members = 2
     keeps_leader = False
@@ -204,7 +204,7 @@ class NoSpace(AdminFault):
 
 
 class Grow(AdminFault):
-    """New members join one by one, as learners who then vote; afterwards the cluster shrinks again.
+    """New members join one by one as learners, are promoted, and are removed afterwards.
 
     A single member grows to three or five. It shrinks when the other faults are over: the last of two that
     forgot the removal of the other would wait for its vote for ever.
@@ -261,7 +261,7 @@ class Grow(AdminFault):
 
 
 class SwitchAuth(AdminFault):
-    """Authentication is switched on, or off where it is on, and back; clients log in when they are told to.
+    """Authentication is toggled, then restored; clients log in when required.
 
     The user root that it makes goes again, so a request to switch on that arrives late is refused.
     """

@@ -89,7 +89,7 @@ class CrashInRecovery(SnapshotRecovery):
 
     async def _leave(self) -> None:
         if self.params["by"] != "cut":
-            raise Refused("only a member that runs can be armed: it has to be away by a cut")
+            raise Refused("failpoints need a running member: use by = 'cut'")
         self._point = (await _points(self, self._member, of_snapshots=True))[0]
         await super()._leave()
 
@@ -214,7 +214,7 @@ async def _points(fault: Fault, member: Member, of_snapshots: bool) -> list[str]
     try:
         names = await member.failpoints.names()
     except OSError as error:
-        raise Refused(f"{member.name} does not tell of failpoints") from error
+        raise Refused(f"{member.name} does not list its failpoints") from error
     asked = str(fault.params["point"])
     if asked != ANY and asked not in names:
         raise Refused(unknown("failpoint", asked, names))

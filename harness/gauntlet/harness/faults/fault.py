@@ -57,16 +57,16 @@ APPLICATION: Final = "application"  # a capability of runs that wrap a command
 # What makes a fault possible, where members are ours.
 _MEANS: Final = {
     APPLICATION: "a command: gauntlet run ... -- COMMAND",
-    PROGRAMS: "programs to go on with: --target etcd:3.6.17,3.6.17,3.6.17,3.7.4",
+    PROGRAMS: "several versions: --target etcd:3.6.17,3.6.17,3.6.17,3.7.4",
     FAILPOINTS: "--failpoints, on members that are processes",
-    COMMANDS: "somebody's cluster: --target endpoints:HOST:PORT,...",
-    DISK: "strace, and the right to use it on processes of ours",
+    COMMANDS: "an external cluster: --target endpoints:HOST:PORT,...",
+    DISK: "strace, and permission to trace the members",
     CLOCK: "members that are processes on Linux, x86-64",
     **dict.fromkeys((FILES, LOCAL_FILES), "members that are processes and take etcd's flags"),
     OPEN_FILES: "members that are processes",
-    **dict.fromkeys((PACKETS, PEER_PACKETS), "Toxiproxy as a process of ours, and the right to filter TCP"),
-    POWER: "strace, and the right to use it on processes of ours",
-    TRACED: "strace, and the right to use it on processes of ours",
+    **dict.fromkeys((PACKETS, PEER_PACKETS), "a local Toxiproxy process, and permission to filter TCP"),
+    POWER: "strace, and permission to trace the members",
+    TRACED: "strace, and permission to trace the members",
 }
 
 Params = Mapping[str, Any]  # JSON values only; drawn by the plan, recorded as they are

@@ -22,7 +22,7 @@ CATCH_UP_SECONDS: Final = 20.0  # for TCP to send again what was lost
 
 
 class PacketLoss(Fault):
-    """Some of the packets between members are lost; TCP sends them again, later each time."""
+    """Some packets between members are dropped, and TCP retransmits them."""
 
     kind = "network"
     needs = PEER_PACKETS
@@ -110,7 +110,7 @@ class PacketLoss(Fault):
         try:
             return await shielded(asyncio.to_thread(do, self.target.links.processes, *arguments))
         except OSError as error:
-            raise TargetError(f"the sockets of the links cannot be had: {error}") from error
+            raise TargetError(f"cannot access the links' sockets: {error}") from error
 
     def words(self) -> str:
         way = self.params["way"].replace("both", "to and from")
@@ -118,7 +118,7 @@ class PacketLoss(Fault):
 
 
 class ClientPacketLoss(PacketLoss):
-    """Some of the packets between clients and members are lost; TCP sends them again, later each time."""
+    """Some packets between clients and members are dropped, and TCP retransmits them."""
 
     kind = "client"
     needs = PACKETS

@@ -41,7 +41,7 @@ KNOCKING: Final = 100  # clients of a crowd who come at one moment
 
 
 class Power(Kill):
-    """Members lose power in the middle of a write, and what they had not synced.
+    """Members lose power during a write; unsynced data may be lost.
 
     It fails as the member syncs its files, after so many more times: then there is most to lose. What was not
     synced is lost, kept or torn. With `again` it fails once more, so many syncs after the restart.
@@ -71,7 +71,7 @@ class Power(Kill):
 
 
 class FailingDisk(ProcessFault):
-    """One member's disk refuses every write, or is full.
+    """One member's disk fails every write, or is full.
 
     A member whose disk fails may end by itself; it must not say that it has kept what it has not.
     """
@@ -197,7 +197,7 @@ class BitFlip(Damaging):
 
 
 class TornFile(Damaging):
-    """While one member is down, its log gets half a record, or its snapshot or database loses its end.
+    """While one member is down, its log gets a partial record, or its snapshot or database is truncated.
 
     Any crash can leave half a record, so that is no excuse for not starting.
     """
@@ -224,7 +224,7 @@ class TornFile(Damaging):
 
 
 class LostDisk(Replacing):
-    """One member's disk is gone: it is removed from the cluster, and comes back as a new one with nothing."""
+    """One member loses its disk, is removed, and rejoins as a new member."""
 
     least_members = 3
     seconds = (0.3, 2.0)
@@ -250,7 +250,7 @@ class LostDisk(Replacing):
 
 
 class SlowDisk(Fault):
-    """One member's disk takes long for every write."""
+    """One member's disk delays every write."""
 
     kind = "machine"
     only_holds = True
@@ -316,7 +316,7 @@ class Stalling(ProcessFault):
 
 
 class StalledDisk(Stalling):
-    """One member's disk finishes no sync, for longer than an election and a short lease last.
+    """One member's disk blocks every sync, for longer than an election and a short lease.
 
     Unlike a member that is paused, it goes on with all that needs no disk: its timers run, and it answers
     from memory. Where only the log has this disk, nothing ever waits for the database, and it answers more.
@@ -336,7 +336,7 @@ class StalledDisk(Stalling):
 
 
 class StalledDatabase(Stalling):
-    """One member's database stalls in every sync, while its log is written as always.
+    """One member's database stalls in every sync; its log is unaffected.
 
     So it is where the two have disks of their own. The member is late in carrying entries out, but it votes
     and replicates: a leader stays one, and its followers answer for what it knows nothing of yet.
@@ -422,12 +422,12 @@ class Clock(Fault):
     async def start(self) -> None:
         await super().start()
         if float(self.params["rate"]) > 1:
-            raise Refused("a clock that runs fast ends leases early, and nothing else is promised")
+            raise Refused("a fast clock expires leases early, which etcd allows")
         member = self.target.members[self.members[0]]
         try:
             self._before = await self._ahead()
         except OSError as error:
-            raise Refused(f"{self.who} does not say what time it is") from error
+            raise Refused(f"{self.who} does not report its time") from error
         await shielded(self._move(member))
         self._felt = await self._look()
 

@@ -70,7 +70,7 @@ class Replacement(_Change):
             await until_it_serves(self.member, SECONDS)
             if not self.member.turned_away:
                 return
-        raise NotServing(f"{self.member.name} was turned away {JOINS} times")
+        raise NotServing(f"{self.member.name} was rejected {JOINS} times")
 
     async def _remove(self) -> None:
         if listed := await self._listed():
@@ -102,7 +102,7 @@ class Newcomer(_Change):
         """NotServing if it was seen to have ended while it was a member."""
         if self._ended:
             tail = "\n".join(self.member.log_tail())
-            raise NotServing(f"{self.member.name} ended by itself after it was added", tail)
+            raise NotServing(f"{self.member.name} exited after it was added", tail)
 
     async def votes(self) -> bool:
         """Is it a voter? NotServing if it was started and has not served, or votes and answers no read."""

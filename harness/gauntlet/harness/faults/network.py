@@ -184,7 +184,7 @@ class Cut(LinkFault):
 
 
 class Mute(Cut):
-    """What one member sends to another is lost; the way back works."""
+    """Messages from one member to another are dropped, in one direction only."""
 
     least_members = 2
 
@@ -211,7 +211,7 @@ class Isolate(LinkFault):
 
 
 class Split(LinkFault):
-    """The cluster falls into two halves that cannot reach each other."""
+    """The cluster is partitioned into two halves."""
 
     least_members = 4  # of three, one is isolated
 
@@ -244,7 +244,7 @@ class Bridge(Split):
 
 
 class Ring(LinkFault):
-    """Members stand in a circle, and each hears only its neighbours; of three, only the one before it."""
+    """Each member receives only from its neighbours in a ring; with three, only from the previous one."""
 
     least_members = 3
 
@@ -270,7 +270,7 @@ class Ring(LinkFault):
 
 
 class Latency(LinkFault):
-    """Messages between members arrive 10 to 200 ms late, some more than others."""
+    """Messages between members are delayed by 10 to 200 ms, with jitter."""
 
     whom = "one minority all"
 
@@ -290,7 +290,7 @@ class Latency(LinkFault):
 
 
 class Slice(LinkFault):
-    """What members send each other arrives in pieces of a few bytes."""
+    """Messages between members arrive in pieces of a few bytes."""
 
     @classmethod
     def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
@@ -306,7 +306,7 @@ class Slice(LinkFault):
 
 
 class Bandwidth(LinkFault):
-    """The links of one member carry a small part of what they carried before."""
+    """One member's links are throttled to a fraction of their traffic."""
 
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
         super().__init__(id, params, context)
@@ -391,7 +391,7 @@ class Repeated(LinkFault):
 
 
 class Reset(Repeated):
-    """Connections between members break again and again; new ones work at once."""
+    """Connections between members are reset repeatedly."""
 
     whom = "one all"
     _broke = False
@@ -411,7 +411,7 @@ class Reset(Repeated):
 
 
 class Flap(Repeated):
-    """The links of one member go down and come up again, several times."""
+    """One member's links go down and up repeatedly."""
 
     _down = False
 
@@ -467,7 +467,7 @@ class Firewall(Repeated):
 
 
 class Late(LinkFault):
-    """What two members send each other is held back, and arrives when the fault ends."""
+    """Messages between two members are held back until the fault ends."""
 
     seconds = (0.5, 3.0)  # members hang up after five
 
@@ -608,8 +608,7 @@ class ClientCut(OfClients):
 
 
 class ClientMute(OfClients):
-    """Requests to some members, or their answers, are lost on the way; what lost its answer may have
-    happened."""
+    """Requests to some members, or their responses, are dropped."""
 
     @classmethod
     def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
@@ -624,21 +623,21 @@ class ClientMute(OfClients):
 
 
 class ClientLatency(OfClients, Latency):
-    """Requests to some members and their answers arrive 10 to 200 ms late."""
+    """Client traffic of some members is delayed by 10 to 200 ms."""
 
     def words(self) -> str:
         return f"clients of {super().words()}"
 
 
 class ClientSlice(OfClients, Slice):
-    """Requests to some members and their answers arrive in pieces of a few bytes."""
+    """Client traffic of some members arrives in pieces of a few bytes."""
 
     def words(self) -> str:
         return f"client {super().words()}"
 
 
 class ClientBandwidth(OfClients):
-    """The links of clients to some members carry only 1 to 16 KB/s."""
+    """Client links of some members are throttled to 1 to 16 KB/s."""
 
     @classmethod
     def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
@@ -653,14 +652,14 @@ class ClientBandwidth(OfClients):
 
 
 class ClientReset(OfClients, Reset):
-    """Connections of clients to some members break again and again; new ones work at once."""
+    """Client connections to some members are reset repeatedly."""
 
     def words(self) -> str:
         return f"clients of {self.who} disconnected"
 
 
 class ClientFlap(OfClients, Flap):
-    """The links of clients to some members go down and come up again, several times."""
+    """Client links of some members go down and up repeatedly."""
 
     def words(self) -> str:
         return f"client {super().words()}"

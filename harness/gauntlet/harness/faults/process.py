@@ -86,7 +86,7 @@ async def wake(member: Member) -> None:
 
 
 class Kill(ProcessFault):
-    """Members are killed (SIGKILL) and started again on their data, in any order."""
+    """Members are killed (SIGKILL) and restarted on their data, in any order."""
 
     seconds = (0.3, 3.0)
 
@@ -128,8 +128,7 @@ class Pause(ProcessFault):
 
 
 class Restart(ProcessFault):
-    """Members are stopped as an operator does it (SIGTERM) and started again, all together or one after the
-    other."""
+    """Members are stopped gracefully (SIGTERM) and restarted, together or in turn."""
 
     whom = "one minority all all"
     seconds = (0.3, 2.0)
@@ -163,7 +162,7 @@ class Restart(ProcessFault):
 
 
 class Upgrade(Restart):
-    """A rolling upgrade to the next newer program of the target.
+    """A rolling upgrade to the target's next newer version.
 
     They keep it, until a Downgrade.
     """
@@ -173,7 +172,7 @@ class Upgrade(Restart):
 
     async def start(self) -> None:
         if not any(self._newer(member) for member in self.target.members.values()):
-            raise Refused("no member can go on with a newer program of the target")
+            raise Refused("the target has no newer version for any member")
         await super().start()
 
     @classmethod
@@ -198,7 +197,7 @@ class Upgrade(Restart):
 
 
 class Downgrade(Restart):
-    """A rolling downgrade to the next older program of the target.
+    """A rolling downgrade to the target's next older version.
 
     Once all run the newer one, the cluster has to agree to it first, and change what it has stored.
     """
@@ -220,7 +219,7 @@ class Downgrade(Restart):
         newest = max(_version(member.program) for member in self.target.members.values())
         older = [each for each in self.target.programs if () < _version(each) < newest]
         if not older:
-            raise Refused("no member runs anything newer than another program of the target")
+            raise Refused("the target has no older version for any member")
         self._older = max(older, key=_version)
         await super().start()
 

@@ -28,7 +28,7 @@ KEYS: Final = "/gauntlet/missed"
 
 
 class SnapshotRecovery(Fault):
-    """A member misses more than the logs of the others still hold: it comes back by a snapshot.
+    """A member falls behind the other members' logs, and recovers from a snapshot.
 
     It is killed, stopped or cut off, and more is written meanwhile if the clients do not write enough. Then
     the store may be compacted, before what the member has seen or behind it. It took effect when the member
@@ -65,7 +65,7 @@ class SnapshotRecovery(Fault):
         member = self._member
         held = member.log_entries
         if held is None or held > MOST_ENTRIES:
-            raise Refused("the logs hold too much, or nobody knows how much")
+            raise Refused("the members' logs are too long, or of unknown length")
         others = [each for each in self.target.members.values() if each is not member]
         self._begun = True
         self.context.down.add(member.name)

@@ -78,7 +78,7 @@ def parse_faults(text: str) -> list[type[Fault]]:
     `module:Class` names any."""
     words = [word.strip() for word in text.split(",")]
     if "none" in words and len(words) > 1:
-        raise FaultSpecError(f"--faults {text}: none goes with nothing else")
+        raise FaultSpecError(f"--faults {text}: none cannot be combined with other faults")
     known = known_faults()
     wanted = dict.fromkeys(each for word in words for each in _meant(word, known))
     listed = [*known.values()]
