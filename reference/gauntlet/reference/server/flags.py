@@ -51,7 +51,7 @@ CLIENT_NAMES: Final = Flag("client-cert-allowed-cn", "string", "", "Security", "
 
 V2_GROUP: Final = "The v2 API of etcd 3.4"
 
-_TRACING = "traces are not exported, there is no OpenTelemetry in this node"
+_TRACING = "the node has no OpenTelemetry"
 _UNSUPPORTED = {
     "enable-distributed-tracing": _TRACING,
     "distributed-tracing-address": _TRACING,
@@ -59,7 +59,7 @@ _UNSUPPORTED = {
     "distributed-tracing-instance-id": _TRACING,
     "distributed-tracing-sampling-rate": _TRACING,
     "enable-pprof": "pprof profiles Go programs",
-    "backend-bbolt-freelist-type": "free pages are found by a map, there is no other way here",
+    "backend-bbolt-freelist-type": "the node always uses a map",
 }
 
 # Rows that the gRPC proxy has too.
@@ -78,100 +78,100 @@ CONNECTION_ROWS: Final = """
 _TABLE = f"""
 General
   config-file string
-    A YAML file with all settings. Other flags and the environment then count for nothing.
+    A YAML file with all settings. Other flags and the environment are then ignored.
   version bool false
-    Tells the version.
+    Prints the version.
   help bool false
-    Tells this.
+    Prints this help.
 
 Member
   name string default
     The member's name in the cluster.
   data-dir string
-    Where log and snapshots are kept; NAME.etcd if not given.
+    The data directory; NAME.etcd by default.
   wal-dir string
-    Where the log is kept, if not in the data directory.
+    The WAL directory, if not in the data directory.
   snapshot-count int 10000
-    After how many applied entries a snapshot is taken, at the earliest; sooner where they are very large.
+    Applied entries between snapshots; fewer if they are very large.
   heartbeat-interval int 100
-    Milliseconds between two heartbeats of the leader.
+    The leader's heartbeat interval, in milliseconds.
   election-timeout int 1000
-    After how many milliseconds without a leader an election begins; five heartbeats at least.
+    The election timeout, in milliseconds; at least five heartbeats.
   initial-election-tick-advance bool true
-    Whether a member that starts need not wait a whole election time-out before its first election.
+    Shortens the first election timeout after a start.
   listen-peer-urls string http://localhost:2380
-    Where other members are listened to. Several URLs are separated by commas, here and below.
+    URLs to listen on for peers. URL lists are comma-separated.
   listen-client-urls string http://localhost:2379
-    Where clients are listened to: gRPC, and HTTP unless --listen-client-http-urls is given.
+    URLs to listen on for clients: gRPC, and HTTP unless --listen-client-http-urls is given.
   listen-client-http-urls string
-    Where HTTP (JSON, metrics, pages) is served, apart from gRPC.
+    Separate URLs for HTTP (JSON, metrics, health).
   max-snapshots int 5
-    How many snapshot files are kept; 0 keeps all. On its way out in etcd.
+    Snapshot files to keep; 0 keeps all. Deprecated in etcd.
   max-wals int 5
-    How many files of the log are kept; 0 keeps all.
+    WAL files to keep; 0 keeps all.
   memory-mlock bool false
-    Keeps the process in memory, where the system allows it.
+    Locks the process in memory, if permitted.
   quota-backend-bytes signed 0
-    At what size of the store writes are refused; 0 means 2 GiB, less than 0 no limit.
+    The store size above which writes are rejected; 0 means 2 GiB, negative no limit.
   backend-bbolt-freelist-type string map
-    How etcd's database keeps track of free pages.
+    The database's freelist type.
   backend-batch-interval duration 0s
-    How long etcd's database gathers changes before it commits them.
+    The maximum time between database commits.
   backend-batch-limit signed 0
-    How many changes etcd's database gathers at most.
+    The maximum number of changes between database commits.
   max-txn-ops int 128
-    How many operations a transaction may have.
+    The maximum number of operations in a transaction.
   max-request-bytes int 1572864
-    How large a request may be.
+    The maximum request size.
 {CONNECTION_ROWS}
   socket-reuse-port bool false
     Lets several processes listen on one port (SO_REUSEPORT).
   socket-reuse-address bool false
-    Nothing to do: an address that was just given up can always be had again.
+    No effect: addresses are always reusable.
   enable-grpc-gateway bool true
-    Whether the API is served as JSON, too.
+    Serves the API as JSON too.
   raft-read-timeout duration 5s
-    A connection between members on which nothing is heard for so long is given up; 5s at least.
+    The read timeout of peer connections; at least 5s.
   raft-write-timeout duration 5s
-    A connection between members that takes nothing for so long is given up; 5s at least.
+    The write timeout of peer connections; at least 5s.
   feature-gates list
-    Switches what is not final in etcd: Name=true,Other=false. docs/flags.md lists the names.
+    etcd's feature gates, as Name=true,Other=false.
 
 Clustering
   initial-advertise-peer-urls string http://localhost:2380
-    Where the other members reach this one.
+    The URLs advertised to peers.
   initial-cluster string
-    The first members, as name=URL,name=URL; this one alone if not given.
+    The initial members, as name=URL,name=URL; by default only this one.
   initial-cluster-state string new
-    `new` founds a cluster, `existing` joins one. Without meaning once there is data.
+    `new` creates a cluster, `existing` joins one. Ignored once there is data.
   initial-cluster-token string etcd-cluster
-    Goes into the ids of cluster and members, so that two clusters never take each other for their own.
+    Makes cluster and member IDs unique to this cluster.
   advertise-client-urls string http://localhost:2379
-    Where clients are told to reach this member.
+    The URLs advertised to clients.
   discovery-token string
-    The name under which the first members meet at --discovery-endpoints.
+    The cluster's token at --discovery-endpoints.
   discovery-endpoints string
-    Finds the first members through another etcd cluster, which is here.
+    The endpoints of an etcd cluster that serves v3 discovery.
   discovery-dial-timeout duration 2s
-    How long a connection to the discovery cluster may take.
+    The dial timeout for discovery.
   discovery-request-timeout duration 5s
-    How long a request to the discovery cluster may take.
+    The request timeout for discovery.
   discovery-keepalive-time duration 2s
-    After how long a silence the discovery cluster is pinged.
+    Idle time before the discovery cluster is pinged.
   discovery-keepalive-timeout duration 6s
-    How long the discovery cluster may take to answer that ping.
+    The timeout of that ping.
   discovery-insecure-transport bool true
-    Whether the discovery cluster may be asked without TLS.
+    Allows discovery without TLS.
   discovery-insecure-skip-tls-verify bool false
-    Takes any certificate that the discovery cluster shows. For tests.
+    Accepts any certificate from the discovery cluster. For tests.
   discovery-cert string
-    The certificate to show to the discovery cluster.
+    The client certificate for discovery.
   discovery-key string
     The key of --discovery-cert.
   discovery-cacert string
-    Who must have signed the discovery cluster's certificate.
+    The CA that signed the discovery cluster's certificate.
   discovery-user string
-    The user to log in to the discovery cluster as, perhaps with :password.
+    USER or USER:PASSWORD for discovery.
   discovery-password string
     The password, if it isn't in --discovery-user.
   discovery-fallback string exit
@@ -179,144 +179,144 @@ Clustering
   discovery-srv string
     Finds the first members in the SRV records of this domain.
   discovery-srv-name string
-    Goes behind the service's name in the SRV records.
+    A suffix for the service name in the SRV records.
   strict-reconfig-check bool true
-    Refuses changes of the members that would cost the cluster its quorum.
+    Rejects membership changes that would lose the quorum.
   pre-vote bool true
-    Asks whether an election could be won before it begins, so that members that come back disturb nobody.
+    Enables Raft's pre-vote, so that a rejoining member does not disrupt the leader.
   auto-compaction-retention string 0
     How much history is kept: a time (5m; hours if there is no unit) or a number of revisions. 0 is all.
   auto-compaction-mode string periodic
     Whether --auto-compaction-retention is a time (`periodic`) or a number of revisions (`revision`).
   v2-deprecation string write-only
-    Nothing to do: there is no v2 store, even with --enable-v2.
+    No effect: there is no v2 store, even with --enable-v2.
 
 Security
   cert-file string
-    The certificate for clients.
+    The server certificate for client connections.
   key-file string
     The key of --cert-file.
   client-cert-auth bool false
-    Whether clients must show a certificate. With auth on, its common name is their user.
+    Requires client certificates. With auth on, the common name is the user.
   client-cert-file string
     The certificate with which the member calls its own client port, if not --cert-file.
   client-key-file string
     The key of --client-cert-file.
   client-crl-file string
-    A list of clients' certificates that were revoked.
+    The revocation list for client certificates.
   client-cert-allowed-hostname string
-    Only clients whose certificate is for one of these host names are served.
+    Accepts only client certificates for these host names.
   trusted-ca-file string
-    Who must have signed the clients' certificates.
+    The CA for client certificates.
   auto-tls bool false
-    TLS for clients with a certificate of the member's own making.
+    Client TLS with a self-signed certificate.
   peer-cert-file string
-    The certificate for other members.
+    The certificate for peer connections.
   peer-key-file string
     The key of --peer-cert-file.
   peer-client-cert-auth bool false
-    Whether other members must show a certificate.
+    Requires peer certificates.
   peer-client-cert-file string
-    The certificate with which other members are called, if not --peer-cert-file.
+    The certificate for dialing peers, if not --peer-cert-file.
   peer-client-key-file string
     The key of --peer-client-cert-file.
   peer-trusted-ca-file string
-    Who must have signed the other members' certificates.
+    The CA for peer certificates.
   peer-cert-allowed-cn string
-    Only members whose certificate has one of these common names are let in.
+    Accepts only peer certificates with these common names.
   peer-cert-allowed-hostname string
-    Only members whose certificate is for one of these host names are let in.
+    Accepts only peer certificates for these host names.
   peer-auto-tls bool false
-    TLS between members with certificates of their own making.
+    Peer TLS with self-signed certificates.
   self-signed-cert-validity int 1
-    For how many years the certificates are good that the member makes.
+    The validity of self-signed certificates, in years.
   peer-crl-file string
-    A list of members' certificates that were revoked.
+    The revocation list for peer certificates.
   cipher-suites string
-    The cipher suites of TLS 1.2 that may be used, by their names in Go.
+    Allowed TLS 1.2 cipher suites, by their Go names.
   cors string *
-    From which origins browsers may call.
+    Allowed CORS origins.
   host-whitelist string *
-    Which host names HTTP requests without TLS may be for.
+    Allowed host names for HTTP requests without TLS.
   tls-min-version string TLS1.2
-    The oldest TLS that is spoken: TLS1.2 or TLS1.3.
+    The minimum TLS version: TLS1.2 or TLS1.3.
   tls-max-version string
-    The newest TLS that is spoken: TLS1.2 or TLS1.3.
+    The maximum TLS version: TLS1.2 or TLS1.3.
 
 Auth
   auth-token string simple
     `simple`, or `jwt` with its options: jwt,pub-key=FILE,priv-key=FILE,sign-method=RS256,ttl=10m.
   bcrypt-cost int 10
-    How much work it is to check, or to guess, a password: 4 to 31, each step doubles it.
+    The cost of password hashing, 4 to 31.
   auth-token-ttl int 300
-    After how many seconds without use a simple token ends.
+    Seconds after which an unused simple token expires.
 
 Profiling and Monitoring
   enable-pprof bool false
-    Profiles of the running program.
+    Enables profiling.
   metrics string basic
-    `extensive` adds how long each call takes.
+    `extensive` adds gRPC latency histograms.
   listen-metrics-urls string
-    Where metrics and health are served besides the client URLs.
+    Additional URLs for metrics and health.
 
 Logging
   logger string zap
-    The form of the log; there is one.
+    The logger; only `zap`.
   log-outputs string default
-    `default` and `stderr`, `stdout`, or names of files.
+    `default`, `stderr`, `stdout` or file names.
   log-level string info
-    What is logged: debug, info, warn, error, panic or fatal, and what is worse.
+    debug, info, warn, error, panic or fatal.
   log-format string json
-    `json`, or `console` for people.
+    `json` or `console`.
   enable-log-rotation bool false
-    Begins the log file anew when it is full.
+    Rotates the log file.
   log-rotation-config-json string {{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false,\
  "compress": false}}
-    When the file is full (MB), how long (days) and how many old ones are kept; 0 is no limit.
+    The maximum size (MB), age (days) and number of old log files; 0 is no limit.
   warning-unary-request-duration duration 300ms
     Calls that take longer are logged.
 
 Distributed tracing
   enable-distributed-tracing bool false
-    Whether traces are sent.
+    Enables tracing.
   distributed-tracing-address string localhost:4317
-    Where traces are sent.
+    The collector's address.
   distributed-tracing-service-name string etcd
-    What the cluster is called in traces.
+    The service name.
   distributed-tracing-instance-id string
-    What the member is called in traces.
+    The instance ID.
   distributed-tracing-sampling-rate signed 0
-    How many of a million spans are sent.
+    Samples per million spans.
 
 Features
   corrupt-check-time duration 0s
-    How often the leader compares what the members store; 0s is never.
+    The interval of the leader's corruption check; 0s is never.
   compact-hash-check-time duration 1m0s
-    How often the leader compares what compactions left, if the gate CompactHashCheck is on.
+    The interval of the leader's compaction hash check, with the gate CompactHashCheck.
   compaction-batch-limit signed 0
-    How many keys a compaction looks at in one go; 0 means 1000.
+    Keys per compaction batch; 0 means 1000.
   peer-skip-client-san-verification bool false
-    Lets members in whose certificate is not for the address they come from.
+    Accepts peer certificates that do not match the peer's address.
   watch-progress-notify-interval duration 0s
-    How often watchers that asked for it are told the revision; 0s means 10m.
+    The interval of watch progress notifications; 0s means 10m.
   warning-apply-duration duration 100ms
     Entries that take longer to apply are logged.
   bootstrap-defrag-threshold-megabytes int 0
-    How many megabytes of the database must be free for it to be written anew at the start; 0 for never.
+    Defragments at startup if this many megabytes are free; 0 is never.
   max-learners int 1
-    How many members without a vote there may be.
+    The maximum number of learners.
   compaction-sleep-interval duration 0s
-    How long a compaction pauses between two goes; 0s means 10ms.
+    The pause between compaction batches; 0s means 10ms.
   downgrade-check-time duration 5s
-    How often the leader looks whether a downgrade is over; 0s is never.
+    How often the leader checks whether a downgrade has finished; 0s is never.
   snapshot-catchup-entries int 5000
-    How many entries stay in the log behind a snapshot, for followers that are slow.
+    Entries kept after a snapshot, for slow followers.
 
 Unsafe
   force-new-cluster bool false
-    Makes this member a cluster of its own, with what it has. For when the others are lost.
+    Forces a one-member cluster from this member's data, after the others are lost.
   unsafe-no-fsync bool false
-    Does not wait for the disk. What was acknowledged is lost when the machine fails.
+    Disables fsync. A power loss can lose acknowledged writes.
 
 {V2_GROUP}
   enable-v2 bool false
@@ -326,21 +326,21 @@ Unsafe
   discovery-proxy string
     The HTTP proxy through which --discovery is reached; for an http URL only.
   proxy string off
-    With `on` or `readonly` the process is no member, and passes HTTP requests on to the members.
+    With `on` or `readonly`, runs an HTTP proxy instead of a member.
   proxy-failure-wait int 5000
-    For how many milliseconds the proxy leaves out a member that has failed.
+    Milliseconds for which the proxy skips a failed member.
   proxy-refresh-interval int 30000
-    After how many milliseconds the proxy asks again who the members are.
+    Milliseconds between the proxy's refreshes of the member list.
   proxy-dial-timeout int 1000
-    How many milliseconds the proxy waits for a connection; 0 is no limit.
+    The proxy's dial timeout in milliseconds; 0 is no limit.
   proxy-write-timeout int 5000
-    How many milliseconds the proxy waits for a member to take a request; 0 is no limit.
+    The proxy's write timeout in milliseconds; 0 is no limit.
   proxy-read-timeout int 0
-    How many milliseconds of silence the proxy accepts in an answer; 0 is no limit, as watches need.
+    The proxy's read timeout in milliseconds; 0 is no limit, as watches need.
 
 Gauntlet
   experimental-raft-trace string
-    A file to which each step of raft is added, one file for all members; see scripts/validate_raft_trace.py.
+    Appends every Raft step to this file, shared by all members, for TLA+ trace validation.
 """
 
 

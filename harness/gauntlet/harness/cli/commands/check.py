@@ -52,7 +52,7 @@ class _Request:
 @option(
     "--model",
     metavar="NAME",
-    help="What it must agree with; `gauntlet checks` lists them, and module:Class names your own. Inferred "
+    help="The model to check; `gauntlet checks` lists them, and module:Class names your own. Inferred "
     "where the operations decide it.",
     shell_complete=offer(completion.models),
 )
@@ -66,9 +66,9 @@ class _Request:
 @option(
     "--isolation",
     metavar="LEVEL",
-    help="What transactions must keep, such as snapshot-isolation; strict-serializable if not given.",
+    help="The isolation level, such as snapshot-isolation; strict-serializable if not given.",
 )
-@option("--initial", metavar="VALUE", help="What registers hold at the start, in EDN.")
+@option("--initial", metavar="VALUE", help="The initial value of registers, in EDN.")
 @option(
     "--total-amount",
     metavar="N",
@@ -76,17 +76,17 @@ class _Request:
     help="The sum of a bank's balances; that of the first read if not given.",
 )
 @option("--allow-negative-balances", is_flag=True, help="A bank allows overdrafts.")
-@option("--budget", type=Duration(positive=True), help="Time to search; then the verdict is unknown.")
+@option("--budget", type=Duration(positive=True), help="Search timeout; after it the verdict is unknown.")
 @option(
     "--jobs",
     metavar="N",
     default=1,
     callback=at_least_one,
-    help="Processes that search partitions side by side (Python kernel).",
+    help="Processes that search partitions in parallel (Python kernel).",
 )
 @option("--kernel", metavar="NAME", help="python or native; native when it is installed.")
 @as_json
-@option("--html", metavar="FILE", type=a_file, help="Write a page to this file.")
+@option("--html", metavar="FILE", type=a_file, help="Write an HTML report to this file.")
 @option("--certificate", metavar="FILE", type=a_file, help="Write the evidence for the verdict to this file.")
 @option("--verify-certificate", metavar="FILE", type=a_file, help="Verify such a file against the history.")
 def check(
@@ -98,11 +98,11 @@ def check(
     as_json: bool,
     **flags: Any,
 ) -> int:
-    """Judge a saved history of Jepsen, of the Go checker porcupine, of etcd's robustness tests, or of ours.
+    """Check a history saved by Gauntlet, Jepsen, Go porcupine or etcd's robustness tests.
 
-    FILE is a history, the directory of a run or a test, or - for standard input. Each is checked by itself.
+    FILE is a history, the directory of a run or a test, or - for standard input. Each is checked separately.
 
-    Exit codes: 0 valid, 1 invalid, 2 unknown, 3 it could not be judged.
+    Exit codes: 0 valid, 1 invalid, 2 unknown, 3 it could not be checked.
     """
     from gauntlet.harness.analysis import saved
     from gauntlet.harness.cli.help import fail
@@ -246,7 +246,7 @@ def _words(history: Saved, judged: Judged, results: dict[str, Any]) -> list[str]
             said.append(f"  evidence   {found['text']}")
         said.append(f"  cost       {cost(each)}")
     said.append(
-        f"in all       read in {history.seconds:.2f} s, judged in {judged.seconds:.2f} s,"
+        f"in all       read in {history.seconds:.2f} s, checked in {judged.seconds:.2f} s,"
         f" peak memory {results['peak_memory_bytes'] / 1e6:.0f} MB, {results['kernel']} kernel"
     )
     return said + _undecided(history, judged)

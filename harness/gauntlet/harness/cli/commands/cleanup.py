@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 def cleanup(target: str, prefix: str, credentials: str) -> int:
     """Remove the keys and leases that killed runs have left in an external cluster.
 
-    Runs that are still going on, and other clients' keys and leases, are left alone.
+    Active runs, and other clients' keys and leases, are left alone.
     """
     from gauntlet.api.errors import RpcError
     from gauntlet.harness.targets import TargetOptions

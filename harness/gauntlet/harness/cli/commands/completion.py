@@ -10,7 +10,7 @@ from gauntlet.harness.cli.help import COMPLETE, PROGRAM, OneOf, command
 @command("completion")
 @click.argument("shell", type=OneOf("shell", "bash", "zsh", "fish"))
 def complete(shell: str) -> int:
-    """Print what teaches a shell our commands, options and names.
+    """Print a shell completion script.
 
     For bash, put this into ~/.bashrc: source <(gauntlet completion bash)
     """

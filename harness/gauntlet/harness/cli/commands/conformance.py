@@ -26,14 +26,14 @@ if TYPE_CHECKING:
 @option(
     "--against",
     metavar="TARGET",
-    help="A second target: the same requests go to both, and the answers are compared.",
+    help="Send the same requests to this target too, and compare the responses.",
     shell_complete=offer(completion.targets),
 )
 @option(
     "--profile",
     metavar="NAME",
     default="etcd",
-    help="What the target promises: etcd, or kubernetes (what an API server needs of its store).",
+    help="The API to test: etcd, or kubernetes (what an API server needs of its store).",
     shell_complete=offer(completion.profiles),
 )
 @option(
@@ -46,9 +46,9 @@ if TYPE_CHECKING:
 )
 @option("--case", "globs", metavar="NAME", multiple=True, help="Only cases of this name; * and ? match any.")
 @option("--json", metavar="FILE", type=a_file, help="Write the results to this file.")
-@option("--html", metavar="FILE", type=a_file, help="Write a page to this file.")
+@option("--html", metavar="FILE", type=a_file, help="Write an HTML report to this file.")
 @option("--random", metavar="N", type=int, callback=at_least_one, help="Compare N random steps, not cases.")
-@seed_option(help="Decides names and random steps. Drawn when not given.")
+@seed_option(help="Seed for names and random steps; random by default.")
 @option("--jobs", metavar="N", type=int, callback=at_least_one, help="Cases at once, on separate members.")
 @option("--list", "list_cases", is_flag=True, help="Print the cases and exit.")
 @plan_options(*TERMS)
@@ -67,7 +67,7 @@ def conformance(
     list_cases: bool,
     **terms: Any,
 ) -> int:
-    """Check a target against what etcd promises its clients, case by case.
+    """Test a target's API against etcd's, case by case.
 
     Exit codes: 0 every case passes (or is not offered by this version), 1 some do not, 3 the harness failed.
     """

@@ -25,6 +25,6 @@ class _Ctl(click.Command):
 def ctl(arguments: tuple[str, ...]) -> int:
     """Read, write and administer any etcd: etcdctl without Go.
 
-    It is also installed as `gauntlet-etcdctl`. Its commands are in docs/ctl.md.
+    It is also installed as `gauntlet-etcdctl`.
     """
     return int(import_module("gauntlet.ctl.__main__").main(list(arguments), "gauntlet ctl"))

@@ -21,7 +21,7 @@ from gauntlet.harness.cli.options import plan_options
     "--install-from",
     "source",
     metavar="SOURCE",
-    help="What the job gives pip to install Gauntlet, such as git+URL@TAG. Else a wheel is written too.",
+    help="Where pip installs Gauntlet from, such as git+URL@TAG. By default a wheel is written.",
 )
 def init(top: Path, target: str, ci: str | None, source: str | None) -> int:
     """Write a first test and a CI job into your repository.

@@ -36,12 +36,12 @@ def show(entries: Sequence[Entry], note: str, as_json: bool) -> int:
 @command()
 @as_json
 def faults(as_json: bool) -> int:
-    """List what can go wrong in a run, each with a sentence."""
+    """List the faults."""
     from gauntlet.harness.faults.fault import APPLICATION
     from gauntlet.harness.faults.registry import group_of, known_faults
 
     groups = {
-        "recovery": "Recovery (in every group but client and disaster)",
+        "recovery": "Recovery (in every group but client, disaster and app)",
         "network": "Between members (--faults peer)",
         "client": "Between clients and members (--faults client)",
         "process": "To the members themselves (--faults process)",
@@ -58,7 +58,7 @@ def faults(as_json: bool) -> int:
     ]
     note = (
         "--faults takes names and groups, separated by commas: --faults client,kill. `network` is peer and"
-        " client, `all` is everything but `disaster` and `app`, `none` leaves the cluster in peace."
+        " client, `all` is everything but `disaster` and `app`, `none` injects no faults."
     )
     return show(entries, note, as_json)
 
@@ -66,21 +66,21 @@ def faults(as_json: bool) -> int:
 @command()
 @as_json
 def workloads(as_json: bool) -> int:
-    """List what clients can do in a run, each with a sentence."""
+    """List the workloads."""
     from gauntlet.workloads.registry import MIXED, checks, find
     from gauntlet.workloads.registry import workloads as known
 
     mixed = ", ".join(kind.name() for kind in find(MIXED))
     entries = [
-        Entry(MIXED, "Workloads", f"At once, each on keys of its own: {mixed}."),
+        Entry(MIXED, "Workloads", f"Concurrently, each on separate keys: {mixed}."),
         *(
-            Entry(name, "Workloads", f"{kind.about()} Judged by {', '.join(checks([kind]))}.")
+            Entry(name, "Workloads", f"{kind.about()} Checked by {', '.join(checks([kind]))}.")
             for name, kind in sorted(known().items())
         ),
     ]
     return show(
         entries,
-        "gauntlet run --workload NAME, or module:Class for your own. `gauntlet checks` says what is judged.",
+        "gauntlet run --workload NAME, or module:Class for your own. `gauntlet checks` lists the checks.",
         as_json,
     )
 
@@ -88,7 +88,7 @@ def workloads(as_json: bool) -> int:
 @command()
 @as_json
 def checks(as_json: bool) -> int:
-    """List what runs and saved histories can be judged by, each with a sentence."""
+    """List the checks for runs and saved histories."""
     from gauntlet.checkers.registry import CHECKERS, installed
     from gauntlet.harness.analysis.member_checks import MEMBER_CHECKS
     from gauntlet.harness.analysis.saved import CHECKS, OBJECTS, SEARCHED
@@ -99,16 +99,16 @@ def checks(as_json: bool) -> int:
     promises = [name for name in CHECKS if name not in (*OBJECTS, "application")]
     entries = [
         *(Entry(name, "Of every run", about) for name, about in always.items()),
-        *(Entry(name, "What etcd promises", CHECKERS[name].about) for name in promises),
+        *(Entry(name, "etcd's guarantees", CHECKERS[name].about) for name in promises),
         Entry("application", "Of an application's use of etcd", CHECKERS["application"].about),
         *(Entry(name, "Objects of any system", CHECKERS[name].about) for name in OBJECTS),
         *(Entry(name, "Objects of any system", MODELS[name].about) for name in SEARCHED),
         *(Entry(name, "Of other packages", check.about) for name, check in installed().items()),
     ]
     note = (
-        "A run is judged by the first group, by what its workload names, and by --check NAME, which takes"
+        "A run gets the first group, its workload's checks, and --check NAME, which takes"
         " module:Class for your own."
-        " `gauntlet check FILE --model NAME` judges a history by any name of the others."
+        " `gauntlet check FILE --model NAME` applies any of the others to a history."
         f" Searches run on the {choose().name} kernel."
     )
     return show(entries, note, as_json)

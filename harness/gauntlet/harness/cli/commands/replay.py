@@ -23,7 +23,7 @@ from gauntlet.harness.records.rundir import COMPLETE, RUNS, RunDirectory
 def replay(
     directory: Path, target: str | None, story: bool, dump_at: tuple[float, ...], out: Path, verbose: bool
 ) -> int:
-    """Repeat a simulated run, and check that it goes the same way.
+    """Repeat a simulated run, and check that it matches the original.
 
     Exit codes: those of the run (0 valid, 1 invalid, 2 unknown); 2 also if the replay diverged; 3 the harness
     failed.

@@ -29,7 +29,7 @@ _WIDEST = 28  # characters of a target or a list of faults
 @click.argument("folder", metavar="[DIR]", type=a_file, default=RUNS)
 @as_json
 def runs(folder: Path, as_json: bool) -> int:
-    """List the runs there are, and write a page with their verdicts, trends and reports.
+    """List saved runs, and write a page with their verdicts, trends and reports.
 
     DIR is the folder of the runs, gauntlet-runs when it is not given.
     """

@@ -31,11 +31,11 @@ dump_option = option(
 
 @command()
 @option("--seeds", metavar="N", type=click.IntRange(1), help="How many seeds to try; 100 when not given.")
-@option("--first", metavar="N", type=int, help="The first of them; drawn when not given.")
-@option("--seed", metavar="N", type=int, help="Run this one only, and print its hash.")
+@option("--first", metavar="N", type=int, help="The first seed; random by default.")
+@option("--seed", metavar="N", type=int, help="Run only this seed, and print its hash.")
 @option("--keep-going", is_flag=True, help="Collect distinct findings, not just the first.")
 @option("--shrink/--no-shrink", default=True, show_default=False, help="Shrink findings, in more runs.")
-@option("--jobs", metavar="N", type=click.IntRange(1), help="Seeds at a time; one a core when not given.")
+@option("--jobs", metavar="N", type=click.IntRange(1), help="Seeds in parallel; one per core by default.")
 @option("--story", is_flag=True, help="With --seed: print every state change of every member.")
 @dump_option
 @plan_options(
@@ -66,12 +66,12 @@ def simulate(
     verbose: bool,
     **values: Any,
 ) -> int:
-    """Run clusters in simulated time: a seed decides network, disks, clocks and chance.
+    """Run clusters in simulated time: a seed controls the network, disks, clocks and randomness.
 
-    It also draws the workload, the faults and real etcd's lock delays, unless they are given. Times and
+    It also picks the workload, the faults and real etcd's lock delays, unless they are given. Times and
     rates are virtual.
 
-    Exit codes: 0 nothing found, 1 a finding, 2 a single run that proves nothing, 3 the harness failed.
+    Exit codes: 0 nothing found, 1 a finding, 2 inconclusive, 3 the harness failed.
     """
     from gauntlet.harness.hunt.draw import with_seed
     from gauntlet.harness.hunt.simulate import campaign, keep
@@ -81,7 +81,7 @@ def simulate(
     if seed is not None and first is not None:
         raise click.BadParameter("--first goes with --seeds, not with --seed")
     if seed is None and story:
-        raise click.BadParameter("--story tells one run: name it with --seed")
+        raise click.BadParameter("--story is for one run: name it with --seed")
     if seed is None and (dump_at or values["coverage"]):
         raise click.BadParameter("--dump-at and --coverage are for one run: name it with --seed")
     plan = make_plan(target=simulated_target(target), **values)

@@ -35,7 +35,7 @@ def install_tool(program: str) -> int:
 
 @tools.command("list")
 def list_tools() -> int:
-    """Print what is there already: program, version, where it comes from."""
+    """List the installed programs with their versions and origins."""
     from gauntlet.harness.tools.cache import cache_folder
     from gauntlet.harness.tools.find import known_programs
 

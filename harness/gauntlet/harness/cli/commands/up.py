@@ -16,7 +16,7 @@ from gauntlet.harness.plan import FOR_APPLICATIONS, OF_A_COMMAND
 @plan_options("duration", show_default="until Ctrl-C")
 @run_options
 def up(**values: Any) -> int:
-    """Keep a cluster under faults for your own clients until Ctrl-C, then check what they were told.
+    """Keep a cluster under faults for your own clients until Ctrl-C, then check their history.
 
     It prints the endpoints as etcdctl's environment variables. Exit codes as for run.
     """

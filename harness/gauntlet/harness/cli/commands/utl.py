@@ -63,17 +63,17 @@ _WRITE_OUT = option(
     metavar="FORMAT",
     expose_value=False,
     callback=_kept("write_out"),
-    help=f"How results are printed: {_FORMATS} [simple]",
+    help=f"Output format: {_FORMATS} [simple]",
 )
 _TIMEOUT = option(
     "--timeout",
     metavar="TIME",
     expose_value=False,
     callback=_kept("timeout"),
-    help="How long to wait for somebody else who has the database open, 0 for ever. [10s]",
+    help="How long to wait for the database's file lock; 0 is no limit. [10s]",
 )
 _DATA_DIR = option(
-    "--data-dir", metavar="DIR", type=a_file, required=True, help="Of a member that does not run."
+    "--data-dir", metavar="DIR", type=a_file, required=True, help="A stopped member's data directory."
 )
 
 
@@ -99,9 +99,9 @@ def _patience() -> float:
 @_WRITE_OUT
 @_TIMEOUT
 def utl(context: click.Context) -> None:
-    """Look into the files of an etcd member, repair and restore them: etcdutl without Go.
+    """Inspect, repair and restore an etcd member's files: etcdutl without Go.
 
-    Works on data directories and snapshots of etcd 3.5 to 3.7 whose member does not run. Options, results and
+    Works on data directories and snapshots of etcd 3.5 to 3.7 whose member is stopped. Options, results and
     exit codes are those of etcdutl 3.7.4.
     """
     _help(context)
@@ -123,7 +123,7 @@ def snapshot(context: click.Context) -> None:
 def save(file: Path, endpoints: str, credentials: str) -> int:
     """Save the state of a running member, as `etcdctl snapshot save` does.
 
-    FILE is written when all of it is there.
+    FILE is written only if the snapshot is complete.
     """
     from gauntlet.harness.cli.save_snapshot import save_snapshot
 
@@ -144,29 +144,29 @@ def status(file: Path) -> int:
 
 @snapshot.command("restore")
 @_FILE
-@option("--name", metavar="NAME", default="default", help="Of the member that is made.")
-@option("--data-dir", metavar="DIR", type=a_file, help="Where it goes. [NAME.etcd]")
-@option("--wal-dir", metavar="DIR", type=a_file, help="Where its log goes. [in the data directory]")
+@option("--name", metavar="NAME", default="default", help="The new member's name.")
+@option("--data-dir", metavar="DIR", type=a_file, help="Its data directory. [NAME.etcd]")
+@option("--wal-dir", metavar="DIR", type=a_file, help="Its WAL directory. [in the data directory]")
 @option(
     "--initial-cluster",
     metavar="NAME=URL,...",
     default="default=http://localhost:2380",
     help="All members of the new cluster.",
 )
-@option("--initial-cluster-token", metavar="TOKEN", default="etcd-cluster", help="Makes its ids its own.")
+@option("--initial-cluster-token", metavar="TOKEN", default="etcd-cluster", help="The new cluster's token.")
 @option(
     "--initial-advertise-peer-urls",
     metavar="URL,...",
     default="http://localhost:2380",
-    help="Of this member.",
+    help="This member's peer URLs.",
 )
-@option("--skip-hash-check", is_flag=True, help="For a database that was copied and not saved.")
-@option("--bump-revision", metavar="N", default=0, help="Let revisions go on so much higher.")
-@option("--mark-compacted", is_flag=True, help="Let watchers from before hear that they missed something.")
+@option("--skip-hash-check", is_flag=True, help="Skip the hash check; needed for a copied database file.")
+@option("--bump-revision", metavar="N", default=0, help="Raise the revision by N.")
+@option("--mark-compacted", is_flag=True, help="Mark the bumped revision as compacted.")
 @option("--initial-memory-map-size", metavar="N", default=0, hidden=True)
 @_TIMEOUT
 def restore(file: Path, initial_memory_map_size: int, **options: Any) -> int:
-    """Make the data directory of a new member out of a snapshot.
+    """Create a new member's data directory from a snapshot.
 
     FILE is the snapshot. Every member of the new cluster is restored from the same one.
     """
@@ -177,7 +177,7 @@ def restore(file: Path, initial_memory_map_size: int, **options: Any) -> int:
 @_DATA_DIR
 @_TIMEOUT
 def defrag(data_dir: Path) -> int:
-    """Write a member's database anew, without the space that compactions left free."""
+    """Rewrite a member's database to release the space freed by compactions."""
     return _do("commands", "defragment", data_dir, _patience())
 
 
@@ -187,7 +187,7 @@ def defrag(data_dir: Path) -> int:
 @_WRITE_OUT
 @_TIMEOUT
 def hash_kv(file: Path, rev: int) -> int:
-    """Print the hash of all changes, by which members that agree are known.
+    """Print the hash of the key-value history, for comparing members.
 
     FILE is a snapshot or the database of a member.
     """
@@ -196,13 +196,11 @@ def hash_kv(file: Path, rev: int) -> int:
 
 @utl.command("migrate")
 @_DATA_DIR
-@option(
-    "--target-version", metavar="X.Y", required=True, help="The release that is to start on it, 3.5 at least."
-)
-@option("--force", is_flag=True, help="Even if the log holds what that release does not know.")
+@option("--target-version", metavar="X.Y", required=True, help="The release to migrate to, 3.5 or later.")
+@option("--force", is_flag=True, help="Migrate even if that release cannot read the log.")
 @_TIMEOUT
 def migrate(data_dir: Path, target_version: str, force: bool) -> int:
-    """Make a data directory one that another release of etcd starts on."""
+    """Migrate a data directory to another etcd release."""
     return _do("commands", "migrate", data_dir, target_version, force, _patience())
 
 
@@ -217,26 +215,26 @@ def version() -> int:
 @click.argument("new", metavar="NEW", type=a_file)
 @_TIMEOUT
 def salvage(file: Path, new: Path) -> int:
-    """Save what can still be read of a damaged snapshot or database, and say what is lost.
+    """Recover the readable data of a damaged snapshot or database, and report what is lost.
 
-    FILE stays as it is. NEW gets the rest, for `snapshot restore --skip-hash-check`.
+    FILE is not changed. NEW gets the recovered data, for `snapshot restore --skip-hash-check`.
     """
     return _do("salvage", "salvage", file, new, _patience())
 
 
 @utl.command("dump-logs")
 @click.argument("data_dir", metavar="DIR", type=a_file)
-@option("--start-snap", metavar="NAME", default="", help="Begin behind this .snap file and not the newest.")
+@option("--start-snap", metavar="NAME", default="", help="Start after this .snap file, not the newest.")
 @option("--start-index", metavar="N", type=int, help="Begin with this entry.")
 @option("--end-index", metavar="N", type=int, help="End before this entry.")
-@option("--wal-dir", metavar="DIR", type=a_file, help="Where the log is. [in the data directory]")
+@option("--wal-dir", metavar="DIR", type=a_file, help="The WAL directory. [in the data directory]")
 @option(
     "--entry-type",
     metavar="NAME,...",
     default="Normal,ConfigChange",
     help="Only these: ConfigChange, Normal, Request, InternalRaftRequest, or IRRPut, IRRTxn and so on.",
 )
-@option("--raw", is_flag=True, help="Print every record as it lies in the files.")
+@option("--raw", is_flag=True, help="Print every WAL record as stored.")
 def dump_logs(data_dir: Path, raw: bool, **options: Any) -> int:
     """Print a member's log, as etcd-dump-logs does.
 
@@ -270,8 +268,8 @@ def list_bucket(file: Path) -> int:
 @dump_db.command("iterate-bucket")
 @_FILE
 @click.argument("bucket", metavar="BUCKET")
-@option("--limit", metavar="N", default=0, help="So many pairs at most; all for 0.")
-@option("--decode", is_flag=True, help="Say what they mean.")
+@option("--limit", metavar="N", default=0, help="Print at most N pairs; 0 is no limit.")
+@option("--decode", is_flag=True, help="Decode keys and values.")
 @_TIMEOUT
 def iterate_bucket(file: Path, bucket: str, limit: int, decode: bool) -> int:
     """Print the pairs of a bucket, the last one first.
