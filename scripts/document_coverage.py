@@ -36,9 +36,9 @@ SEEDS, STEPS, CLIENTS = 8, 60, 2
 DRAWS = 10 * SEEDS, 5  # seeds, and requests of each RPC with each, of the workload that draws them by itself
 
 EXCUSED: Final = {
-    "Health/Check": "for load balancers; `gauntlet conformance` asks",
-    "Health/List": "for load balancers; `gauntlet conformance` asks",
-    "Health/Watch": "for load balancers; `gauntlet conformance` asks",
+    "Health/Check": "covered by `gauntlet conformance`",
+    "Health/List": "covered by `gauntlet conformance`",
+    "Health/Watch": "covered by `gauntlet conformance`",
 }
 """RPCs that no workload calls, and fields that none sets, as `Message.field`: why."""
 
@@ -299,12 +299,12 @@ def _fields(message: Descriptor, seen: set[str]) -> Iterator[FieldDescriptor]:
 def _values(each: FieldDescriptor) -> str:
     """The classes of values that requests drawn from their description have."""
     if each.message_type is not None:
-        return "one to five" if each.is_repeated else "there or not"
+        return "one to five" if each.is_repeated else "set or unset"
     if each.type == each.TYPE_BOOL:
         return "true"
     if each.enum_type is not None:
         named = each.full_name.partition(".")[2] in NAMED
-        return "each by its name" + ("" if named else ", numbers without a name")
+        return "named values" + ("" if named else ", unnamed numbers")
     return ", ".join(kind.name for kind in KINDS[kind_of(each)])
 
 
@@ -338,7 +338,7 @@ def tables() -> tuple[str, list[str]]:
             if not callers:
                 if rpc not in EXCUSED:
                     gaps.append(rpc)
-                lines += [f"Nobody: {EXCUSED.get(rpc)}.", ""]
+                lines += [f"No workload: {EXCUSED.get(rpc)}.", ""]
                 continue
             lines += [f"Called by {', '.join(callers)}.", ""]
             rows = []
@@ -347,14 +347,14 @@ def tables() -> tuple[str, list[str]]:
                 by = [workload for workload in callers if name in by_workload[workload][rpc]]
                 if not by and name not in EXCUSED:
                     gaps.append(f"{rpc}: {name}")
-                who = ", ".join(by) or f"nobody: {EXCUSED.get(name)}"
-                who = "all of them" if by == callers and len(by) > 3 else who
+                who = ", ".join(by) or f"none: {EXCUSED.get(name)}"
+                who = "all callers" if by == callers and len(by) > 3 else who
                 values = _values(each) if "api" in by else ""
                 if values.count(",") > 2 and (first := first_with.setdefault(values, name)) != name:
                     values = f"as `{first}`"
                 rows.append(f"| `{name}` | {values} | {who} |")
             if rows:
-                lines += ["| field | values that `api` draws | set by |", "|---|---|---|", *rows, ""]
+                lines += ["| field | values in `api` | set by |", "|---|---|---|", *rows, ""]
     lines += _responses(gaps)
     return "\n".join(lines) + "\n", gaps
 
@@ -366,7 +366,7 @@ def main() -> int:
     text, gaps = tables()
     new = f"{before}{BEGIN}\n{text}{END}{after}"
     for gap in gaps:
-        print(f"nobody asks for or judges {gap}", file=sys.stderr)
+        print(f"no workload or check covers {gap}", file=sys.stderr)
     if sys.argv[1:] == ["--check"]:
         if new != old:
             print(f"{PAGE.name} is not current: python scripts/document_coverage.py", file=sys.stderr)
