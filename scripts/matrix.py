@@ -96,9 +96,9 @@ REASONS: Mapping[str, Sequence[tuple[str, str]]] = {
         (r"version( of b)?: expected|wrong numbers|wrong create flag", "keys have no versions"),
         (
             r"^lease|^lock:|^election:|^api:|lease not found|too large lease",
-            "a lease is only its TTL, which is also its id; each key runs out by itself",
+            "a lease is only its TTL, which is also its id; each key expires separately",
         ),
-        (r"^txn:", "a txn that looks like one of an API server's is taken for it, and answered as that"),
+        (r"^txn:", "a txn that looks like one of an API server's is handled as that pattern"),
         (r"fresh_store|range_of_everything", "a new store holds keys of kine's own"),
         (
             r"from_(a_)?key|empty_key_is|tiny_limit",
@@ -108,7 +108,7 @@ REASONS: Mapping[str, Sequence[tuple[str, str]]] = {
         (IDS, IDS_REASON),
         (
             NO_PROGRESS,
-            "progress is told only once every watch of the stream has been told the newest revision",
+            "progress is sent only once every watch of the stream has reached the newest revision",
         ),
         (r"^watch\.prev_kv", "events always have their previous values"),
         (r"revision went back", "after writes at the same time, its cached revision can lag behind them"),
@@ -116,19 +116,19 @@ REASONS: Mapping[str, Sequence[tuple[str, str]]] = {
             r"database is locked",
             "on a busy machine, some of many writes at once do not get SQLite's lock in time",
         ),
-        (r"^watch\.fragments", "answers are never cut into fragments"),
+        (r"^watch\.fragments", "responses are never fragmented"),
         (r"half_closes", "a watch ends when its client has finished sending"),
         (
             r"^maintenance\.|^cluster\.|put_header",
             "headers, status and members leave out ids and counts, and there are no snapshots",
         ),
-        (rf"{UNCHECKED}|empty_range_is_refused", "requests that etcd refuses are carried out"),
-        (OTHER_ERROR, "errors have other codes or words"),
+        (rf"{UNCHECKED}|empty_range_is_refused", "requests that etcd rejects are executed"),
+        (OTHER_ERROR, "errors have other codes or messages"),
     ),
     "t4": (
         (
             r"limit_larger_than",
-            "a very large limit ends the process: see [the findings](findings.md#in-other-stores)",
+            "a very large limit crashes the process: see [the findings](findings.md#in-other-stores)",
         ),
         (
             r"ignor(e|ing)_(value|lease|both|the)|^(kv|txn|lease):",
@@ -144,10 +144,10 @@ REASONS: Mapping[str, Sequence[tuple[str, str]]] = {
             "inside a txn there are no previous values, and headers are whole",
         ),
         (r"deleted_twice", "a txn may not delete a key twice"),
-        (r"later_read_is_refused", "a txn that is refused for a read has written all the same"),
+        (r"later_read_is_refused", "a txn that is rejected for a read still writes"),
         (r"makes_no_revision|^api:", "leases take revisions of their own, without events"),
         (IDS, IDS_REASON),
-        (NO_PROGRESS, "progress is told for each watch, and not for the stream"),
+        (NO_PROGRESS, "progress is sent per watch, not per stream"),
         (r"^watch\.(noput|nodelete|filters)", "filters of watches are ignored"),
         (r"^watch:", "a watch from the past has headers of the past"),
         (
@@ -158,20 +158,20 @@ REASONS: Mapping[str, Sequence[tuple[str, str]]] = {
         (r"^watch\.an_empty_key", "the empty key is not the zero byte"),
         (
             r"^lease\.",
-            "an unknown lease is an error where etcd answers, errors have other words, and ids must be"
+            "an unknown lease is an error where etcd succeeds, error messages differ, and ids must be"
             " positive",
         ),
         (r"^maintenance\.|^cluster\.", "there are no alarms and no snapshots, and members have no peer URLs"),
         (
             rf"{UNCHECKED}|empty_range_is_refused|unknown_(order|sort)",
-            "requests that etcd refuses are carried out",
+            "requests that etcd rejects are executed",
         ),
-        (OTHER_ERROR, "errors have other codes or words"),
+        (OTHER_ERROR, "errors have other codes or messages"),
     ),
     "antietcd": (
         (
             r"LeaseGrantResponse|events_go_with_their_lease",
-            "ids of leases are no numbers, so no case that needs a lease gets far",
+            "lease ids are not numbers, so every case that needs a lease fails",
         ),
         (
             r"^(gateway|http|health)\.",
@@ -182,30 +182,36 @@ REASONS: Mapping[str, Sequence[tuple[str, str]]] = {
             r"Expected SETTINGS|Code\.UNAVAILABLE|Stream:|KeepAlive: expected one|Snapshot: expected one",
             "it has no gRPC, and no streams but that of watches",
         ),
-        (r"ended by itself|end of the stream", "a watch of a range that is no directory ends the process"),
+        (
+            r"ended by itself|end of the stream",
+            "a watch of a range that is not a directory crashes the process",
+        ),
         (r"^set:|put_of_an_empty_value", "a put of an empty value stores nothing"),
         (r"^watch: told after", "a watch that was cancelled is told more"),
-        (r"^(lock|election):", "of three members, one answers from an older revision than another has shown"),
-        (r"^\w+:", "answers have no create revisions, versions and counts, and leases take revisions too"),
+        (
+            r"^(lock|election):",
+            "of three members, one responds from an older revision than another has shown",
+        ),
+        (r"^\w+:", "responses have no create revisions, versions and counts, and leases take revisions too"),
         (
             r"put_then_get|any_bytes|large_objects|compared_unsigned",
-            "keys and values are taken for UTF-8, and other bytes come back changed",
+            "keys and values are decoded as UTF-8, and other bytes come back changed",
         ),
         (
             r"(create_revision|version|count|create revisions|value and revisions|cluster_id)[^:]*:"
             r" expected|^maintenance\.",
-            "answers have no create revisions, versions, counts or ids",
+            "responses have no create revisions, versions, counts or ids",
         ),
         (r"prev_kv|a_watch_goes_on", "there are no previous values"),
-        (rf"{UNCHECKED}|negative_start", "requests that etcd refuses are carried out"),
-        (OTHER_ERROR, "errors have other codes or words"),
-        (NO_PROGRESS, "the answer to a progress request names a watch, where etcd's names none (-1)"),
-        (r"a_deleted_object_can_be", "a deleted key keeps its revision, and is no new one for a txn"),
+        (rf"{UNCHECKED}|negative_start", "requests that etcd rejects are executed"),
+        (OTHER_ERROR, "errors have other codes or messages"),
+        (NO_PROGRESS, "the response to a progress request names a watch, where etcd's names none (-1)"),
+        (r"a_deleted_object_can_be", "a deleted key keeps its revision, so a txn does not see it as absent"),
         (
             r"^watch\.|a_watch_has_every_write",
-            "watches have no filters or chosen ids, miss empty values, and of the past tell the last state",
+            "watches have no filters or chosen ids, miss empty values, and replay only the last state",
         ),
-        (r"^txn\.", "txns do not nest, do not compare ranges or leases, and tell other revisions"),
+        (r"^txn\.", "txns do not nest, do not compare ranges or leases, and return other revisions"),
         (
             r"^kv\.|^limits\.|^kubernetes\.a_list",
             "ranges have no order, no filters and no past, and keys with empty values are missing",
@@ -324,10 +330,10 @@ def explained(store: Store, row: Mapping[str, Any]) -> tuple[dict[str, list[str]
 
 def page(rows: Mapping[Store, dict[str, Any]]) -> str:
     lines = [
-        "# Who keeps etcd's promises",
+        "# Stores compared",
         "",
         "Made by `python scripts/matrix.py`. Every store ran as Gauntlet starts it"
-        " ([targets.md](targets.md)), unchanged and with nothing in between, and was asked by the same cases"
+        " ([targets.md](targets.md)), unchanged and with nothing in between, and got the same cases"
         " ([conformance.md](conformance.md)) and workloads.",
         "",
         "kine, T4 and antietcd do not claim all of etcd's API. A failure says that a client would notice the"
@@ -338,7 +344,7 @@ def page(rows: Mapping[Store, dict[str, Any]]) -> str:
         "## Conformance",
         "",
         "Cases that passed, that failed, and that are not offered: the store says that it has no such call,"
-        " or its version does not promise this. Known bugs of a release count as failed.",
+        " or its version lacks the feature. Known bugs of a release count as failed.",
         "",
         "| store | " + " | ".join(PROFILES) + " |",
         "|---" * (len(PROFILES) + 1) + "|",
@@ -350,10 +356,10 @@ def page(rows: Mapping[Store, dict[str, Any]]) -> str:
         "",
         "## Workloads",
         "",
-        f"{SECONDS:g} seconds of each, without faults. **yes**: served, and every answer can be explained;"
-        " **no**: an answer contradicts what etcd promises; **-**: most of its calls are refused."
+        f"{SECONDS:g} seconds of each, without faults. **yes**: served, with no violation;"
+        " **no**: a response violates a guarantee; **-**: most of its calls are refused."
         " A store may serve only a part: `lock` also locks by txns, and `membership` changes no members of a"
-        " store that is alone. Known bugs of an etcd release are excused here.",
+        " single-member store. Known bugs of an etcd release are suppressed.",
         "",
         "| workload | " + " | ".join(store.title for store in rows) + " |",
         "|---" * (len(rows) + 1) + "|",

@@ -653,18 +653,20 @@ def _alarm(message: Mapping[str, Any]) -> tuple[int, str]:
 
 def _snapshots(run: Run, tally: Tally) -> None:
     for operation, _, answer in run.answered("Maintenance/Snapshot"):
-        pieces = [data(each.get("blob", "")) for each in answer["messages"]]
+        messages = answer["messages"]
+        pieces = [data(each.get("blob", "")) for each in messages]
+        sizes = [each.get("blob_bytes", len(piece)) for each, piece in zip(messages, pieces, strict=True)]
         tally.saw("snapshots")
-        left = sum(map(len, pieces[:-1]))
-        for piece, message in zip(pieces, answer["messages"], strict=True):
-            left = max(0, left - len(piece))  # the digest does not count
+        left = sum(sizes[:-1])
+        for size, message in zip(sizes, messages, strict=True):
+            left = max(0, left - size)  # the digest does not count
             said = message.get("remaining_bytes", 0)
             if said != left:
                 text = f"{_who(operation)} was told that {said} bytes were to come, and got {left}"
                 _fail(tally, "snapshots", Code.SNAPSHOT_WRONG_LENGTH, text, operation)
                 break
-        digest = sha256(b"".join(pieces[:-1])).digest()
-        if not pieces or pieces[-1] != digest:
+        recorded = messages[-1].get("sha256_before") if messages else None
+        if not pieces or pieces[-1].hex() != (recorded or sha256(b"".join(pieces[:-1])).hexdigest()):
             text = f"{_who(operation)} was sent a copy of the store whose digest is another one"
             _fail(tally, "snapshots", Code.SNAPSHOT_WRONG_DIGEST, text, operation)
 

@@ -28,8 +28,8 @@ the kind and the name of the object, and the call and the answer as porcupine's 
 
 The first line also has ``"format_version": 2``. Format 1 is recognised by its fields, and read by `v1`.
 
-A run with an application has format 3, which adds `long_values`. The application's lines have its `process`
-and `life`. Traffic that was not decoded is a line with those, `member`, `at_ns` and ``"undecoded": why``.
+Format 3 adds `long_values`. An application's lines have its `process` and `life`. Traffic that was not
+decoded is a line with those, `member`, `at_ns` and ``"undecoded": why``.
 
 All of it is decoded once, for every check: calls on keys and leases as `etcd.calls`, the answers of
 keep-alive and range streams as calls of their own, watches as `watch.records`, and the rest as `calls.Other`.
@@ -164,11 +164,18 @@ class Run:
     """With any, no check of the history is decided."""
     omitted: Mapping[int, int] = field(default_factory=dict)
     """By line ID: the bytes of its request's values of which only a digest was recorded."""
+    continued: bool = False
+    """Is it an epoch of a long run that inherits keys, leases and members from the one before?"""
+
+    @property
+    def private(self) -> bool:
+        """Whether the history has every request that the cluster got during the run."""
+        return self.direct and self.own_prefix is None
 
     @property
     def alone(self) -> bool:
         """Whether the history has every request that the cluster ever got."""
-        return self.direct and self.own_prefix is None
+        return self.private and not self.continued
 
     def answered(self, what: type | str) -> Iterator[tuple[Operation, Any, Any]]:
         """(operation, call, answer) of each call of a kind that was answered and not refused. what: a class
@@ -219,8 +226,7 @@ def decoded(records: Iterable[tuple[int, Fields]]) -> Run:
                     return Run(watches=watchers_of(records))
                 history, objects = operations_of(records)
                 return Run(history, objects=objects)
-        if first.get(VERSION_FIELD) == FORMAT:
-            records = values.unpack(records)
+        records = values.unpack(records)
     found = _Found()
     headers: list[Header] = []
     streams: dict[int, _Stream] = {}

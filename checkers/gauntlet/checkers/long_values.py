@@ -4,6 +4,11 @@ A `value` may be ``{"sha256": its first 32 digits, "bytes": length}``. One menti
 ``"text"`` or ``"base85"``: the first, unless the history's first line has ``"digests": true``. Then only the
 values that Gauntlet's own workloads wrote have their content, because their checks parse it, and it may come
 after other mentions. Any other is read as a short stand-in, which keeps equality, but not order or size.
+
+A message of a snapshot has `blob_bytes` in place of a long `blob`. A short one, such as the digest at the
+end, has `sha256_before`: that of all blobs before it.
+
+If the first line states format 3, any line may be packed like this. Otherwise those that state it are.
 """
 
 from __future__ import annotations
@@ -17,9 +22,11 @@ from typing import Any, Final
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.observations import inside
 from porcupine.history import HistoryError
+from porcupine.jsonl import VERSION_FIELD
 
 FORMAT: Final = 3
 LONG: Final = 64  # bytes; no stand-in is longer
+SNAPSHOT: Final = "Maintenance/Snapshot"
 Fields = Mapping[str, Any]
 Records = Iterable[tuple[int, Fields]]
 
@@ -46,12 +53,16 @@ def _digest(data: bytes) -> str:
 class Packer:
     """Gets the lines of calls and streams in the order in which they are written."""
 
-    def __init__(self, digests: bool) -> None:
-        self._digests = digests
+    def __init__(self, digests: bool, long: int = LONG) -> None:
+        """long: the bytes of the longest value that stays as it is."""
+        self._digests, self._long = digests, long
         self._settled: set[str] = set()  # stored, or never to be
+        self._snapshots: dict[object, Any] = {}  # by stream: the hash so far
 
     def pack(self, line: Fields) -> Fields:
         packed = dict(line)
+        if line["rpc"] == SNAPSHOT and "response" in line:
+            return packed | {"response": self._piece(line["stream"], line["response"])}
         if "request" in line:
             store = not (self._digests and "process" in line)
             packed["request"] = _replaced(line["request"], lambda each: self._value(each["value"], store))
@@ -60,9 +71,19 @@ class Packer:
             packed["response"] = _replaced(line["response"], lambda each: self._value(each["value"], shown))
         return packed
 
+    def _piece(self, stream: object, response: Fields) -> Fields:
+        blob, so_far = c.data(response.get("blob", "")), self._snapshots.setdefault(stream, hashlib.sha256())
+        if len(blob) <= LONG:
+            piece = {**response, "sha256_before": so_far.hexdigest()}
+        else:
+            piece = {name: held for name, held in response.items() if name != "blob"}
+            piece["blob_bytes"] = len(blob)
+        so_far.update(blob)
+        return piece
+
     def _value(self, value: Any, store: bool | None) -> Any:
         """store: None leaves that to the request that wrote it."""
-        if len(data := c.data(value)) <= LONG:
+        if len(data := c.data(value)) <= self._long:
             return value
         mention = {"sha256": (digest := _digest(data)), "bytes": len(data)}
         if store is not None and digest not in self._settled:
@@ -92,7 +113,13 @@ class Unpacker:
         return self._each(records, self._value)
 
     def _each(self, records: Records, value_of: Callable[[Fields], Any]) -> Iterator[tuple[int, Fields]]:
+        everywhere = None
         for number, record in records:
+            packed = record.get(VERSION_FIELD) == FORMAT
+            everywhere = packed if everywhere is None else everywhere
+            if not (packed or everywhere):
+                yield number, record
+                continue
             line = dict(record)
             try:
                 for part in ("request", "response") if "rpc" in line else ():

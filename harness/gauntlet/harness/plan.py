@@ -101,6 +101,8 @@ class Plan:
     lock_delays: str = ""  # `30%` of the lines where etcd takes locks, a list of FILE:LINE, or `none`
     interleaving: int = 0  # another order of simulated etcd's goroutines, for the same seed
     coverage: bool = False  # count the statements that etcd reaches
+    unattended: bool = False  # no administrator compacts, defragments or moves the leader beside the load
+    epoch: float = 0.0  # seconds of load between two checks of a long run; 0: as the workload says
 
     def __post_init__(self) -> None:
         for name in ("nodes", "clients", "keys"):
@@ -118,6 +120,8 @@ class Plan:
                 raise PlanError(f"--lock takes NAME=PREFIX, not {lock!r}")
         if self.duration < LEAST_DURATION:
             raise PlanError(f"--duration must be at least {LEAST_DURATION:g} s, not {self.duration:g}")
+        if self.epoch and not LEAST_DURATION * 2 <= self.epoch < math.inf:
+            raise PlanError(f"--epoch must be at least {LEAST_DURATION * 2:g} s, not {self.epoch:g}")
         for setting in self.env:
             if "=" not in setting or not self.for_member(setting)[1].partition("=")[0]:
                 raise PlanError(f"--env takes NAME=VALUE or MEMBER:NAME=VALUE, not {setting!r}")
@@ -274,7 +278,7 @@ class Plan:
         value = list(map(_named, value)) if isinstance(value, tuple | list) else _named(value)
         if name == "prefix" and isinstance(value, str):
             value = as_typed(value)
-        if name in ("duration", "timeout", "until", "ready_timeout") and isinstance(value, str):
+        if name in ("duration", "timeout", "until", "ready_timeout", "epoch") and isinstance(value, str):
             with suppress(ValueError):
                 value = seconds(value)
         cls.from_json({"target": "endpoints:" if name == "credentials" else DEFAULT.target, name: value})

@@ -11,10 +11,8 @@ after the other so that nothing waits in a thread while somebody presses Ctrl-C.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import datetime
-import shutil
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
@@ -24,17 +22,19 @@ import msgspec
 from gauntlet.checkers.story import in_words
 from gauntlet.harness.analysis.pipeline import Tell, judge, quietly
 from gauntlet.harness.application.output import last_lines, log_of
-from gauntlet.harness.engine.observer import Observer, Stop, Stopped
+from gauntlet.harness.engine.observer import Observer, Stop
 from gauntlet.harness.engine.phases import Play
-from gauntlet.harness.engine.prepare import PreparedRun, prepare
+from gauntlet.harness.engine.prepare import prepare
+from gauntlet.harness.engine.recording import discard as discard
+from gauntlet.harness.engine.recording import recording as recording
 from gauntlet.harness.errors import RunFailed, printable
 from gauntlet.harness.instrumented.coverage import collect
 from gauntlet.harness.instrumented.settings import delayed_sites
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.records.rundir import COMPLETE, FAILED, INTERRUPTED, RUNNING, RUNS, RunDirectory
+from gauntlet.harness.records.rundir import INTERRUPTED, RUNS, RunDirectory
 from gauntlet.harness.records.schema import Results, members_of
-from gauntlet.harness.records.versions import versions
 from gauntlet.harness.report import write_report
+from gauntlet.harness.soak import Soak
 from gauntlet.harness.targets.data import remove_data
 from porcupine.search import Verdict
 
@@ -73,6 +73,12 @@ class RunResult:
     def command(self) -> str:
         """Repeats the run."""
         return self.record.command
+
+    @property
+    def report(self) -> Path:
+        """The page to open: of a long run with a violation, that of its epoch."""
+        epoch = self.record.deciding_epoch if self.verdict is Verdict.INVALID else None
+        return (self.directory.epoch(epoch.number) if epoch else self.directory).report_file
 
     @property
     def reasons(self) -> list[str]:
@@ -119,7 +125,7 @@ class RunResult:
         if parts := self.record.parts:
             told += [printable(f"{name} {word}: {part.summary}") for name, word, part in parts.listed()]
             told += self.last_output
-        return "\n".join([*told, "", f"report: {self.directory.report_file}", f"repeat: {self.command}"])
+        return "\n".join([*told, "", f"report: {self.report}", f"repeat: {self.command}"])
 
     def check(self) -> None:
         """RunFailed unless the verdict is valid: unknown is no pass."""
@@ -154,18 +160,23 @@ async def record(
     """
     observer, stop = observer or Observer(), stop or Stop()
     path = path or default_directory(plan)
-    prepared = prepare(plan, path.resolve() / "members", observer)
-    target = prepared.target
+    members = path.resolve() / "members"
+    prepared = prepare(plan, members, observer)
     with recording(prepared, path) as directory:
-        play = Play(prepared, directory, observer, stop)
+        play: Play | Soak
+        if prepared.epochs > 1:
+            another = None if plan.foreign else lambda: prepare(prepared.plan, members, observer).target
+            play = Soak(prepared, directory, observer, stop, new_target=another)
+        else:
+            play = Play(prepared, directory, observer, stop)
         try:
             play.phase(f"starting {plan.target}")
-            await stop.unless(target.start())
+            await stop.unless(play.target.start())
             await play.run()
         finally:
             play.view.endpoints = ()
             play.phase("disconnecting" if plan.foreign else "stopping the cluster")
-            await target.stop()
+            await play.target.stop()
         if plan.delays_locks:
             directory.update_plan(delayed_at=delayed_sites(directory.members))
         if plan.coverage:
@@ -173,34 +184,10 @@ async def record(
     return directory
 
 
-@contextlib.contextmanager
-def recording(prepared: PreparedRun, path: Path) -> Iterator[RunDirectory]:
-    """Makes a run's directory, and writes into its plan how the block ended. Stopped is no error."""
-    plan, directory = prepared.plan, RunDirectory.create(path)
-    stamp = datetime.datetime.now(datetime.UTC).isoformat(timespec="milliseconds")
-    begun = {"state": RUNNING, "started": stamp, "command": plan.command(), "versions": versions()}
-    directory.write_plan({**plan.to_json(), **begun, "schedule": prepared.faults.as_json()})
-    ended = {"state": INTERRUPTED}
-    try:
-        yield directory
-        ended = {"state": COMPLETE}
-    except Stopped:
-        pass
-    except asyncio.CancelledError:
-        raise
-    except BaseException as error:
-        ended = {"state": FAILED, "error": str(error) or type(error).__name__}
-        raise
-    finally:
-        directory.update_plan(**ended, lines=directory.count_lines())
-        if not directory.history_file.exists() and not plan.keep_data:
-            discard(directory.path)
-
-
-def conclude(directory: RunDirectory, tell: Tell = quietly) -> RunResult:
+def conclude(directory: RunDirectory, tell: Tell = quietly, just_recorded: bool = False) -> RunResult:
     """Judges the run and writes its report; tells each step. RunDirectoryError for a run that cannot be
-    judged."""
-    results = judge(RunDirectory.open(directory.path), tell)
+    judged. just_recorded: the epochs that a long run has checked are not checked again."""
+    results = judge(RunDirectory.open(directory.path), tell, keep_epochs=just_recorded)
     tell("writing the report")
     write_report(directory.path)
     return RunResult(directory, results)
@@ -211,7 +198,7 @@ async def run(
 ) -> RunResult:
     """`record`, then `conclude` in a thread, then `tidy`."""
     directory = await record(plan, path, observer, stop)
-    result = await asyncio.to_thread(conclude, directory)
+    result = await asyncio.to_thread(conclude, directory, just_recorded=True)
     tidy(result)
     return result
 
@@ -220,11 +207,5 @@ def tidy(result: RunResult) -> None:
     """After a valid run nobody needs the members' data, unless the plan keeps it."""
     if result.verdict is Verdict.VALID and not result.directory.read_plan()["keep_data"]:
         remove_data(result.directory.members)
-
-
-def discard(path: Path) -> None:
-    """Removes a run, and the folder of all runs when that was all it held."""
-    shutil.rmtree(path, ignore_errors=True)
-    if path.parent.name == RUNS.name:
-        with contextlib.suppress(OSError):
-            path.parent.rmdir()
+        for log in result.directory.members.glob("*.log") if result.record.epochs else ():
+            log.unlink()  # the epochs have it

@@ -33,6 +33,7 @@ from gauntlet.harness.errors import HarnessError, RunFailed
 from gauntlet.harness.plan import FOR_APPLICATIONS, NotPossible, Plan, PlanError
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.run import RunResult, conclude, default_directory, discard, record, recording, tidy
+from gauntlet.harness.soak import NewLogs, Soak
 from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.data import remove_data
 from gauntlet.harness.tasks import run_until_interrupted, shielded
@@ -109,7 +110,7 @@ def run_once(settings: Settings, parent: Path) -> RunResult:
     work = record(plan, default_directory(plan, parent))
     with closing(Runner()) as runner:
         directory = runner.blocking(lambda: _play(plan, work, runner))
-    result = conclude(directory)
+    result = conclude(directory, just_recorded=True)
     tidy(result)
     return result
 
@@ -139,8 +140,8 @@ class ClusterUnderTest:
         self.on_result: Callable[[RunResult], None] = lambda _result: None
         self._runner = Runner()
         self._busy: asyncio.AbstractEventLoop | None = None  # the loop, while `up` has it run in a thread
-        self._read: dict[str, int] = {}  # bytes of each member's log that belong to earlier runs
         self.target: Target = standing_target(settings.plan, self.directory / "members")
+        self._logs = NewLogs(self.target)
 
     @property
     def endpoints(self) -> dict[str, str]:
@@ -187,7 +188,7 @@ class ClusterUnderTest:
         return prepare(plan, self.target)
 
     def _conclude(self, directory: RunDirectory) -> RunResult:
-        result = conclude(directory)
+        result = conclude(directory, just_recorded=True)
         self.results.append(result)
         self.on_result(result)
         return result
@@ -205,18 +206,12 @@ class ClusterUnderTest:
 
     async def _record(self, prepared: PreparedRun, observer: Observer, stop: Stop) -> RunDirectory:
         with recording(prepared, default_directory(prepared.plan, self.runs)) as directory:
-            await Play(prepared, directory, observer, stop).run()
-            self._copy_logs(directory.members)
+            if prepared.epochs > 1:
+                await Soak(prepared, directory, observer, stop, self._logs).run()
+            else:
+                await Play(prepared, directory, observer, stop).run()
+                self._logs.copy_to(directory.members)
         return directory
-
-    def _copy_logs(self, members: Path) -> None:
-        """What the members said since the last run is judged with this one."""
-        self.target.write_logs()
-        for log in self.target.options.directory.glob("*.log"):
-            with log.open("rb") as file:
-                file.seek(self._read.get(log.name, 0))
-                (members / log.name).write_bytes(file.read())
-                self._read[log.name] = file.tell()
 
     def assert_valid(self) -> None:
         """Every run so far was valid, and there was one."""

@@ -47,8 +47,7 @@ from gauntlet.simulation.world import EPOCH, World
 class SimulatedTarget(Target):
     only_our_node = True
 
-    @property
-    def dial(self) -> Dial:
+    def _dial_by(self, wire: bool) -> Dial:
         return wire_channel
 
     def __init__(

@@ -76,6 +76,11 @@ class History(Protocol):
     def write(self, line: Mapping[str, Any]) -> None: ...
 
 
+def pending_of(history: History) -> dict[int, Mapping[str, Any]]:
+    """By ID, the lines of calls in flight, for a history that wants them as its attribute `pending`."""
+    return getattr(history, "pending", {})
+
+
 def data(value: Data) -> bytes:
     return value.encode() if isinstance(value, str) else value
 
@@ -117,6 +122,7 @@ class Client:
         self._token_refused = False
         self._connection = connection
         self._history = history
+        self._pending = pending_of(history)
         self._avoid = avoid
         self._witnessed = witnessed
         self._screen = screen
@@ -156,6 +162,7 @@ class Client:
             line["require_leader"] = True
         if timeout is not None and timeout < HURRY:
             line["hurried"] = True
+        self._pending[line["id"]] = line
         try:
             answer = await self._connection.call(
                 PATHS[rpc], request, timeout=self.timeout if timeout is None else timeout
@@ -176,6 +183,7 @@ class Client:
             line["error"] = {"code": "CANCELLED", "message": "the run was stopped"}
             raise
         finally:
+            self._pending.pop(line["id"], None)
             history.write(line)
             self._changed += line["outcome"] != "failed" and not reads_only(rpc, request)
         return answer
@@ -233,6 +241,7 @@ class Client:
             "call_ns": history.now(),
             "outcome": "unknown",
         }
+        self._pending[line["id"]] = line
         try:
             yield composed
             line["outcome"] = "ok" if composed.happened else "failed"
@@ -241,6 +250,7 @@ class Client:
             line["return_ns"] = history.now()
             if line["outcome"] == "unknown" and self._changed == before:
                 line["outcome"] = "failed"
+            self._pending.pop(line["id"], None)
             history.write(line)
 
     def screen(self, rpc: str, *requests: Message) -> None:

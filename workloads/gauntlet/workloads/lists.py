@@ -5,7 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 from gauntlet.workloads.client import compare, get, put
+from gauntlet.workloads.retiring import Retiring
 from gauntlet.workloads.workload import Workload, step
+
+WRITES = 64  # of one key
 
 
 class Append(Workload):
@@ -24,9 +27,13 @@ class Append(Workload):
     async def transact(self) -> None:
         """Reads the keys, and writes if none has changed since: then its reads are the txn's own."""
         micros: list[list[Any]] = []
+        series = Retiring.of(self, WRITES)
         for _ in range(self.random.randint(1, 4)):
             key = self.a_key()
-            micros.append([self.write, key, self.fresh()] if self.one_in(2) else ["r", key, None])
+            if self.one_in(2):
+                micros.append([self.write, series.to_write(key), self.fresh()])
+            else:
+                micros.append(["r", series.current(key), None])
         keys = list(dict.fromkeys(key for _, key, _ in micros))
         async with self.etcd.operation("txn", self.prefix, "txn", micros) as done:
             shown = await self.etcd.txn((), [get(key) for key in keys])

@@ -13,6 +13,7 @@ from google.protobuf.message import Message
 
 ROUND = 50  # revisions; members are asked for their hash at one that is a multiple
 EDGE_SECONDS = 0.4  # in which a watch catches up
+EDGE_KEYS = 200  # that are read at the oldest revision
 CATCH_UP_SECONDS = 0.15  # members look after watches that are behind ten times a second
 HELD_SECONDS = 1.0
 PILE = 5  # calls at once, between two questions how far the member is
@@ -64,7 +65,7 @@ class Maintenance(Workload):
         oldest = self.revision - self.pick(0, 10, 200)
         await etcd.compact(oldest, physical=self.often("physical"))
         etcd = await self.a_member()
-        await etcd.range(ALL, ALL, revision=oldest)
+        await etcd.range(ALL, ALL, revision=oldest, limit=EDGE_KEYS)
         with suppress(TimeoutError):
             async with asyncio.timeout(EDGE_SECONDS):
                 await etcd.watch(ALL, ALL, start_revision=oldest, fragment=True)

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.workloads import client
+from gauntlet.workloads.retiring import Retiring
 from gauntlet.workloads.workload import Workload, step
+
+ELEMENTS = 32  # of one set
 
 
 class Set(Workload):
@@ -14,13 +17,13 @@ class Set(Workload):
 
     @step(3)
     async def add(self) -> None:
-        key, element = self.a_key(), self.fresh()
+        key, element = Retiring.of(self, ELEMENTS).to_write(self.a_key()), self.fresh()
         async with self.etcd.operation("set", key, "add", element):
             await self.etcd.put(f"{key}/{element}")
 
     @step(1)
     async def read(self) -> None:
-        key = self.a_key()
+        key = Retiring.of(self, ELEMENTS).current(self.a_key())
         async with self.etcd.operation("set", key, "read") as found:
             answer = await self.etcd.range(f"{key}/", f"{key}0", keys_only=True)
             found.answer = [kv.key.decode().rpartition("/")[2] for kv in answer.kvs]

@@ -13,6 +13,7 @@ from gauntlet.workloads.bulk import Bulk
 from gauntlet.workloads.contention import Contention
 from gauntlet.workloads.edges import Edges
 from gauntlet.workloads.elections import Election
+from gauntlet.workloads.heavy import Heavy
 from gauntlet.workloads.kubernetes import Kubernetes
 from gauntlet.workloads.kv import KV
 from gauntlet.workloads.leases import Lease
@@ -32,7 +33,7 @@ GROUP = "gauntlet.workloads"  # of entry points
 BUILT_IN: tuple[type[Workload], ...] = (
     *(KV, Txn, Watch, Lease, Lock, Election, Kubernetes),
     *(Register, Append, WR, Set, Counter, Queue, Auth, Membership, Api),
-    *(Edges, Bulk, Watchers, Overload, Contention),
+    *(Edges, Bulk, Watchers, Overload, Contention, Heavy),
 )
 MIXED = "mixed"
 

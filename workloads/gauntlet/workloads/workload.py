@@ -114,6 +114,7 @@ class Place:
     new_lease: Callable[[], int] | None = None
     addresses: Callable[[int], Sequence[str]] = lambda _count: ()
     connect_probe: Callable[[str], Client] | None = None
+    connect_lanes: Callable[[str, int], Sequence[Client]] | None = None
 
     @property
     def confined(self) -> bool:
@@ -124,6 +125,13 @@ class Place:
         """A client whose calls are expected to fail, or that reads slowly on purpose. Its responses are
         checked, but it says nothing about availability. Made by `connect_probe`, or else by `connect`."""
         return (self.connect_probe or self.connect)(member)
+
+    def lanes(self, member: str, count: int) -> Sequence[Client]:
+        """So many clients that share one connection of Gauntlet's own HTTP/2 client, which costs less than
+        grpcio. Made by `connect_lanes`, or else each by `connect`."""
+        if self.connect_lanes is None:
+            return [self.connect(member) for _ in range(count)]
+        return self.connect_lanes(member, count)
 
 
 class Swarm:
@@ -151,6 +159,9 @@ class Workload:
     """Can it run beside others on one store? Not when it touches keys that are not its own, or all users."""
     stress: ClassVar[bool] = False
     """Is it too heavy or disruptive for `mixed`, and for the workloads that simulated seeds draw?"""
+
+    epoch_seconds: ClassVar[float] = 60.0
+    """A long run is checked in parts of this length. Memory grows with what one part records."""
 
     spares: ClassVar[int] = 0
     """Members to stand by: so many, or enough for a cluster of five. None where it is somebody else's."""

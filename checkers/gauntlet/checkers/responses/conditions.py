@@ -82,7 +82,7 @@ class Conditions:
         )
 
     def restarted(self, member: int, since: int, until: int) -> bool:
-        return not self.run.alone or self.restarts.between(member, since, until)
+        return not self.run.private or self.restarts.between(member, since, until)
 
     # ---- revisions ----
 

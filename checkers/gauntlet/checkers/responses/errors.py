@@ -188,7 +188,7 @@ def _ruled_out(cause: Cause, conditions: Conditions, failure: Failure) -> str:
 
 def _in_other_words(conditions: Conditions, failure: Failure) -> str:
     """Rule 3. The JSON gateway has errors of its own, and so has a call that is cut off at once."""
-    if failure.tags.get("gateway") or failure.tags.get("hurried") or not conditions.run.alone:
+    if failure.tags.get("gateway") or failure.tags.get("hurried") or not conditions.run.private:
         return ""
     if failure.code in ("PERMISSION_DENIED", "UNAUTHENTICATED") or failure.message.startswith("auth: "):
         return "" if conditions.auth(failure) else _AUTH_OFF

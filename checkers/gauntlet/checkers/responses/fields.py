@@ -162,7 +162,7 @@ def _members(conditions: Conditions) -> Wrong:
     updates = (each.call for each in run.history if isinstance(each.call, c.Other))
     updated = {each.request.get("ID", 0) for each in updates if each.rpc == "Cluster/MemberUpdate"}
     last: dict[tuple[int, str], tuple[Any, int]] = {}
-    for operation, member in conditions.listed if run.alone else ():
+    for operation, member in conditions.listed if run.private else ():
         number = member.get("ID", 0)
         for name in ("name", "clientURLs", "peerURLs"):
             if not (number and member.get(name)) or (name == "peerURLs" and number in updated):

@@ -43,7 +43,7 @@ def _by_log(run: Run) -> Iterable[list[Header]]:
     """In the order of their arrival, without those that may be of either of two logs."""
     rebuilds = _rebuilds(run)
     logs: dict[int, list[Header]] = defaultdict(list)
-    for each in sorted(run.headers, key=lambda each: each.back) if run.alone else ():
+    for each in sorted(run.headers, key=lambda each: each.back) if run.private else ():
         if (log := bisect_left(rebuilds, each.back)) == bisect_left(rebuilds, each.call):
             logs[log].append(each)
     return logs.values()

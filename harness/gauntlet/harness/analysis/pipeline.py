@@ -17,6 +17,7 @@ from gauntlet.checkers.stats import LOAD, Load
 from gauntlet.checkers.verdict import EXIT_CODES, CheckResult, first_explanation, overall
 from gauntlet.harness.analysis.budget import limit
 from gauntlet.harness.analysis.cluster import CLUSTER, Cluster
+from gauntlet.harness.analysis.long_run import summed_up
 from gauntlet.harness.analysis.member_checks import MEMBER_CHECKS
 from gauntlet.harness.analysis.member_logs import FOLDER, took_damage_for_an_end
 from gauntlet.harness.analysis.parts import APPLICATION, COMMAND_FAILED, parts
@@ -75,21 +76,30 @@ def quietly(_step: str) -> None:
     """Where nobody wants to know."""
 
 
-def judge(directory: RunDirectory, tell: Tell = quietly, strict: bool | None = None) -> dict[str, Any]:
+def judge(
+    directory: RunDirectory, tell: Tell = quietly, strict: bool | None = None, keep_epochs: bool = False
+) -> dict[str, Any]:
     """Checks everything, writes results.json and gives its content. RunDirectoryError for a broken file.
 
-    strict: whether known bugs count like others; None: as the plan of the run says.
+    strict: whether known bugs count like others; None: as the plan of the run says. keep_epochs: those of a
+    long run that have results are not checked again.
     """
-    tell("reading the history")
     stored, begin = directory.read_plan(), time.monotonic()
     plan, kinds = planned(directory, stored)
+    if directory.is_long:
+        epochs = directory.epochs()
+        for number, epoch in enumerate(epochs, 1):
+            if not (keep_epochs and epoch.results_file.exists()):
+                tell(f"checking epoch {number} of {len(epochs)}")
+                judge(RunDirectory.open(epoch.path), strict=strict)
+        directory.write_results(written := RUN_FORMAT.stamped(to_builtins(summed_up(directory, plan))))
+        return written
+    tell("reading the history")
+    state = INTERRUPTED if directory.checkpoint() else stored.get("state")
     directory.check_certificate(Format("certificate", CERTIFICATE_FORMAT))
     asked, kernel = planned_checks(directory), choose().name
     checked: dict[str, CheckResult] = {}
-    left_out, interrupted = (
-        (stored.get("schedule") or {}).get("refused") or {},
-        stored.get("state") == INTERRUPTED,
-    )
+    left_out, interrupted = (stored.get("schedule") or {}).get("refused") or {}, state == INTERRUPTED
     cluster = Cluster(
         members_of(directory), faults_of(directory), left_out, interrupted, checked, named_in_vain(stored)
     )
@@ -105,7 +115,7 @@ def judge(directory: RunDirectory, tell: Tell = quietly, strict: bool | None = N
         run.notes |= {CLUSTER: cluster, FOLDER: directory.members}
         limit(run, CHECK_SECONDS + PER_OPERATION * len(run.history))
         for name in dict.fromkeys((*asked, *beside, *always)):
-            tell(f"judging: {name}")
+            tell(f"checking: {name}")
             try:
                 checked[name] = applied(find_check(name), run)
             except (HistoryError, UnknownCheck) as error:
@@ -130,7 +140,7 @@ def judge(directory: RunDirectory, tell: Tell = quietly, strict: bool | None = N
         [CheckResult.from_json(each.to_json()) for each in found],  # without what subclasses add
         stats=checked["stats"].details,
         faults=checked["faults"].details,
-        state=stored.get("state"),
+        state=state,
         command=plan.command(),
         run_dir=str(directory.path),
         certificate=directory.certificate_file.name,
@@ -153,7 +163,7 @@ def judge(directory: RunDirectory, tell: Tell = quietly, strict: bool | None = N
 
 def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
     """Everything that the checkers look at. RunDirectoryError for a file that is missing or broken."""
-    run = read_history(directory.history_file)
+    run = history_of(directory)
     if directory.watches_file.exists() and directory.is_format_1():
         run.watches = read_history(directory.watches_file).watches
     stored, members, faults = directory.read_plan(), members_of(directory), faults_of(directory)
@@ -170,7 +180,7 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
     if plan.election_ms is not None:  # by the slowest clock that a member had
         rates = (each.params.get("rate", 1) for each in faults if each.name == "clock")
         run.election_ms = round(plan.election_ms / min([1, *rates]))
-    run.direct = not plan.foreign
+    run.direct, run.continued = not plan.foreign, stored.get("continued") is True
     run.others_compact = plan.others_compact
     run.own_prefix = f"{plan.prefix}/".encode() if plan.others_write else None
     if plan.foreign and (not run.leader_changes or (members.examined and members.examined.partly)):
@@ -226,6 +236,14 @@ def _new_terms(run: Run) -> list[int]:
     for header in run.headers:
         first.setdefault((header.cluster_id, header.raft_term), header.back)
     return [at for (_, term), at in first.items() if term]
+
+
+def history_of(directory: RunDirectory) -> Run:
+    if directory.is_long:
+        first = directory.epoch(1).path
+        raise RunDirectoryError(f"{directory.path} is a long run: recheck it, or name an epoch: {first}")
+    with reading(directory.history_file):
+        return read(directory.text_of(directory.history_file))
 
 
 def read_history(path: Path) -> Run:

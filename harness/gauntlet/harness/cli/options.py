@@ -54,6 +54,10 @@ _HELP = {
         "workload": ("-w --workload NAME", "What clients do; `gauntlet workloads` lists them."),
         "checks": ("--check NAME", "A check besides those of the workload, or module:Class for your own."),
         "duration": ("--duration TIME", "How long the load of a run lasts: seconds, or with a unit, as 2m."),
+        "epoch": (
+            "--epoch TIME",
+            "Check a longer run in parts of this length. Else 60 s, for runs of more than two minutes.",
+        ),
         "rate": ("--rate N", "Steps a second at the most, of all clients together. Most steps are one call."),
         "clients": ("--clients N", "Clients, spread evenly over the members."),
         "keys": ("--keys N", "The number of keys that clients share."),
@@ -68,6 +72,7 @@ _HELP = {
             "A finding that your store is known to have, by its code; it does not count.",
         ),
         "bugs_of": ("--bugs-of VERSION", "Apply this etcd's known bugs to a store not identified as etcd."),
+        "unattended": ("--unattended", "No administrator compacts or defragments beside the workload."),
         "until": ("--until TIME", "End the load early, at this time; the faults stay as they are."),
         "calls": ("--calls NAMES", "Let clients send these kinds of requests only, as KV/Put,KV/Txn."),
     },
@@ -102,7 +107,7 @@ _HELP = {
 }
 FIELDS = {name: (group, *text) for group, options in _HELP.items() for name, text in options.items()}
 _PARSED: dict[str, dict[str, Any]] = {
-    **{name: {"type": Duration()} for name in ("duration", "timeout", "until", "ready_timeout")},
+    **{name: {"type": Duration()} for name in ("duration", "timeout", "until", "ready_timeout", "epoch")},
     **{
         name: {"callback": joined, "multiple": True}
         for name in ("workload", "faults", "calls", "only", "left_out")

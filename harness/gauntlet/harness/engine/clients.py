@@ -51,6 +51,12 @@ class ClientPool:
         client.by_gateway = True
         return client
 
+    def lanes(self, member: str, count: int) -> list[Client]:
+        """On one connection of our wire."""
+        endpoint = self._target.members[member].endpoint
+        channel = self._target.wire(endpoint, None)
+        return [self._on(endpoint, lambda _endpoint, _tls: channel, member) for _ in range(count)]
+
     def _on(self, endpoint: str, dial: Dial, member: str) -> Client:
         connection = EtcdClient(endpoint, timeout=self._plan.timeout, dial=guarded(dial, self._guard))
         client = self.of(connection, member)
@@ -105,6 +111,10 @@ class ClientPool:
                 raise NotPossible(f"this store does not offer authentication: {error.message}") from error
             raise TargetError(f"authentication could not be turned on: {error}") from error
         self.as_root(True)
+
+    @property
+    def is_root(self) -> bool:
+        return self._user == (ROOT, ROOT)
 
     def as_root(self, root: bool) -> None:
         """Who all clients are from their next call on, those to come too: root, or nobody."""

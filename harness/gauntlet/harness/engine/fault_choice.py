@@ -62,9 +62,9 @@ def extensions(plan: Plan, target: Target, count: int) -> Iterator[FaultPlan]:
         yield FaultPlan((*phases, last))
 
 
-def possible(plan: Plan, faults: FaultPlan) -> list[type[Fault]]:
-    """The kinds of faults for which a run has to be set up."""
-    later = _kinds(plan) if plan.relayed and not plan.phases else []
+def possible(plan: Plan, faults: FaultPlan, more: bool = False) -> list[type[Fault]]:
+    """The kinds of faults for which a run has to be set up. more: with those that may be drawn later."""
+    later = _kinds(plan) if (more or plan.relayed) and not plan.phases else []
     return [each.fault for each in faults.faults] + [
         each for each in later if each.name() not in faults.refused
     ]

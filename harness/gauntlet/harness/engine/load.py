@@ -31,7 +31,7 @@ class Load:
         self._prompt: list[int] = []
         self._own: list[Client] = []  # not the harness's, nor the administrator's
         kinds, members = [*run.workloads, *_beside(run)], list(target.members)
-        settings = Settings(seed=plan.seed, clients=plan.clients, keys=plan.keys, prefix=plan.prefix)
+        settings = Settings(seed=plan.seed, clients=plan.clients, keys=plan.keys, prefix=run.prefix)
         shared: dict[type[Workload], dict[str, Any]] = {kind: {} for kind in kinds}
         for number, kind in enumerate(kinds):
             connect = partial(self._noted, clients.connect, kind)
@@ -45,11 +45,17 @@ class Load:
                 new_lease=None if guard is None else guard.new_lease,
                 addresses=target.reserved_addresses,
                 connect_probe=partial(self._noted, clients.connect, Probe),
+                connect_lanes=partial(self._lanes, clients, kind),
             )
             self.workloads.append(kind(etcd, settings, place))
 
     def _noted(self, connect: Callable[[str], Client], kind: type[Workload], member: str) -> Client:
-        client = connect(member)
+        return self._note(connect(member), kind)
+
+    def _lanes(self, clients: ClientPool, kind: type[Workload], member: str, count: int) -> list[Client]:
+        return [self._note(client, kind) for client in clients.lanes(member, count)]
+
+    def _note(self, client: Client, kind: type[Workload]) -> Client:
         if kind is Probe:
             self.probes.append(client)
         elif kind is not Maintenance:
@@ -69,11 +75,11 @@ class Load:
 
 
 def _beside(run: PreparedRun) -> list[type[Workload]]:
-    """Somebody administers the cluster, unless it is somebody else's. Under faults each member is probed,
-    if a check looks at that; but not in simulated time, where calls are what costs. An application that
-    runs without a workload has the store to itself."""
+    """Somebody administers the cluster, unless it is somebody else's or `unattended`. Under faults each
+    member is probed, if a check looks at that; but not in simulated time, where calls are what costs. An
+    application that runs without a workload has the store to itself."""
     if not (run.workloads and run.target.can(PROCESS) and run.target.whole):
         return []
     judged = {*Probe.checks} <= {*checks(run.workloads), *run.plan.checks}
     probed = judged and run.faults.faults and not run.plan.spec.simulated
-    return [Maintenance, *(Probe for _ in run.target.members if probed)]
+    return [*[Maintenance] * (not run.plan.unattended), *(Probe for _ in run.target.members if probed)]

@@ -36,6 +36,7 @@ class View:
     waiting: Callable[[], Sequence[str]] = tuple  # members that are waited for
     endpoints: Sequence[str] = ()  # past the links that faults break, while a real cluster stands
     tls: Tls | None = None  # what they ask for
+    earlier: float = 0.0  # seconds of load in the epochs before this one
 
     @property
     def loading(self) -> bool:
@@ -44,7 +45,7 @@ class View:
     @property
     def elapsed(self) -> float:
         """Seconds since the load began."""
-        return self.clock.seconds() if self.clock is not None else 0.0
+        return self.earlier + (self.clock.seconds() if self.clock is not None else 0.0)
 
     @property
     def left(self) -> float:

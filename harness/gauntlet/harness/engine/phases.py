@@ -10,6 +10,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
+import shutil
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
@@ -21,6 +23,7 @@ from typing import Any
 from gauntlet.api.errors import PERMISSION_DENIED, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
+from gauntlet.harness.confinement.channel import guarded
 from gauntlet.harness.confinement.claim import Claim
 from gauntlet.harness.confinement.terms import probe_key
 from gauntlet.harness.engine.aftermath import (
@@ -32,6 +35,7 @@ from gauntlet.harness.engine.aftermath import (
     final_reads,
 )
 from gauntlet.harness.engine.application import Application
+from gauntlet.harness.engine.carry import Carried, read_store
 from gauntlet.harness.engine.clients import CONNECT_SECONDS, ClientPool
 from gauntlet.harness.engine.compaction_probe import CompactionProbe
 from gauntlet.harness.engine.fault_choice import extensions
@@ -44,15 +48,18 @@ from gauntlet.harness.engine.resources import leftovers, levels
 from gauntlet.harness.engine.services import Services
 from gauntlet.harness.engine.store_watch import StoreWatch
 from gauntlet.harness.faults import FaultContext, LeaderObserver, Schedule
-from gauntlet.harness.records.rundir import LineWriter, RunDirectory
+from gauntlet.harness.plan import Plan
+from gauntlet.harness.records.lines import COMPRESSED, LineWriter
+from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import Incident, Machine, Members
 from gauntlet.harness.records.versions import versions
-from gauntlet.harness.targets import PROCESS, MemberDied, TargetError
+from gauntlet.harness.targets import PROCESS, MemberDied, Target, TargetError
 from gauntlet.harness.targets.base import NotServing
 from gauntlet.harness.targets.identity import identified_versions
 from gauntlet.harness.tasks import ended
 from gauntlet.harness.tools.machine import machine
 from gauntlet.workloads.client import ALL, OLD_TOKEN, Client
+from msgspec.structs import replace as replace_fields
 
 HEALTHY_SECONDS = 30.0  # until every member serves after faults
 FOR_EACH_MEMBER = 10.0  # the same in a larger cluster: one that starts may wait for each other in turn
@@ -63,31 +70,70 @@ LOST_SECONDS = 1.0  # the same where a member ended by itself: the others may ha
 EXPIRY_SECONDS = 14.0  # a short TTL, and the delays that the lease check allows
 QUIET_END = 15.0  # seconds of a run that is long enough for one
 TRIAL_SECONDS = 600.0  # a trial ends its calls itself
+ROOM = 64 << 20  # bytes; with fewer free, etcd cannot begin a segment of its log
 _LOOK_AGAIN = 0.2
 
 
+@contextlib.asynccontextmanager
+async def claimed(plan: Plan, target: Target, observer: Observer) -> AsyncIterator[Claim | None]:
+    """Says what is about to be done to an external cluster, and holds its prefix unless it is disposable."""
+    load = f"{plan.clients} clients run {plan.workload} for {plan.duration:g} s"
+    load += f", at up to {plan.rate:g} steps a second"
+    if plan.relayed:
+        load = f"the load is {plan.load}"
+    if plan.confined:
+        async with Claim(target, plan.prefix, plan.write_budget, load, observer.announce) as claim:
+            yield claim
+        return
+    if plan.foreign:
+        observer.announce(f"disposable cluster: {load}; any of its data may be destroyed")
+    yield None
+
+
+@dataclass(frozen=True, slots=True)
+class Epoch:
+    """What a long run lends to one of its epochs. `carried`: None on a new cluster."""
+
+    view: View
+    claim: Claim | None
+    carried: Carried | None
+    last: bool
+
+
 class Play:
-    """Use once. `members` is what goes into members.json."""
+    """Use once. `members` is what goes into members.json. `carried`: what an epoch leaves to the next."""
 
     def __init__(
-        self, prepared: PreparedRun, directory: RunDirectory, observer: Observer, stop: Stop
+        self,
+        prepared: PreparedRun,
+        directory: RunDirectory,
+        observer: Observer,
+        stop: Stop,
+        epoch: Epoch | None = None,
     ) -> None:
         self.prepared, self.plan, self.target = prepared, prepared.plan, prepared.target
         self.directory, self.observer, self.stop = directory, observer, stop
-        self.view = View(self.plan, directory.path, waiting=lambda: sorted(self.target.waiting))
+        self.view = epoch.view if epoch else View(self.plan, directory.path)
+        self.view.waiting = lambda: sorted(self.target.waiting)
         self.members = Members()
+        self.carried: Carried | None = None
+        self._epoch = epoch
         self._stack = AsyncExitStack()
         self._loading = True
         self._patience = max(HEALTHY_SECONDS, FOR_EACH_MEMBER * self.plan.nodes)
-        self._claim: Claim | None = None
+        self._claim = epoch.claim if epoch else None
         self._application = Application(prepared, directory, self.members) if self.plan.relayed else None
-        observer.begin(self.view)
+        self._schedule: Schedule | None = None
+        if not epoch:
+            observer.begin(self.view)
 
     async def run(self) -> None:
         """The life of a run. Stopped when it was asked to stop, with everything healed and written down."""
         async with self._stack:
             self._stack.callback(self._write_members)
-            await self._claim_prefix()
+            if not self._epoch:
+                claiming = claimed(self.plan, self.target, self.observer)
+                self._claim = await self._stack.enter_async_context(claiming)
             await self._stack.enter_async_context(self._counting_resources())
             await self._connect()
             await self._watch_store()
@@ -114,17 +160,16 @@ class Play:
         self.members.guard = self._claim.account if self._claim else None
         self.directory.write_members(self.members.to_json())
 
-    async def _claim_prefix(self) -> None:
-        plan = self.plan
-        load = f"{plan.clients} clients run {plan.workload} for {plan.duration:g} s"
-        load += f", at up to {plan.rate:g} steps a second"
-        if plan.relayed:
-            load = f"the load is {plan.load}"
-        if plan.confined:
-            self._claim = Claim(self.target, plan.prefix, plan.write_budget, load, self.observer.announce)
-            await self._stack.enter_async_context(self._claim)
-        elif plan.foreign:
-            self.observer.announce(f"disposable cluster: {load}; any of its data may be destroyed")
+    def _checkpoint(self) -> None:
+        self._history.flush()
+        members = replace_fields(self.members, workload=self._load.record())
+        directory, schedule = self.directory, self._schedule
+        unwritten: dict[Path, Sequence[Any]] = {
+            directory.history_file: self._recorder.cut_off(),
+            directory.faults_file: schedule.unwritten(self.clock.ns()) if schedule else [],
+            directory.leaders_file: [],
+        }
+        directory.write_checkpoint(members.to_json(), unwritten)
 
     @contextlib.asynccontextmanager
     async def _counting_resources(self) -> AsyncIterator[None]:
@@ -160,23 +205,24 @@ class Play:
         for seconds in self.observer.dump_at:
             target.dump_goroutines_after(seconds)
         self.members.machine["begin"] = Machine(**machine(target.now()))
+        self._history = self._writer(Path(f"{self.directory.history_file}{COMPRESSED * bool(self._epoch)}"))
         recorder = self._recorder = Recorder(
-            self._writer(self.directory.history_file),
-            self.clock,
-            relayed=self.plan.relayed,
-            digests=self.plan.digests,
+            self._history, self.clock, relayed=self.plan.relayed, digests=self.plan.digests
         )
-        self.view.counts = recorder.counts
+        recorder.counts = self.view.counts
         self._clients = ClientPool(self.plan, target, recorder, guard)
         self._stack.push_async_callback(self._clients.close)
         self._load = Load(self.prepared, self._clients, guard)
         recorder.listener = self._load.usage.note
+        recorder.now_and_then = self._checkpoint
+        self._stack.callback(setattr, recorder, "now_and_then", lambda: None)
         await self.stop.unless(self._clients.ready(CONNECT_SECONDS))
 
     async def _direct_connections(self, endpoints: Mapping[str, str] | None = None) -> dict[str, EtcdClient]:
-        connect = (self._claim or self.target).connect
+        dial = guarded(self.target.wire, self._claim.guard if self._claim else None)
+        connect = partial(EtcdClient, timeout=self.plan.timeout, dial=dial)
         return {
-            name: await self._stack.enter_async_context(connect(endpoint, self.plan.timeout))
+            name: await self._stack.enter_async_context(connect(endpoint))
             for name, endpoint in (endpoints or self.target.direct_endpoints).items()
         }
 
@@ -189,9 +235,24 @@ class Play:
         self._watching = {name: clients.of(each, name, WATCH_SECONDS) for name, each in self._direct.items()}
         self._store = clients.store = StoreWatch(self._watching, *self._scope())
         self._stack.push_async_callback(self._store.close)
+        if self._epoch and (carried := self._epoch.carried):
+            await self.stop.unless(self._take_over(carried))
+            return
         if self.plan.auth or any(workload.needs_auth for workload in self._load.workloads):
             await self.stop.unless(clients.turn_auth_on())
         await self.stop.unless(self._store.start(WATCH_SECONDS))
+
+    async def _take_over(self, carried: Carried) -> None:
+        clients = self._clients
+        carried.record(self._recorder, next(clients.numbers))
+        if carried.as_root:
+            clients.as_root(True)
+        elif any(workload.needs_auth for workload in self._load.workloads):
+            await clients.turn_auth_on()
+        await self._store.start(WATCH_SECONDS, carried.revision)
+        member, connection = next(iter((await self._direct_connections()).items()))
+        cleaner = clients.of(connection, member, WATCH_SECONDS)
+        await carried.make_room(cleaner, self.plan.prefix, compact=not self.plan.confined)
 
     async def _probe_compactions(self) -> Callable[[], Coroutine[Any, Any, None]]:
         """Where others may compact. Returns what ends that with a last look."""
@@ -257,7 +318,7 @@ class Play:
         self.members.workload = self._load.record()
 
     async def _drive(self, context: FaultContext, watch: asyncio.Task[None]) -> None:
-        self.view.clock = RunClock(asyncio.get_running_loop().time)
+        self.view.clock = self._load_clock = RunClock(asyncio.get_running_loop().time)
         self.phase(LOAD)
         pace = Pace(self.plan.rate)
 
@@ -266,7 +327,7 @@ class Play:
                 await context.load.wait()
                 await pace.wait()
             while self._loading and self._claim is not None:
-                if not self._claim.is_ahead(self.view.elapsed / self.plan.duration):
+                if not self._claim.is_ahead(self.view.elapsed / self.view.plan.duration):
                     break
                 await asyncio.sleep(_LOOK_AGAIN)
             return self._loading
@@ -302,7 +363,7 @@ class Play:
         """A schedule that breaks off leaves everything healed and takes something from the run's worth; a
         Toxiproxy that does not obey is a failed run."""
         writer = LineWriter(self.directory.faults_file)
-        schedule = Schedule(self.prepared.faults, context, writer, self._patience)
+        schedule = self._schedule = Schedule(self.prepared.faults, context, writer, self._patience)
         if self._ends_quietly():
             schedule.before_last_heal = partial(setattr, self, "_loading", False)
         schedule.over = self._application.over if self._application else None
@@ -333,15 +394,18 @@ class Play:
         while not self._note_deaths():
             if self._application and self._application.over.is_set():
                 self._loading = False
-            if not (self.view.left and self._loading) and (faults.done() or self.plan.until):
+            left = max(0.0, (self.plan.until or self.plan.duration) - self._load_clock.seconds())
+            if not (left and self._loading) and (faults.done() or self.plan.until):
                 return
-            await asyncio.sleep(min(_LOOK_AGAIN, self.view.left or _LOOK_AGAIN))
+            await asyncio.sleep(min(_LOOK_AGAIN, left or _LOOK_AGAIN))
 
     def _note_deaths(self) -> bool:
         """Has a member ended by itself? The first one to do so is written down, with the end of its log."""
         try:
             self.target.check()
         except MemberDied as error:
+            if self.plan.spec.local and shutil.disk_usage(self.target.options.directory).free < ROOM:
+                raise OSError(errno.ENOSPC, f"the disk is full, and {error}") from error
             if not self.members.died:
                 self.members.died.append(Incident(str(error), error.detail, self.clock.ns()))
                 self.observer.say(str(error))
@@ -397,8 +461,10 @@ class Play:
         writers: list[Writer] = [*kinds.values(), *filter(None, [self._application])]
         attempts, seconds = (1, LOST_SECONDS) if self._found_down else (READ_ATTEMPTS, DRAIN_SECONDS)
         await self.stop.unless(final_reads(writers, through, attempts))
+        if self._epoch and not self._found_down:
+            self.carried = await self.stop.unless(read_store(through, self._scope(), self._clients.is_root))
         if self.plan.others_write and self._scope()[1] != ALL:
-            await self.stop.unless(self._store.mark_end(f"{self.plan.prefix}/end"))
+            await self.stop.unless(self._store.mark_end(f"{self.prepared.prefix}/end"))
         await self.stop.unless(self._store.drain(seconds, there))
         await self._store.close()  # what comes now is not the workload's
 
@@ -417,7 +483,8 @@ class Play:
     async def _tidy(self) -> None:
         """Takes our keys out of a disposable cluster, if one member lets us."""
         begin, end = f"{self.plan.prefix}/", f"{self.plan.prefix}0"
-        for client in () if self._claim or self.target.can(PROCESS) else self._direct.values():
+        stay = self._claim or self.target.can(PROCESS) or (self._epoch and not self._epoch.last)
+        for client in () if stay else self._direct.values():
             with contextlib.suppress(RpcError):
                 await client.delete(begin.encode(), end.encode(), timeout=5.0)
                 return

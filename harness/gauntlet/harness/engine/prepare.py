@@ -14,11 +14,14 @@ from gauntlet.checkers.registry import find as find_check
 from gauntlet.checkers.txn.anomalies import NO_ORDER, STRICT_SERIALIZABLE, WRONG_REVISION, forbidden
 from gauntlet.harness.application.readiness import Readiness
 from gauntlet.harness.confinement.terms import DISPOSABLE, new_run_prefix
+from gauntlet.harness.engine.carry import epoch_prefix
+from gauntlet.harness.engine.epochs import count_epochs, plan_of
 from gauntlet.harness.engine.fault_choice import choose, possible
 from gauntlet.harness.engine.observer import Observer
 from gauntlet.harness.errors import unknown
 from gauntlet.harness.faults import FaultPlan, parse_faults
 from gauntlet.harness.faults.application import NEXT, OfApplication
+from gauntlet.harness.faults.disaster import Disaster
 from gauntlet.harness.faults.fault import Fault
 from gauntlet.harness.faults.machine import Crowd, TornFile
 from gauntlet.harness.faults.recovery import SnapshotRecovery
@@ -34,6 +37,8 @@ from gauntlet.harness.plan import (
     option_of,
 )
 from gauntlet.harness.targets import Target, TargetOptions, create_target
+from gauntlet.harness.targets.base import NETWORK, PACKETS, PEER_NETWORK, PEER_PACKETS
+from gauntlet.harness.targets.links import CLIENT, PEER
 from gauntlet.harness.targets.proxies import LEASING
 from gauntlet.harness.tools.machine import require_linux
 from gauntlet.workloads.client import PATHS
@@ -46,12 +51,24 @@ START_SECONDS = 30.0  # until every member serves
 
 @dataclass(frozen=True, slots=True)
 class PreparedRun:
-    """`plan` has the run's own key prefix. `workloads`: one for each client."""
+    """`plan` has the run's own key prefix. `workloads`: one for each client. `faults`: of a long run, those
+    of its first epoch. `epoch`: its number, if this is one."""
 
     plan: Plan
     target: Target
     workloads: Sequence[type[Workload]]
     faults: FaultPlan
+    epochs: int = 1
+    epoch: int = 0
+
+    @property
+    def prefix(self) -> str:
+        """Of the workloads' keys."""
+        return epoch_prefix(self.plan.prefix, self.epoch) if self.epoch else self.plan.prefix
+
+    def of_epoch(self, number: int, target: Target) -> PreparedRun:
+        plan, faults = choose(plan_of(self.plan, number, self.epochs), target)
+        return PreparedRun(plan, target, plan.client_workloads(), faults, epoch=number)
 
 
 def prepare(plan: Plan, where: Path | Target, observer: Observer | None = None) -> PreparedRun:
@@ -64,7 +81,9 @@ def prepare(plan: Plan, where: Path | Target, observer: Observer | None = None) 
     workloads = plan.client_workloads()
     target = where if isinstance(where, Target) else _new_target(plan, where, observer or Observer())
     _check_confinable(plan, target)
-    plan, faults = choose(plan, target)
+    epochs = count_epochs(plan, replaceable=target is not where and not plan.foreign)
+    first, faults = choose(plan_of(plan, 1, epochs), target)
+    plan = replace(plan, left_out=first.left_out)
     ids = [fault.id for fault in faults.faults]
     if plan.only and not set(plan.only.split(",")) <= set(ids):
         raise PlanError(f"--only {plan.only}: the faults of this schedule are {','.join(ids) or 'none'}")
@@ -75,8 +94,25 @@ def prepare(plan: Plan, where: Path | Target, observer: Observer | None = None) 
                 f"{plan.phases}: {unknown('copy', each.params['copy'], (NEXT, *plan.copy_names))}"
             )
     if target is not where:
-        _provide(target, plan, workloads, possible(plan, faults))
-    return PreparedRun(plan, target, workloads, faults.only(plan.only))
+        kinds = possible(plan, faults, more=epochs > 1)
+        _provide(target, plan, plan.workloads() if epochs > 1 else workloads, kinds)
+        target.configure(replace(target.options, unlinked=_unlinked(plan, possible(plan, faults, more=True))))
+    return PreparedRun(plan, target, workloads, faults.only(plan.only), epochs)
+
+
+def _unlinked(plan: Plan, faults: Sequence[type[Fault]]) -> frozenset[str]:
+    """The kinds of links that need no proxy. A user's fault may break any."""
+    if plan.relayed or plan.spec.proxy or plan.toxiproxy != DEFAULT.toxiproxy:
+        return frozenset()
+    unlinked = {CLIENT, PEER}
+    for kind in faults:
+        if issubclass(kind, Disaster) or not kind.__module__.startswith("gauntlet.harness.faults."):
+            return frozenset()
+        if kind.needs in (NETWORK, PACKETS):
+            unlinked.discard(CLIENT)
+        if kind.needs in (PEER_NETWORK, PEER_PACKETS) or issubclass(kind, SnapshotRecovery):
+            unlinked.discard(PEER)
+    return frozenset(unlinked)
 
 
 def standing_target(plan: Plan, members: Path) -> Target:
@@ -125,6 +161,8 @@ def _check_application(plan: Plan) -> None:
     for name in OF_A_COMMAND * (not plan.application) + OF_THE_RELAY * (not plan.relayed):
         if getattr(plan, name) != getattr(DEFAULT, name):
             raise PlanError(f"{option_of(name)} needs a command: gauntlet run ... -- COMMAND")
+    if plan.relayed and plan.epoch:
+        raise PlanError("--epoch is for workloads: the run of an application is checked as a whole")
     if not plan.relayed:
         if plan.workload == NO_WORKLOAD:
             raise PlanError(

@@ -4,13 +4,31 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import re
 import time
 from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from functools import partial
+from typing import Any, Final
 
-from gauntlet.harness.records.rundir import LineWriter
+import msgspec
+from gauntlet.harness.records.lines import LineWriter, encode
+
+CHECKPOINT_SECONDS: Final = 1.0
+VERY_LONG: Final = 512  # bytes of a value
+_VERY_LONG_VALUE: Final = re.compile(rb'"value":(?:\{"base64":)?"(?:[^"\\]|\\.){%d}' % VERY_LONG)
+_SNAPSHOT: Final = "Maintenance/Snapshot"
+_fast = msgspec.json.Encoder().encode
+
+
+def _encoded(line: Mapping[str, Any]) -> bytes:
+    """msgspec is ten times as fast as `encode`, but does not escape what some readers take for a line end."""
+    try:
+        encoded = _fast(line)
+    except UnicodeEncodeError:
+        return encode(line).encode()
+    return encoded if encoded.isascii() else encode(line).encode()
 
 
 class RunClock:
@@ -56,24 +74,32 @@ class Counts:
 
 
 class Recorder:
-    """Writes the lines of the history (`gauntlet.checkers.history`) as clients give them."""
+    """Writes the lines of the history (`gauntlet.checkers.history`) as clients give them. `pending`: by ID,
+    those of calls in flight. `now_and_then` is called between two lines, every `CHECKPOINT_SECONDS` of real
+    time."""
 
     def __init__(
         self, writer: LineWriter, clock: RunClock, *, relayed: bool = False, digests: bool = False
     ) -> None:
         """relayed: with an application. Then no line has a password or a token, and a long value is stored
-        once or, with `digests`, not at all."""
+        once or, with `digests`, not at all. Without one, only very long values are stored once."""
         from gauntlet.checkers import long_values  # after the run has shown itself
         from porcupine.jsonl import HISTORY_FORMAT, VERSION_FIELD
 
         self.counts = Counts()
         self.listener: Callable[[Mapping[str, Any]], None] = lambda _line: None
+        self.pending: dict[int, Mapping[str, Any]] = {}
+        self.now_and_then: Callable[[], None] = lambda: None
+        self._due = 0.0
         self._writer = writer
         self._clock = clock
         self._numbers = itertools.count()
-        self._packer = long_values.Packer(digests) if relayed else None
+        self._relayed = relayed
+        self._new_packer = partial(long_values.Packer, digests, long_values.LONG if relayed else VERY_LONG)
+        self._packer = self._new_packer()
+        self._packed = {VERSION_FIELD: long_values.FORMAT}
         self._secrets: dict[str, str] = {}
-        self._first = {VERSION_FIELD: long_values.FORMAT if relayed else HISTORY_FORMAT}
+        self._first = dict(self._packed) if relayed else {VERSION_FIELD: HISTORY_FORMAT}
         if digests:
             self._first["digests"] = True
 
@@ -86,17 +112,37 @@ class Recorder:
     def write(self, line: Mapping[str, Any]) -> None:
         if self._first:
             line, self._first = {**line, **self._first}, {}
-        if self._packer is None or "rpc" not in line:
+        if "rpc" not in line:
             self._writer.write(line)
-        elif line["rpc"].startswith("Auth/"):
-            parts = (part for part in ("request", "response") if part in line)
-            self._writer.write({**line, **{part: self._redacted(line[part]) for part in parts}})
+        elif self._relayed:
+            self._writer.write(self._packer.pack(self._without_secrets(line)))
         else:
-            self._writer.write(self._packer.pack(line))
+            encoded = _encoded(line)
+            if line["rpc"] == _SNAPSHOT or (len(encoded) > VERY_LONG and _VERY_LONG_VALUE.search(encoded)):
+                encoded = _encoded({**self._packer.pack(line), **self._packed})
+            self._writer.write_encoded(encoded)
         if "client" in line:
             self.listener(line)
         if "outcome" in line and "rpc" in line:
             self.counts.outcomes[line["outcome"]] += 1
+        if time.monotonic() > self._due:
+            self.now_and_then()
+            self._due = time.monotonic() + CHECKPOINT_SECONDS
+
+    def cut_off(self) -> list[Mapping[str, Any]]:
+        """The lines that the calls in flight would get if the run were stopped now."""
+        ended = {"return_ns": self.now(), "error": {"code": "CANCELLED", "message": "the run was stopped"}}
+        lines = [{**line, **ended} for line in self.pending.values()]
+        if not self._relayed:
+            return [*lines]
+        packer = self._new_packer()  # the history's own would take these values for stored
+        return [packer.pack(self._without_secrets(each)) if "rpc" in each else each for each in lines]
+
+    def _without_secrets(self, line: Mapping[str, Any]) -> Mapping[str, Any]:
+        if not line.get("rpc", "").startswith("Auth/"):
+            return line
+        parts = (part for part in ("request", "response") if part in line)
+        return {**line, **{part: self._redacted(line[part]) for part in parts}}
 
     def _redacted(self, message: Mapping[str, Any]) -> dict[str, Any]:
         """Equal secrets get the same number, which is all that the check `auth` needs of them."""

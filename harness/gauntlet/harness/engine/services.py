@@ -51,7 +51,7 @@ class Services:
         self.usage = usage
         self._run, self._pairs, self._store = run, clients, store
         self._at = {member: pair[0] for member, pair in clients.items()}
-        self._keys = (f"{run.plan.prefix}/liveness/{number}" for number in itertools.count())
+        self._keys = (f"{run.prefix}/liveness/{number}" for number in itertools.count())
         self._expiring = ""  # the key of a short lease
 
     def owed(self) -> Iterator[Service]:

@@ -31,13 +31,14 @@ class StoreWatch:
         self._advanced = asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
 
-    async def start(self, seconds: float) -> None:
+    async def start(self, seconds: float, revision: int = 0) -> None:
         """Reads everything once, and watches from there on. A cluster that answers nobody in so many seconds
-        is not watched: then its history is judged without."""
-        begun = await self._read(seconds)
-        if begun is None:
-            return
-        revision = begun.header.revision
+        is not watched: then its history is judged without. revision: of such a read that is recorded
+        already."""
+        if not revision:
+            if (begun := await self._read(seconds)) is None:
+                return
+            revision = begun.header.revision
         self._seen = dict.fromkeys(self._clients, revision)
         for member, client in self._clients.items():
             watching = client.watch(

@@ -63,11 +63,19 @@ class Schedule:
         self._writer = writer
         self._recovery = recovery
         self._active: dict[str, Fault] = {}
+        self._begun: dict[str, int] = {}  # ns, by the ID of an active fault
+        self._written = 0  # of the records
 
     @property
     def active(self) -> list[str]:
         """What is in force now, for people: `m1 and m2 cut apart`."""
         return [_words(fault) for fault in list(self._active.values())]  # displays ask from their thread
+
+    def unwritten(self, now: int) -> list[dict[str, Any]]:
+        """The records that the writer has not got yet, as if the faults in force ended now."""
+        cut = {"applied": True, "took_effect": False, "cut short": True}
+        active = (_record(fault, self._begun[fault.id], now, cut) for fault in self._active.values())
+        return [*self.records[self._written :], *active]
 
     async def run(self, clock: Clock, extensions: Iterable[FaultPlan] = (), endless: bool = False) -> None:
         """Returns when all faults are healed and the cluster serves; else TargetError or ToxiproxyError.
@@ -116,6 +124,7 @@ class Schedule:
             for record in self.records[first:]:
                 self._writer.write(record)
             self._writer.flush()
+            self._written = len(self.records)
 
     async def _end(self, tasks: Sequence[asyncio.Task[None]]) -> None:
         """Every fault that began is healed afterwards, or this raises."""
@@ -123,7 +132,7 @@ class Schedule:
         for task in tasks:
             if not task.cancelled():
                 task.result()
-        problems = await self._target.links.unclean()
+        problems = await self._target.links.unclean() if self._target.has_links else []
         if problems:
             raise TargetError(f"not everything was healed: {'; '.join(problems)}")
 
@@ -139,7 +148,7 @@ class Schedule:
         fault = planned.fault(planned.id, planned.params, self._context)
         start = clock.ns()
         evidence: dict[str, Any] = {"applied": False, "took_effect": False}
-        self._active[planned.id] = fault
+        self._active[planned.id], self._begun[planned.id] = fault, start
         try:
             await fault.start()
             evidence["applied"] = True
@@ -173,30 +182,33 @@ class Schedule:
                         raise
                     await asyncio.sleep(0.2)
         finally:
-            del self._active[fault.id]
+            del self._active[fault.id], self._begun[fault.id]
             if self._context.reserved.get(fault.changes) == fault.id:
                 del self._context.reserved[fault.changes]
-            record = {
-                "id": fault.id,
-                "name": fault.name(),
-                "kind": fault.kind,
-                "about": fault.about(),
-                "words": _words(fault),
-                "start_ns": start,
-                "end_ns": start if "refused" in evidence else clock.ns(),
-                "targets": fault.links or fault.members,
-                "measured": fault.measured,
-                "files": fault.files,
-                "paused": fault.paused,
-                "only_holds": fault.only_holds,
-                "keeps_leader": fault.keeps_leader,
-                "noticeable": fault.noticeable,
-                "checks": list(fault.checks),
-                "restarts": fault.takes_down and not (fault.only_holds or fault.paused),
-                "params": dict(fault.params),
-                "evidence": {**evidence, "proof": "; ".join(fault.proof)},
-            }
-            self.records.append(record)
+            self.records.append(_record(fault, start, clock.ns(), evidence))
+
+
+def _record(fault: Fault, start: int, end: int, evidence: Mapping[str, Any]) -> dict[str, Any]:
+    return {
+        "id": fault.id,
+        "name": fault.name(),
+        "kind": fault.kind,
+        "about": fault.about(),
+        "words": _words(fault),
+        "start_ns": start,
+        "end_ns": start if "refused" in evidence else end,
+        "targets": fault.links or fault.members,
+        "measured": fault.measured,
+        "files": fault.files,
+        "paused": fault.paused,
+        "only_holds": fault.only_holds,
+        "keeps_leader": fault.keeps_leader,
+        "noticeable": fault.noticeable,
+        "checks": list(fault.checks),
+        "restarts": fault.takes_down and not (fault.only_holds or fault.paused),
+        "params": dict(fault.params),
+        "evidence": {**evidence, "proof": "; ".join(fault.proof)},
+    }
 
 
 def _outlasted(

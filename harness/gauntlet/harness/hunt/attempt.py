@@ -111,11 +111,10 @@ def attempt(plan: Plan, path: Path, observer: Observer | None = None) -> Outcome
         raise
     result = RunResult(directory, judge(directory, strict=False))
     shows = next(evidence(result.record.checks), None) is not None
-    rpcs = (
-        {each["id"]: each["rpc"] for each in read_lines(directory.history_file) if "rpc" in each}
-        if shows
-        else {}
-    )
+    epoch = result.record.deciding_epoch
+    played = directory.epoch(epoch.number if epoch else 1) if directory.is_long else directory
+    lines = read_lines(played.history_file) if shows else ()
+    rpcs = {each["id"]: each["rpc"] for each in lines if "rpc" in each}
     told = json.loads(directory.simulation_file.read_text(encoding="utf-8")) if simulated else {}
     stored = directory.read_plan()
     return Outcome(
@@ -123,7 +122,7 @@ def attempt(plan: Plan, path: Path, observer: Observer | None = None) -> Outcome
         result.verdict,
         symptoms(result.record.checks, rpcs),
         tuple(result.reasons),
-        faults=tuple(each.id for each in faults_of(directory) if not each.evidence.refused),
+        faults=tuple(each.id for each in faults_of(played) if not each.evidence.refused),
         calls=tuple(sorted(set(rpcs.values()))),
         seconds=told.get("seconds", 0.0),
         digest=told.get("digest", ""),

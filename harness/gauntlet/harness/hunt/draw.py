@@ -18,6 +18,7 @@ from pathlib import Path
 from random import Random
 from typing import Any, Final
 
+from gauntlet.harness.engine.epochs import count_epochs
 from gauntlet.harness.faults import Command, known_faults, make_plan, parse_faults
 from gauntlet.harness.faults.recovery import SnapshotRecovery
 from gauntlet.harness.instrumented.settings import drawn_delays
@@ -33,7 +34,7 @@ GROUPS: Final = ("all", "all", "peer,process", "machine", "power,kill", "power")
 
 SIZES: Final = (1, 1, 1, 3, 3, 3, 3, 3, 3, 5)  # of clusters; some faults need five members
 # How often a workload comes, where not once: these reach most of the API, or what no other does.
-MORE_CARDS: Final = {"api": 8, MIXED: 6, "auth": 3, "membership": 3, "lease": 2}
+MORE_CARDS: Final = {"api": 8, MIXED: 6, "auth": 3, "membership": 3, "lease": 2, "heavy": 2}
 CARDS: Final = {each.name(): 1 for each in BUILT_IN} | MORE_CARDS
 CONFINED_CARDS: Final = {
     name: times
@@ -48,10 +49,11 @@ SEVERE: Final = (
     *("kill", "power", "pause", "stalled-disk", "stalled-database"),
     *("isolate", "stale-candidate", "stale-leader"),
 )
+UNATTENDED: Final = 0.4  # the share of runs without an administrator
 CALM: Final = 5  # runs without faults, for each round of those
 # With simulated etcd a restart costs little, and many clients cost much.
 SIMULATED_FAULTS: Final = {"": 3, "kill": 5, "power": 2}
-SIMULATED_CARDS: Final = CARDS | {"api": 4, MIXED: 1, "watch": 3, "kv": 2, "membership": 2}
+SIMULATED_CARDS: Final = CARDS | {"api": 4, MIXED: 1, "watch": 3, "kv": 2, "membership": 2, "heavy": 0}
 DURATIONS: Final = (10.0, 15.0, 20.0, 25.0, 35.0)  # of runs with faults
 
 # Each line is one thing to change, with the ways to do it. A flag that is still experimental in some version
@@ -145,7 +147,10 @@ def drawn(
         chosen["env"] = (*[VERIFY] * verify, *given.get("env", ()))  # the last one counts
     if delays:
         chosen.setdefault("lock_delays", drawn_delays(seed))
-    return Plan(target=target, seed=seed, **chosen)
+    if not spec.external:  # else the bugs of compaction and defragmentation come first in every run
+        chosen.setdefault("unattended", random.random() < UNATTENDED)
+    plan = Plan(target=target, seed=seed, **chosen)
+    return replace(plan, epoch=plan.duration) if count_epochs(plan, True) > 1 else plan  # to shrink it
 
 
 def _crowds(workload: str) -> tuple[int, ...]:

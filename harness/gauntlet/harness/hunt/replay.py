@@ -22,6 +22,7 @@ from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import services
 from gauntlet.api.messages.plain import filled
 from gauntlet.checkers.history import read
+from gauntlet.checkers.long_values import Unpacker
 from gauntlet.checkers.registry import apply, find
 from gauntlet.harness.analysis.member_checks import MEMBER_CHECKS
 from gauntlet.harness.analysis.member_logs import FOLDER, check_logs
@@ -73,7 +74,7 @@ class Shown:
 def requests(directory: RunDirectory, until_ns: int | None) -> list[Sent]:
     """All that clients sent in a run, in order, up to a moment. A lease keeps the id that it was given."""
     times, has_root = {}, False
-    for line in read_lines(directory.history_file):
+    for _, line in Unpacker(digests=False).unpack(enumerate(read_lines(directory.history_file), 1)):
         at = line.get("call_ns", line.get("at_ns", 0))
         if "rpc" not in line or "request" not in line or (until_ns is not None and at > until_ns):
             continue

@@ -56,7 +56,7 @@ async def shrink(
         return await _shrink_race(outcome, symptom, run, at_once, more)
     repeats = Repeats.on(outcome.plan.target)
     tries = 0
-    for less in (_faults, _no_delays, _flags, _load, _clients, _calls, _sites):
+    for less in (_faults, _no_delays, _administrator, _flags, _load, _clients, _calls, _sites):
         candidates = less(outcome)
         while tries < MOST_TRIES and more() and (batch := list(islice(candidates, at_once))):
             tries += len(batch)
@@ -84,7 +84,7 @@ async def _shrink_race(
                     yield other
 
     for effort in ROUNDS:
-        for less in (_load, _no_delays, _sites, _faults, _load, _clients, _flags, _calls):
+        for less in (_load, _administrator, _no_delays, _sites, _faults, _load, _clients, _flags, _calls):
             while (
                 len(tried) < MOST_INTERLEAVINGS
                 and more()
@@ -121,6 +121,11 @@ def _faults(outcome: Outcome) -> Iterator[Plan]:
 def _no_delays(outcome: Outcome) -> Iterator[Plan]:
     if outcome.plan.delays_locks:
         yield replace(outcome.plan, lock_delays=NONE)
+
+
+def _administrator(outcome: Outcome) -> Iterator[Plan]:
+    if not (outcome.plan.unattended or outcome.plan.foreign):
+        yield replace(outcome.plan, unattended=True)
 
 
 def _sites(outcome: Outcome) -> Iterator[Plan]:

@@ -11,32 +11,43 @@
                     simulated ones also what the seed chose and the digest of all that happened
     certificate.jsonl   the evidence for the checks of the history (`gauntlet.checkers.certificates`)
     results.json    the verdict; report.html shows it
+    checkpoint.json while it runs: what the run would leave if it were interrupted now
+
+A long run has `epochs` in its plan: how many have begun. Then epochs/0001, epochs/0002 ... are run
+directories of their own, with history.jsonl.gz, and it has no history itself.
 
 `state` goes from running to one of
     complete        everything that was planned happened
     interrupted     stopped early, the history is whole up to that moment
     failed          the harness could not go on; `error` says why; nobody judges such a run
+A run that was killed, or met a full disk, keeps its checkpoint, and is read as if interrupted there.
 plan.json, members.json and results.json are replaced in one step, so none of them is ever half there.
 Each has a `format_version`; that of plan.json is the directory's.
 """
 
 from __future__ import annotations
 
+import gzip
 import json
 import os
-from collections.abc import Iterable, Iterator, Mapping
+import zlib
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from itertools import groupby
 from pathlib import Path
-from typing import Any, TextIO
+from typing import Any
 
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records import earlier
 from gauntlet.harness.records.formats import FIELD, RUN_FORMAT, Format, FormatError
+from gauntlet.harness.records.lines import COMPRESSED, encode, first_lines
+from gauntlet.harness.records.lines import LineWriter as LineWriter
 
 RUNS = Path("gauntlet-runs")  # where runs go that are not told where
 SIMULATION = "simulation.json"
+EPOCHS = "epochs"
+_MOST_EPOCHS = 10_000_000
 RUNNING, COMPLETE, INTERRUPTED, FAILED = "running", "complete", "interrupted", "failed"
 
 
@@ -56,6 +67,13 @@ class _Entry:
         return Path(run.path if run else "", self.name)
 
 
+class _MaybeCompressed(_Entry):
+    def __get__(self, run: RunDirectory | None, owner: type) -> Path:
+        plain = super().__get__(run, owner)
+        compressed = plain.with_name(plain.name + COMPRESSED)
+        return compressed if run and not plain.exists() and compressed.exists() else plain
+
+
 @dataclass(frozen=True, slots=True)
 class RunDirectory:
     """Reads and writes plain JSON values; `schema` gives them types."""
@@ -63,7 +81,8 @@ class RunDirectory:
     path: Path
 
     plan_file = _Entry("plan.json")
-    history_file = _Entry("history.jsonl")
+    history_file = _MaybeCompressed("history.jsonl")
+    checkpoint_file = _Entry("checkpoint.json")
     faults_file = _Entry("faults.jsonl")
     leaders_file = _Entry("leaders.jsonl")
     members_file = _Entry("members.json")
@@ -93,7 +112,7 @@ class RunDirectory:
 
     @classmethod
     def open(cls, path: Path) -> RunDirectory:
-        """A complete or interrupted run; RunDirectoryError says what is missing."""
+        """A run that can be checked; RunDirectoryError says what is missing."""
         run = cls(path.resolve())
         try:
             if not path.is_dir():
@@ -106,6 +125,8 @@ class RunDirectory:
             raise RunDirectoryError(f"{path} is not a run directory: it has no {run.plan_file.name}")
         plan = run.read_plan()
         state = plan.get("state")
+        if run.checkpoint() or (EPOCHS in plan and run.epochs()):
+            return run
         if state == FAILED:
             raise RunDirectoryError(f"{path} holds a run that failed: {plan.get('error', 'no reason given')}")
         if state not in (COMPLETE, INTERRUPTED):
@@ -113,6 +134,79 @@ class RunDirectory:
         if not has_history:
             raise RunDirectoryError(f"{path} is not a whole run: it has no {run.history_file.name}")
         return run
+
+    @property
+    def has_begun(self) -> bool:
+        """Has anything been recorded?"""
+        return self.history_file.exists() or self.epoch(1).history_file.exists()
+
+    @property
+    def is_long(self) -> bool:
+        return EPOCHS in self.read_plan()
+
+    def epoch(self, number: int) -> RunDirectory:
+        return RunDirectory(self.path / EPOCHS / f"{number:04}")
+
+    def epochs(self) -> list[RunDirectory]:
+        """Those of a long run, without a last one that broke off before it could be checked."""
+        plan = self.read_plan()
+        if type(count := plan.get(EPOCHS, 0)) is not int or not 0 <= count <= _MOST_EPOCHS:
+            raise RunDirectoryError(f"{self.plan_file}: {EPOCHS} is {count!r}, not a count")
+        epochs = [self.epoch(number) for number in range(1, count + 1)]
+        if epochs and plan.get("state") != COMPLETE and not epochs[-1]._can_be_checked():
+            epochs.pop()
+        return epochs
+
+    def _can_be_checked(self) -> bool:
+        if not (self.plan_file.exists() and self.history_file.exists()):
+            return False
+        return self.read_plan().get("state") in (COMPLETE, INTERRUPTED) or self.checkpoint_file.exists()
+
+    def checkpoint(self) -> dict[str, Any]:
+        """The last one of a run that did not end in good order; else empty."""
+        if not self.checkpoint_file.exists() or self.read_plan().get("state") not in (RUNNING, FAILED):
+            return {}
+        found = _read(self.checkpoint_file)
+        sizes, unwritten = found.get("bytes"), found.get("unwritten")
+        if not (
+            isinstance(found.get("members"), dict)
+            and isinstance(sizes, dict)
+            and all(type(size) is int and size >= 0 for size in sizes.values())
+            and isinstance(unwritten, dict)
+            and all(isinstance(lines, list) for lines in unwritten.values())
+        ):
+            raise RunDirectoryError(f"{self.checkpoint_file} is damaged")
+        return found
+
+    def write_checkpoint(self, members: Mapping[str, Any], unwritten: Mapping[Path, Sequence[Any]]) -> None:
+        """unwritten: for each growing file, which has been flushed, the lines that it still lacks."""
+        checkpoint = {
+            "members": members,
+            "bytes": {path.name: path.stat().st_size for path in unwritten if path.exists()},
+            "unwritten": {path.name: lines for path, lines in unwritten.items()},
+        }
+        partial = self.checkpoint_file.with_suffix(".partial")
+        partial.write_text(encode(RUN_FORMAT.stamped(checkpoint)), encoding="utf-8")  # a sync would stall
+        partial.replace(self.checkpoint_file)
+
+    def text_of(self, path: Path) -> Iterator[str]:
+        """The lines of one of the growing files, as far as they can be checked. Use it within `reading`."""
+        from porcupine import files  # too slow to load for --help
+
+        if not (checkpoint := self.checkpoint()):
+            yield from files.read_lines(path)
+            return
+        if size := checkpoint["bytes"].get(path.name):
+            yield from first_lines(path, size)
+        yield from map(encode, checkpoint["unwritten"].get(path.name, ()))
+
+    def _records(self, path: Path) -> list[dict[str, Any]]:
+        from porcupine.jsonl import read_records
+
+        if not path.exists():
+            return []
+        with reading(path):
+            return [dict(record) for _, record in read_records(self.text_of(path))]
 
     def read_plan(self) -> dict[str, Any]:
         stored = _read(self.plan_file)
@@ -136,14 +230,18 @@ class RunDirectory:
             self.leaders_file,
             *sorted(self.members.glob("*.log")),
         ):
-            with suppress(FileNotFoundError), path.open(encoding="latin-1") as lines:
-                counts[path.relative_to(self.path).as_posix()] = sum(
-                    1 for line in lines if not line.isspace()
-                )
+            name = path.relative_to(self.path).as_posix().removesuffix(COMPRESSED)
+            with (
+                suppress(FileNotFoundError, EOFError, zlib.error, gzip.BadGzipFile),
+                (gzip.open if path.suffix == COMPRESSED else open)(path, "rt", encoding="latin-1") as lines,
+            ):
+                counts[name] = sum(1 for line in lines if not line.isspace())
         return counts
 
     def missing_lines(self) -> str:
         """Which file has lost lines since the run ended, in a sentence; empty if none has."""
+        if self.checkpoint():  # which says how long its files are
+            return ""
         plan, now = self.read_plan(), self.count_lines()
         for name, lines in plan.get("lines", {}).items():
             if now.get(name, 0) < lines:
@@ -153,6 +251,8 @@ class RunDirectory:
 
     def read_members(self) -> dict[str, Any]:
         """What became of the members; empty for a run that never came so far."""
+        if checkpoint := self.checkpoint():
+            return dict(checkpoint["members"])
         return _read(self.members_file) if self.members_file.exists() else {}
 
     def write_members(self, members: Mapping[str, Any]) -> None:
@@ -182,18 +282,15 @@ class RunDirectory:
         known.check(first, self.certificate_file, RunFormatError)
 
     def write_certificate(self, lines: Iterable[Mapping[str, Any]]) -> None:
-        write_lines(self.certificate_file, (_encode(line) + "\n" for line in lines))
+        write_lines(self.certificate_file, (encode(line) + "\n" for line in lines))
 
     def faults(self) -> list[dict[str, Any]]:
         """Each with its ``words`` for people."""
-        if not self.faults_file.exists():
-            return []
-        return list(map(earlier.fault, read_lines(self.faults_file)))
+        return list(map(earlier.fault, self._records(self.faults_file)))
 
     def leaders(self, type: str = "leader") -> list[dict[str, Any]]:
         """The records of one type, `leader` or `rivals`; none where nobody looked."""
-        records = read_lines(self.leaders_file) if self.leaders_file.exists() else ()
-        return [each for each in records if each.get("type", "leader") == type]
+        return [each for each in self._records(self.leaders_file) if each.get("type", "leader") == type]
 
     def rivals(self) -> list[dict[str, Any]]:
         """Each time that several members said they lead."""
@@ -234,29 +331,6 @@ def reading(path: Path) -> Iterator[None]:
         raise RunDirectoryError(f"{path} is not JSON: {error}") from error
     except ValueError as error:
         raise RunDirectoryError(f"{path}: {error}") from error
-
-
-_encode = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
-
-
-class LineWriter:
-    """Appends JSON objects, one a line. `close` returns when they are on the disk."""
-
-    def __init__(self, path: Path) -> None:
-        self._file: TextIO = path.open("a", encoding="utf-8", buffering=1 << 16)
-
-    def write(self, value: Mapping[str, Any]) -> None:
-        self._file.write(_encode(value) + "\n")
-
-    def flush(self) -> None:
-        self._file.flush()
-
-    def close(self) -> None:
-        """Safe to call twice."""
-        if not self._file.closed:
-            self._file.flush()
-            os.fsync(self._file.fileno())
-            self._file.close()
 
 
 def _read(path: Path) -> dict[str, Any]:

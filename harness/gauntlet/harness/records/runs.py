@@ -15,7 +15,14 @@ from typing import Any
 import msgspec
 from gauntlet.harness.errors import HarnessError, printable
 from gauntlet.harness.plan import UNLIMITED, load_of
-from gauntlet.harness.records.rundir import FAILED, RUNNING, RunDirectory, RunDirectoryError, RunFormatError
+from gauntlet.harness.records.rundir import (
+    EPOCHS,
+    FAILED,
+    RUNNING,
+    RunDirectory,
+    RunDirectoryError,
+    RunFormatError,
+)
 from gauntlet.harness.records.schema import Results, results_of
 from gauntlet.harness.spec import TargetSpec
 
@@ -64,10 +71,17 @@ def _directories(folder: Path) -> Iterator[Path]:
         return
     for child in sorted(folder.iterdir()):
         if child.is_dir():
-            runs = [Path(path) for path, _, files in os.walk(child) if "plan.json" in files]
+            runs = list(_runs_below(child))
             yield from runs
             if not runs and not _only_clusters(child):
                 yield child
+
+
+def _runs_below(folder: Path) -> Iterator[Path]:
+    for path, folders, files in os.walk(folder):
+        if "plan.json" in files:
+            folders[:] = (name for name in folders if name != EPOCHS)
+            yield Path(path)
 
 
 def _only_clusters(folder: Path) -> bool:
@@ -117,5 +131,5 @@ def _outcome(plan: Mapping[str, Any], results: Results | None) -> tuple[str, str
     if plan.get("state") == FAILED:
         return FAILED, str(plan.get("error", "no reason given"))
     if plan.get("state") == RUNNING:
-        return RUNNING, "it has not ended, or was killed"
-    return NOT_JUDGED, "gauntlet recheck judges it"
+        return RUNNING, "it has not ended, or was killed; gauntlet recheck checks what it has recorded"
+    return NOT_JUDGED, "gauntlet recheck checks it"

@@ -213,6 +213,20 @@ class Parts(Struct):
         return found
 
 
+class EpochSummary(Struct):
+    """Of one epoch of a long run. `about`: why it is not valid. `service`: as in the check `stats`."""
+
+    number: int
+    verdict: Verdict
+    about: str
+    started: str
+    seconds: float
+    operations: int
+    faults: int
+    service: dict[str, float] = {}
+    new_cluster: bool = False
+
+
 class Results(Struct):
     """results.json. `stats` and `faults` repeat the details of those checks."""
 
@@ -230,6 +244,13 @@ class Results(Struct):
     versions: dict[str, Any] = {}
     judged_in_seconds: float = 0.0
     parts: Parts | None = None
+    epochs: list[EpochSummary] = []
+
+    @property
+    def deciding_epoch(self) -> EpochSummary | None:
+        """The first that has the verdict of a long run, unless that is valid."""
+        alike = (each for each in self.epochs if each.verdict is self.verdict)
+        return None if self.verdict is Verdict.VALID else next(alike, None)
 
     @property
     def failed_command(self) -> str:

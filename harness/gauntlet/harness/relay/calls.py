@@ -13,7 +13,7 @@ from typing import Any, Final
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import MethodInfo
 from gauntlet.api.messages.plain import plain
-from gauntlet.workloads.client import HURRY, History, reads_only
+from gauntlet.workloads.client import HURRY, History, pending_of, reads_only
 
 _CANCELLED: Final = RpcError(Code.CANCELLED, "the application cancelled the call")
 _TIMED_OUT: Final = RpcError(Code.DEADLINE_EXCEEDED, "the application's deadline passed")
@@ -77,6 +77,8 @@ class Call:
         if self.method.unary:
             self._line = {"id": self._history.number(), "client": self._caller.client(), **self._line}
             self._line |= {"request": fields, "call_ns": self._history.now()}
+            outcome = "failed" if reads_only(self._rpc, message) else "unknown"
+            pending_of(self._history)[self._line["id"]] = {**self._line, "outcome": outcome}
             if self._rpc == "KV/Compact":
                 self._caller.compactions.append(message.revision)
             return
@@ -114,6 +116,7 @@ class Call:
             error = error or RpcError(Code.INTERNAL, "the call ended without a response")
             failed = error.definite or reads_only(self._rpc, self._request)
             line |= {"outcome": "failed" if failed else "unknown", "error": _status(error)}
+        pending_of(self._history).pop(line["id"], None)
         self._history.write(line)
         self._caller.idle.append(line["client"])
 

@@ -19,7 +19,7 @@ from typing import Any
 
 from gauntlet.checkers.story import describe, subject
 from gauntlet.checkers.verdict import Explanation, first_explanation
-from gauntlet.harness.analysis.pipeline import read_history
+from gauntlet.harness.analysis.pipeline import history_of
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import FaultRecord, Members, Results, faults_of, members_of, results_of
 from gauntlet.harness.report.logs import Logs, read_logs
@@ -135,7 +135,7 @@ def load_run(path: Path) -> RunFiles:
     """Read a run directory. RunDirectoryError in one line for one that cannot be read."""
     run = RunDirectory(path)
     records = run.read_plan(), results_of(run) or Results(), faults_of(run), run.leaders()
-    members, history = members_of(run), Log(read_history(run.history_file).history)
+    members, history = members_of(run), Log(history_of(run).history)
     return RunFiles(path, *records, history, members=members, logs=read_logs(path, members))
 
 

@@ -53,6 +53,12 @@ def facts(rows: Iterable[tuple[str, object]]) -> str:
     return f'<dl class="facts">{listed}</dl>'
 
 
+def numbers(named: Iterable[tuple[str, str]]) -> str:
+    """A row of large numbers, each with its name."""
+    items = "".join(f"<li><b>{text(value)}</b> <span>{text(name)}</span></li>" for value, name in named)
+    return f'<ul class="numbers">{items}</ul>'
+
+
 def chip(word: str, kind: str) -> str:
     """kind: valid, invalid, unknown or plain."""
     return f'<span class="chip {kind}">{text(word)}</span>'

@@ -17,17 +17,12 @@ from gauntlet.harness.records.rundir import RunDirectory, RunDirectoryError, wri
 from gauntlet.harness.records.runs import RunSummary
 from gauntlet.harness.report.html import chip, text
 from gauntlet.harness.report.shell import document, fill
+from gauntlet.harness.report.trends import Point, trends
 from gauntlet.harness.report.words import clock
 
 MOST_ROWS: Final = 2_000
 MOST_TRENDS: Final = 12  # targets with workloads
 MOST_POINTS: Final = 60  # runs of a trend, the newest
-MEASURES: Final = (
-    ("ok_per_second", "successful operations", "/s"),
-    ("p99_ms", "p99 latency", " ms"),
-    ("outage_seconds", "unavailable", " s"),
-)
-_WIDTH, _HEIGHT, _MARGIN = 300, 64, 6  # of a trend, in pixels
 _HEADS: Final = (
     *("Started", "Verdict", "Run", "Faults"),
     *("Seed", "Duration", "Operations", "Throughput", "p99", "Unavailable"),
@@ -127,35 +122,14 @@ def _trends(folder: Path, runs: Sequence[RunSummary]) -> str:
         if run.service:
             alike.setdefault((run.test, run.workload, run.short_target, run.faults), []).append(run)
     shown = [(name, found[:MOST_POINTS][::-1]) for name, found in alike.items() if len(found) > 1]
-    trends = "".join(
+    drawn = "".join(
         f'<div class="trend"><h3>{text(workload)} on {text(target)}'
         f' <span class="note">{text(test or faults)}</span></h3>'
-        f"{''.join(_trend(folder, found, *measure) for measure in MEASURES)}</div>"
+        f"{trends([_point(folder, run) for run in found])}</div>"
         for (test, workload, target, faults), found in shown[:MOST_TRENDS]
     )
-    return f'<section id="trends"><h2>Trends</h2>{trends}</section>' if trends else ""
+    return f'<section id="trends"><h2>Trends</h2>{drawn}</section>' if drawn else ""
 
 
-def _trend(folder: Path, runs: Sequence[RunSummary], measure: str, words: str, unit: str) -> str:
-    """A line from the oldest to the newest, a point for each run in the colour of its verdict."""
-    values = [run.service[measure] for run in runs]
-    top = max(values) or 1
-    step = (_WIDTH - 2 * _MARGIN) / (len(runs) - 1)
-    places = [
-        (_MARGIN + number * step, _HEIGHT - _MARGIN - value / top * (_HEIGHT - 2 * _MARGIN))
-        for number, value in enumerate(values)
-    ]
-    line = " ".join(f"{x:.1f},{y:.1f}" for x, y in places)
-    points = "".join(
-        f'<a href="{link(folder, run.path)}">'
-        f'<circle class="{text(run.state)}" cx="{x:.1f}" cy="{y:.1f}" r="3.5">'
-        f"<title>{value:,.1f}{unit}, {text(run.state)}, {text(clock(run.started))}</title></circle></a>"
-        for run, value, (x, y) in zip(runs, values, places, strict=True)
-    )
-    last = f"{values[-1]:,.{0 if values[-1] >= 100 else 1}f}{unit}"
-    return (
-        f"<figure><figcaption>{words} <b>{last}</b></figcaption>"
-        f'<svg viewBox="0 0 {_WIDTH} {_HEIGHT}" role="img" aria-label="{words}, newest {last}, at most'
-        f' {top:,.1f}{unit}"><line x1="0" x2="{_WIDTH}" y1="{_HEIGHT - _MARGIN}" y2="{_HEIGHT - _MARGIN}"/>'
-        f'<polyline points="{line}"/>{points}</svg></figure>'
-    )
+def _point(folder: Path, run: RunSummary) -> Point:
+    return Point(run.service, run.state, clock(run.started), link(folder, run.path))

@@ -13,7 +13,7 @@ from gauntlet.checkers.story import what_was_due
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.report.about import drawn
 from gauntlet.harness.report.data import COUNTED_NS, Record, RunFiles, leader_spans
-from gauntlet.harness.report.html import chip, facts, fold, table, text
+from gauntlet.harness.report.html import chip, facts, fold, numbers, table, text
 from gauntlet.harness.report.logs import Shown
 from gauntlet.harness.report.timeline import contradicting
 from gauntlet.harness.report.words import lasted, lead, machine_words, moment, seconds
@@ -31,7 +31,7 @@ def banner(run: RunFiles) -> str:
     label = chip(str(explanation.get("label")), "invalid") if explanation else ""
     whole = explanation.get("text") if explanation and explanation.get("headline") else None
     more = f"<p>{text(' '.join(said.reasons))}</p>" if said.reasons else ""
-    if run.plan.get("state") == "interrupted":
+    if "interrupted" in (run.plan.get("state"), run.results.state):
         more += "<p>The run was interrupted; this is what it had recorded by then.</p>"
     if said.verdict == "unknown" and machine_words(run):
         more += f"<p>{text(machine_words(run))}</p>"
@@ -59,26 +59,25 @@ def _parts(run: RunFiles) -> str:
 
 def _numbers(run: RunFiles) -> str:
     log, probes = run.history, run.results.stats.get("probes")
-    numbers = [
+    shown = [
         (f"{len(log):,}", f"operations, {probes:,} of them probes" if probes else "operations"),
         (f"{log.outcome.count(0):,}", "succeeded"),
         (f"{len(log.clients.known):,}", "clients in all"),
         (f"{len(log.keys.known):,}", "keys"),
     ]
     if done := sum(not fault.evidence.refused for fault in run.faults):
-        numbers += [
+        shown += [
             (f"{done}", "fault" if done == 1 else "faults"),
             (f"{sum(fault.evidence.took_effect for fault in run.faults)}", "took effect"),
         ]
     if run.unit:
-        numbers.append((f"{run.end_ns // COUNTED_NS:,}", f"{run.unit}s"))
+        shown.append((f"{run.end_ns // COUNTED_NS:,}", f"{run.unit}s"))
     else:
-        numbers.append((f"{run.end_ns / 1e9:.1f} s", "recorded"))
+        shown.append((f"{run.end_ns / 1e9:.1f} s", "recorded"))
     outage = (run.results.stats.get("service") or {}).get("outage_seconds")
     if outage:
-        numbers.append((f"{outage:.1f} s", "unavailable"))
-    items = "".join(f"<li><b>{value}</b> <span>{text(name)}</span></li>" for value, name in numbers)
-    return f'<ul class="numbers">{items}</ul>'
+        shown.append((f"{outage:.1f} s", "unavailable"))
+    return numbers(shown)
 
 
 def _command(run: RunFiles) -> str:

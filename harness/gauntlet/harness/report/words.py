@@ -39,6 +39,14 @@ def all_valid(checks: Sequence[CheckResult]) -> str:
     return "the history is linearizable, and " * linearizable + "no guarantee was violated"
 
 
+def epoch_words(results: Results) -> str:
+    """How far a long run came."""
+    epochs, deciding = results.epochs, results.deciding_epoch
+    valid = sum(each.verdict == "valid" for each in epochs)
+    said = f"{valid:,} of {len(epochs):,} valid, of {epochs[0].seconds:.3g} s each"
+    return said + (f"; epoch {deciding.number} is {deciding.verdict}" if deciding else "")
+
+
 def lead(run: RunFiles) -> Lead:
     results, explanation = run.results, run.explanation()
     if results == Results():

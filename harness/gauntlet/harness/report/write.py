@@ -8,8 +8,9 @@ from pathlib import Path
 from typing import Any
 
 from gauntlet.harness.plan import load_of
-from gauntlet.harness.records.rundir import RunDirectory
-from gauntlet.harness.report import sections, tables
+from gauntlet.harness.records.rundir import RunDirectory, write_lines
+from gauntlet.harness.records.schema import Results, results_of
+from gauntlet.harness.report import long_run, sections, tables
 from gauntlet.harness.report.about import about
 from gauntlet.harness.report.data import (
     MOST_BYTES,
@@ -22,7 +23,7 @@ from gauntlet.harness.report.data import (
     points,
     rates,
 )
-from gauntlet.harness.report.shell import document, fill
+from gauntlet.harness.report.shell import Kind, document, fill
 from gauntlet.harness.report.timeline import named, timeline
 from gauntlet.harness.report.words import clock, lead
 from gauntlet.harness.spec import TargetSpec
@@ -35,10 +36,20 @@ def write_report(run_dir: Path) -> Path:
 
     RunDirectoryError, in one line, for a directory that is not a readable run.
     """
-    run = load_run(Path(run_dir))
-    target = RunDirectory(Path(run_dir)).report_file
-    write_page(run, target)
-    return target
+    directory = RunDirectory(Path(run_dir))
+    if directory.plan_file.exists() and directory.is_long:
+        _write_long(directory)
+    else:
+        write_page(load_run(directory.path), directory.report_file)
+    return directory.report_file
+
+
+def _write_long(directory: RunDirectory) -> None:
+    run = long_run.without_history(directory, results_of(directory) or Results())
+    for epoch in run.results.epochs:
+        if epoch.verdict != "valid":
+            write_report(directory.epoch(epoch.number).path)
+    write_lines(directory.report_file, [_document("long", run, long_run.body(run))])
 
 
 def write_page(run: RunFiles, target: Path) -> None:
@@ -77,6 +88,19 @@ def _page(run: RunFiles, around: Record | None, share: int) -> str:
         "logs": run.logs.axis(run.end_ns),
         "timeline": around,
     }
+    body = fill(
+        "page.html",
+        banner=sections.banner(run),
+        story=sections.story(run, around),
+        tables=tables.tables(run),
+        about=about(run),
+        heading="The history" if run.source else "The run",
+        data=_embedded(data),
+    )
+    return _document("report", run, body)
+
+
+def _document(kind: Kind, run: RunFiles, body: str) -> str:
     said, plan, source = lead(run), run.plan, run.source
     seed = f"seed {plan.get('seed')}" if plan else None
     target = TargetSpec.parse(str(plan.get("target", ""))).short
@@ -86,21 +110,12 @@ def _page(run: RunFiles, around: Record | None, share: int) -> str:
         target += ", instrumented"
     parts = [target, load_of(plan), seed, clock(plan.get("started"))]
     title = f"{said.verdict}: {said.sentence}"
-    footer = f"From the run directory {run.path.name}. Judge it again: gauntlet recheck {run.path}"
+    footer = f"From the run directory {run.path.name}. Check it again: gauntlet recheck {run.path}"
     if source:
         parts = [source.get("file"), source.get("model")]
-        footer = f"Judge it again: {source.get('command')}"
+        footer = f"Check it again: {source.get('command')}"
     subtitle = " \N{MIDDLE DOT} ".join(str(part) for part in parts if part)
-    body = fill(
-        "page.html",
-        banner=sections.banner(run),
-        story=sections.story(run, around),
-        tables=tables.tables(run),
-        about=about(run),
-        heading="The history" if source else "The run",
-        data=_embedded(data),
-    )
-    return document("report", title, subtitle, body, escape(footer))
+    return document(kind, title, subtitle, body, escape(footer))
 
 
 def _embedded(data: dict[str, Any]) -> str:

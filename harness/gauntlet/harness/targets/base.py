@@ -100,6 +100,7 @@ class TargetOptions:
     failpoints: bool = False  # members are built with them, and offer them
     toxiproxy: str = "auto"
     proxied: bool = True  # False: local processes talk directly, and no link can be broken
+    unlinked: frozenset[str] = frozenset()  # kinds of links (links.py) that no fault needs, and get no proxy
     flags: tuple[str, ...] = ()
     member_flags: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     env: Mapping[str, str] = field(default_factory=dict)
@@ -387,14 +388,22 @@ class Target(ABC):
         """Makes the channels of its clients, with what members ask for. Those that go past the links are
         the harness's own, and use our wire: grpcio hands over one message in several turns of the loop, so
         that a watch of the whole store would fall behind the clients who write."""
+        return self._dial_by(wire=False)
+
+    @property
+    def wire(self) -> Dial:
+        """Like `dial`, but with our wire at every address, wherever the members speak gRPC."""
+        return self._dial_by(wire=True)
+
+    def _dial_by(self, wire: bool) -> Dial:
         from gauntlet.harness.transport.channel import GrpcChannel, wire_channel  # loads grpcio
 
         def dial(endpoint: str, tls: Tls | None = None) -> Channel:
             there = (*self.members.values(), *self.spares.values())
             asked = (member.tls for member in there if endpoint in (member.endpoint, member.direct))
-            if any(endpoint == member.direct != member.endpoint for member in there):
+            if any(endpoint == member.direct and (wire or endpoint != member.endpoint) for member in there):
                 return wire_channel(endpoint, tls or next(asked, None), DIRECT_DIAL_SECONDS)
-            return GrpcChannel(endpoint, tls or next(asked, None))
+            return (wire_channel if wire else GrpcChannel)(endpoint, tls or next(asked, None))
 
         return dial
 
@@ -424,6 +433,11 @@ class Target(ABC):
     def programs(self) -> Sequence[str]:
         """What members can run, each once, in the order of --target. Known before the start."""
         return ()
+
+    @property
+    def has_links(self) -> bool:
+        """False before the start, and where no proxy was needed."""
+        return self._links is not None
 
     @property
     def links(self) -> Links:

@@ -5,7 +5,8 @@ Who listens where, for a member m1 of m1..m3 (all on 127.0.0.1):
 - proxy client-m1 in front of the client port: the address clients get, and m1's advertised client URL;
 - the switchboard's port for m1: its advertised peer URL, the same for every member that dials it;
 - proxies peer-m2-m1 and peer-m3-m1, each with m1's peer port as upstream.
-Where nobody wants to break links (`TargetOptions.proxied`) the first line is all there is.
+Where nobody wants to break links (`TargetOptions.proxied`) the first line is all there is. With
+`TargetOptions.unlinked`, the proxies of clients or of peers are left out.
 
 Order of the start: ports, Toxiproxy, proxies, switchboard, members, then wait until each serves. When a
 stranger took one of our ports in between, everything is stopped and started again with other ports.
@@ -21,6 +22,7 @@ import signal
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from itertools import permutations
 from pathlib import Path
 from random import Random
 from typing import TYPE_CHECKING
@@ -502,7 +504,7 @@ class LocalCluster(Target):
         clients = {name: f"{_HOST}:{ports.take()}" for name in names}
         peers = clients if self.one_port else {name: f"{_HOST}:{ports.take()}" for name in names}
         reached, shared = clients, peers
-        if self.options.proxied:
+        if self.options.proxied and {CLIENT, PEER} - self.options.unlinked:
             tls = certificates.tls() if certificates is not None else None
             reached, shared = await self._interpose(clients, peers, ports, tls)
 
@@ -540,29 +542,29 @@ class LocalCluster(Target):
         """Proxies before every member, and the switchboard. Where clients then reach each member, and where
         the others do."""
         directory, names = self.options.directory, list(clients)
-        shared = {name: (_HOST, ports.take()) for name in names}
         server = await start_toxiproxy(self.options.toxiproxy, directory / "toxiproxy.log")
         self.toxiproxy = server
         if not server.is_local:
             raise ToxiproxySpecError(
                 f"{server.url} is on another machine; it cannot reach members on this one's loopback"
             )
-        self._switchboard = SwitchboardClient(directory / "switchboard.log")
-        self._links = Links(server.client(), self._switchboard, server.new_prefix(), tls)
-        links = self._links
-        for name in names:
-            await links.create(CLIENT, "client", name, clients[name], f"{_HOST}:{ports.take()}")
-            for dialer in names:
-                if dialer != name:
-                    await links.create(PEER, dialer, name, peers[name], f"{_HOST}:{ports.take()}")
-        routes = {(link.dialer, link.target): link.listen for link in links.all(PEER)}
-        switchboard = await self._switchboard.start(shared, routes)
+        unlinked, processes = self.options.unlinked, [os.getpid()]
+        self._switchboard = None if PEER in unlinked else SwitchboardClient(directory / "switchboard.log")
+        links = self._links = Links(server.client(), self._switchboard, server.new_prefix(), tls)
+        reached, shared = dict(clients), dict(peers)
+        for name in () if CLIENT in unlinked else names:
+            link = await links.create(CLIENT, "client", name, clients[name], f"{_HOST}:{ports.take()}")
+            reached[name] = "{}:{}".format(*link.listen)
+        if self._switchboard is not None:
+            for name, dialer in permutations(names, 2):
+                await links.create(PEER, dialer, name, peers[name], f"{_HOST}:{ports.take()}")
+            listen = {name: (_HOST, ports.take()) for name in names}
+            routes = {(link.dialer, link.target): link.listen for link in links.all(PEER)}
+            processes.append(await self._switchboard.start(listen, routes))
+            shared = {name: f"{host}:{port}" for name, (host, port) in listen.items()}
         if server.child is not None:
-            links.processes = [os.getpid(), server.child.pid, switchboard]
-        return (
-            {name: "{}:{}".format(*links.client(name).listen) for name in names},
-            {name: f"{host}:{port}" for name, (host, port) in shared.items()},
-        )
+            links.processes = [*processes, server.child.pid]
+        return reached, shared
 
     async def _wait_started(self) -> None:
         try:

@@ -125,10 +125,9 @@ class CommandCluster(LocalCluster):
     def gateway(self) -> Dial | None:
         return None
 
-    @property
-    def dial(self) -> Dial:
+    def _dial_by(self, wire: bool) -> Dial:
         if not self._speaks_json:
-            return super().dial
+            return super()._dial_by(wire)
         from gauntlet.harness.transport.gateway import GatewayChannel
 
         return GatewayChannel

@@ -71,12 +71,11 @@ class EndpointsTarget(Target):
     def user(self) -> str:
         return self._credentials.user
 
-    @property
-    def dial(self) -> Dial:
+    def _dial_by(self, wire: bool) -> Dial:
         """The password goes in where the call leaves us: what a run writes down does not have it."""
         from gauntlet.api.messages import etcdserverpb as pb
 
-        dial, known = super().dial, self._credentials
+        dial, known = super()._dial_by(wire), self._credentials
         login = pb.AuthenticateRequest(name=known.user).SerializeToString()
         full = pb.AuthenticateRequest(name=known.user, password=known.password).SerializeToString()
 
@@ -114,6 +113,17 @@ class EndpointsTarget(Target):
     async def start(self) -> None:
         self.attach()
         self.options.directory.mkdir(parents=True, exist_ok=True)
+        if CLIENT in self.options.unlinked:
+            for member in self._remote.values():
+                member.endpoint = member.direct
+        else:
+            await self._interpose()
+        await self.wait_healthy(self.options.start_timeout)
+        for member in self._remote.values():
+            member.version = self.versions[member.name] = await member.ask_version()
+            self.whole = self.whole and await member.offers_all()
+
+    async def _interpose(self) -> None:
         server = await start_toxiproxy(self.options.toxiproxy, self.options.directory / "toxiproxy.log")
         self.toxiproxy = server
         self._links = Links(server.client(), None, server.new_prefix(), self._tls)
@@ -125,10 +135,6 @@ class EndpointsTarget(Target):
             link = await self._links.create(CLIENT, "client", name, address, listen)
             host = link.listen[0] if server.is_local else server.host
             self.members[name].endpoint = f"{host}:{link.listen[1]}"
-        await self.wait_healthy(self.options.start_timeout)
-        for member in self._remote.values():
-            member.version = self.versions[member.name] = await member.ask_version()
-            self.whole = self.whole and await member.offers_all()
 
     async def stop(self) -> None:
         await shielded(self._stop())

@@ -83,10 +83,9 @@ class ProxiedTarget(Target):
         super().delay_locks(on)
         self._behind.delay_locks(on)
 
-    @property
-    def dial(self) -> Dial:
+    def _dial_by(self, wire: bool) -> Dial:
         def dial(endpoint: str, tls: Tls | None = None) -> Channel:
-            return self._behind.dial(endpoint, tls or self._tls.get(endpoint))
+            return self._behind._dial_by(wire)(endpoint, tls or self._tls.get(endpoint))
 
         return dial
 

@@ -9,6 +9,7 @@ URL        http://HOST:PORT of a server that runs already; it is used, never sto
 from __future__ import annotations
 
 import asyncio
+import os
 import secrets
 import sys
 from dataclasses import dataclass, field
@@ -100,7 +101,7 @@ async def start_toxiproxy(spec: str, log: Path, timeout: float = 60.0) -> Toxipr
     else:
         command = [sys.executable, "-m", "gauntlet.harness.toxiproxy", "--listen", f"127.0.0.1:{port}"]
         kind = "embedded"
-    child = spawn(command, log)
+    child = spawn(command, log, env={"LOG_LEVEL": "error", **os.environ})  # else megabytes a minute
     server = ToxiproxyServer(kind, "127.0.0.1", port, "", log, child, ports)
     try:
         server.version = await _version("127.0.0.1", port, timeout, child, log)

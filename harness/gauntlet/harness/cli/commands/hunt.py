@@ -35,7 +35,9 @@ if TYPE_CHECKING:
     metavar="REF",
     help="With a checkout: list the lines changed since this git ref and not reached.",
 )
-@plan_options(*fields_except("interleaving", "avoid", "until", "calls", "phases", "only"), defaults=None)
+@plan_options(
+    *fields_except("interleaving", "avoid", "until", "calls", "phases", "only", "epoch"), defaults=None
+)
 @output("--out", metavar="DIR", type=a_file, help="A new folder, or a hunt to resume. Else in gauntlet-runs.")
 @result_as_json
 def hunt(

@@ -149,9 +149,9 @@ def execute(plan: Plan, out: Path | None, verbose: bool, as_json: bool, page: Li
         path = (out or default_directory(plan)).absolute()
         try:
             directory = asyncio.run(_record(plan, path, display))
-            again = f"interrupted while judging; `gauntlet recheck {near(path)}` does it again"
+            again = f"interrupted while checking; `gauntlet recheck {near(path)}` does it again"
             with answered_by(leave(folded(again, width_of(sys.stderr)), restored(console))):
-                result = conclude(directory, display.wait_for)
+                result = conclude(directory, display.wait_for, just_recorded=True)
                 tidy(result)
         except Exception as error:
             raise HarnessError(in_a_line(error, path)) from error
@@ -160,7 +160,7 @@ def execute(plan: Plan, out: Path | None, verbose: bool, as_json: bool, page: Li
     else:
         show_result(console, result, verbose)
     if result.interrupted:
-        raise HarnessError(f"interrupted; what was recorded is judged above and lies in {near(path)}")
+        raise HarnessError(f"interrupted; what was recorded is checked above, and saved in {near(path)}")
     if page is not None:
         page.conclude(result, headline(result))
     return result.exit_code
@@ -177,6 +177,6 @@ async def _record(plan: Plan, path: Path, observer: Observer) -> RunDirectory:
     stop = Stop()
     with answered_by(lambda: loop.call_soon_threadsafe(stop.ask)):
         directory = await record(plan, path, observer, stop)
-        if stop.asked and not directory.history_file.exists():
+        if stop.asked and not directory.has_begun:
             raise HarnessError("interrupted before the load began; nothing is left of the run")
     return directory

@@ -43,9 +43,9 @@ dump_option = option(
     defaults=SIMULATED,
     help="simulated, simulated:etcd:VERSION or simulated:etcd:/path/to/checkout.",
 )
-@plan_options("auth", "coverage", "strict", "avoid", defaults=SIMULATED)
+@plan_options("auth", "unattended", "coverage", "strict", "avoid", defaults=SIMULATED)
 @plan_options("mutant", "nodes", "shared", "flags", "env", "workload", "checks", defaults=SIMULATED)
-@plan_options("duration", "until", "calls", "rate", "clients", "keys", "timeout", defaults=SIMULATED)
+@plan_options("duration", "epoch", "until", "calls", "rate", "clients", "keys", "timeout", defaults=SIMULATED)
 @plan_options(
     "faults", "phases", "only", "left_out", "allow_missing_faults", "known", "bugs_of", defaults=SIMULATED
 )

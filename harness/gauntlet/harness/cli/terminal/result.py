@@ -15,7 +15,7 @@ from gauntlet.harness.instrumented.coverage import PROFILE, Profile
 from gauntlet.harness.instrumented.settings import instrumentation
 from gauntlet.harness.records.formats import OUTPUT_FORMAT
 from gauntlet.harness.records.schema import Results, members_of
-from gauntlet.harness.report.words import all_valid
+from gauntlet.harness.report.words import all_valid, epoch_words
 from gauntlet.harness.run import RunResult
 from porcupine.search import Verdict
 from rich.console import Console
@@ -39,7 +39,7 @@ def show_result(console: Console, result: RunResult, verbose: bool = False, extr
 
 
 def show_json(result: RunResult) -> None:
-    more = {"headline": headline(result), "report": str(result.directory.report_file)}
+    more = {"headline": headline(result), "report": str(result.report)}
     print(json.dumps(OUTPUT_FORMAT.stamped({**result.results, **more}), indent=2))
 
 
@@ -88,6 +88,8 @@ def _evidence(result: RunResult, width: int | None) -> Iterator[str]:
 
 def _outcome(result: RunResult) -> Iterator[tuple[str, str]]:
     results = result.record
+    if results.epochs:
+        yield "epochs", epoch_words(results)
     if parts := results.parts:
         yield from ((name, f"{word}: {part.summary}") for name, word, part in parts.listed())
         yield from (("note", note) for note in results.notes)
@@ -174,7 +176,7 @@ def _instrumented(result: RunResult, plan: Mapping[str, Any]) -> Iterator[tuple[
 
 
 def _where_next(result: RunResult, width: int | None) -> Iterator[str]:
-    report = str(near(result.directory.report_file))
+    report = str(near(result.report))
     too_wide = width is not None and _LABEL + len(report) > width
     yield f"report\n{report}" if too_wide else _row("report", report, width)
     yield command(result.command, width, f"{'repeat with':<{_LABEL}}", "    ")

@@ -1,0 +1,43 @@
+"""How a long run is divided into epochs, each of which is played and checked like a short run."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import replace
+from random import Random
+
+from gauntlet.harness.plan import Plan
+from gauntlet.workloads.workload import Swarm
+
+
+def needs_new_clusters(plan: Plan) -> bool:
+    """Do its workloads change users, members or others' keys? Their checks need a cluster's whole past."""
+    return any(not kind.mixes or kind.makes_users or kind.spares for kind in plan.workloads())
+
+
+def count_epochs(plan: Plan, replaceable: bool) -> int:
+    """1 for a run that is checked as a whole. replaceable: whether the run may start further clusters."""
+    if plan.relayed or plan.only or plan.until or (needs_new_clusters(plan) and not replaceable):
+        return 1
+    seconds = plan.epoch or min(kind.epoch_seconds for kind in plan.workloads()) * max(1, plan.fault_scale)
+    return math.ceil(plan.duration / seconds) if plan.epoch or plan.duration > 2 * seconds else 1
+
+
+def plan_of(plan: Plan, number: int, count: int) -> Plan:
+    """Of one epoch, from 1 on. A file of faults is carried out once, in the first."""
+    own = replace(plan, duration=plan.duration / count, epoch=0.0)
+    if number == 1:
+        return own
+    own = replace(own, seed=_seed(plan, number))
+    return replace(own, phases="", faults="none") if plan.phases else own
+
+
+def _seed(plan: Plan, number: int) -> int:
+    """One for which the workloads want the flags that the members have."""
+
+    def flags(seed: int) -> list[list[str]]:
+        return [list(kind.flags(Swarm(seed))) for kind in plan.workloads()]
+
+    random, wanted = Random(f"{plan.seed}:epoch {number}"), flags(plan.seed)
+    drawn = (random.randrange(2**31) for _ in range(1000))
+    return next((seed for seed in drawn if flags(seed) == wanted), plan.seed)

@@ -1,0 +1,72 @@
+"""The life of a run's directory."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import datetime
+import errno
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+from gauntlet.harness.engine.observer import Stopped
+from gauntlet.harness.engine.prepare import PreparedRun
+from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.records.rundir import (
+    COMPLETE,
+    FAILED,
+    INTERRUPTED,
+    RUNNING,
+    RUNS,
+    RunDirectory,
+    RunDirectoryError,
+)
+from gauntlet.harness.records.versions import versions
+
+
+@contextlib.contextmanager
+def recording(prepared: PreparedRun, path: Path) -> Iterator[RunDirectory]:
+    """Makes a run's directory, and writes into its plan how the block ended. Stopped is no error."""
+    plan, directory = prepared.plan, RunDirectory.create(path)
+    stamp = datetime.datetime.now(datetime.UTC).isoformat(timespec="milliseconds")
+    begun = {"state": RUNNING, "started": stamp, "command": plan.command(), "versions": versions()}
+    directory.write_plan({**plan.to_json(), **begun, "schedule": prepared.faults.as_json()})
+    ended, full = {"state": INTERRUPTED}, False
+    try:
+        yield directory
+        ended = {"state": COMPLETE}
+    except Stopped:
+        pass
+    except asyncio.CancelledError:
+        raise
+    except BaseException as error:
+        ended = {"state": FAILED, "error": str(error) or type(error).__name__}
+        if (full := disk_is_full(error)) and not prepared.epoch:
+            again = f"free some space; `gauntlet recheck {directory.path}` checks the run up to here"
+            raise HarnessError(f"the disk is full: {again}") from error
+        raise
+    finally:
+        with contextlib.suppress(*[RunDirectoryError] * full):
+            directory.update_plan(**ended, lines=directory.count_lines())
+        if not full:
+            directory.checkpoint_file.unlink(missing_ok=True)
+        if not directory.has_begun and not plan.keep_data:
+            discard(directory.path)
+
+
+def disk_is_full(error: BaseException | None) -> bool:
+    """Did that cause the error, or one that was met while it was handled?"""
+    while error is not None:
+        if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG):
+            return True
+        error = error.__cause__ or error.__context__
+    return False
+
+
+def discard(path: Path) -> None:
+    """Removes a run, and the folder of all runs when that was all it held."""
+    shutil.rmtree(path, ignore_errors=True)
+    if path.parent.name == RUNS.name:
+        with contextlib.suppress(OSError):
+            path.parent.rmdir()

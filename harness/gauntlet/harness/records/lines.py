@@ -1,0 +1,65 @@
+"""Files of JSON lines that grow during a run."""
+
+from __future__ import annotations
+
+import gzip
+import io
+import json
+import os
+import zlib
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any, Final
+
+COMPRESSED: Final = ".gz"
+_BUFFER: Final = 1 << 18  # bytes
+_LEVEL: Final = 3
+
+encode: Final = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
+
+
+class LineWriter:
+    """Appends JSON objects, one a line. `close` returns when they are on the disk. A file named *.gz gets a
+    gzip member at each flush, so what was flushed can be read whatever follows it."""
+
+    def __init__(self, path: Path) -> None:
+        self._file = path.open("ab")
+        self._compressed = path.suffix == COMPRESSED
+        self._buffer = bytearray()
+
+    def write(self, value: Mapping[str, Any]) -> None:
+        self.write_encoded(encode(value).encode())
+
+    def write_encoded(self, line: bytes) -> None:
+        """line: JSON, without its end."""
+        self._buffer += line
+        self._buffer += b"\n"
+        if len(self._buffer) >= _BUFFER:
+            self.flush()
+
+    def flush(self) -> None:
+        data, self._buffer = self._buffer, bytearray()
+        if data:
+            self._file.write(gzip.compress(data, _LEVEL, mtime=0) if self._compressed else data)
+            self._file.flush()
+
+    def close(self) -> None:
+        """Safe to call twice."""
+        if not self._file.closed:
+            with self._file:
+                self.flush()
+                os.fsync(self._file.fileno())
+
+
+def first_lines(path: Path, size: int) -> Iterator[str]:
+    """Those in the first `size` bytes of a file. ValueError if it is shorter or damaged."""
+    with path.open("rb") as file:
+        data = file.read(size)
+    if len(data) < size:
+        raise ValueError(f"it has {len(data):,} of the {size:,} bytes that the run wrote")
+    try:
+        source = io.BytesIO(data)
+        text = gzip.GzipFile(fileobj=source) if path.suffix == COMPRESSED else source
+        yield from io.TextIOWrapper(text, encoding="utf-8")
+    except (EOFError, zlib.error, gzip.BadGzipFile) as error:
+        raise ValueError(f"the gzip data is damaged: {error}") from error

@@ -1,0 +1,74 @@
+"""The page of a long run: its verdict, trends, and a row for each epoch."""
+
+from __future__ import annotations
+
+from gauntlet.harness.records.rundir import EPOCHS, RunDirectory
+from gauntlet.harness.records.schema import EpochSummary, Results
+from gauntlet.harness.report.data import Log, RunFiles
+from gauntlet.harness.report.html import chip, numbers, table, text
+from gauntlet.harness.report.index import link
+from gauntlet.harness.report.trends import Point, trends
+from gauntlet.harness.report.words import clock, epoch_words, lead
+
+_HEADS = ("Epoch", "Verdict", "Started", "Note", "Operations", "Faults", "Throughput", "p99", "Unavailable")
+
+
+def without_history(directory: RunDirectory, results: Results) -> RunFiles:
+    return RunFiles(directory.path, directory.read_plan(), results, [], [], Log(()))
+
+
+def body(run: RunFiles) -> str:
+    directory, epochs = RunDirectory(run.path), run.results.epochs
+    links = {each.number: link(run.path, directory.epoch(each.number).path) for each in epochs}
+    series = [
+        Point(each.service, each.verdict, f"epoch {each.number}", links[each.number])
+        for each in epochs
+        if each.service
+    ]
+    drawn = (
+        f'<section><h2>By epoch</h2><div class="trend">{trends(series)}</div></section>' if series[1:] else ""
+    )
+    rows = [
+        _row(each, links[each.number]) for each in sorted(epochs, key=lambda each: each.verdict == "valid")
+    ]
+    return (
+        f"{_banner(run, links)}{drawn}<section><h2>Epochs</h2>"
+        '<p class="lead">Those that are not valid come first, and have a report. For any other, run'
+        f" <code>gauntlet report {text(run.path / EPOCHS)}/NUMBER</code>.</p>"
+        f"{table(_HEADS, rows, range(4, len(_HEADS)))}</section>"
+    )
+
+
+def _banner(run: RunFiles, links: dict[int, str]) -> str:
+    said, results = lead(run), run.results
+    more = f"<p>{text(' '.join(said.reasons))}</p>" if said.reasons else ""
+    more += f"<p>Epochs: {text(epoch_words(results))}."
+    if deciding := results.deciding_epoch:
+        more += f' <a href="{links[deciding.number]}">Open the report of epoch {deciding.number}</a>.'
+    totals = [
+        (f"{results.stats.get('operations', 0):,}", "operations"),
+        (f"{results.faults.get('took_effect', 0):,}", "faults took effect"),
+        (f"{results.stats.get('elections', 0):,}", "leader changes"),
+        (f"{sum(each.seconds for each in results.epochs) / 60:,.1f} min", "of load"),
+    ]
+    return (
+        f'<section class="banner {said.verdict}" id="verdict"><p class="verdict">'
+        f'<strong class="word">{said.verdict}</strong> <span>{text(said.meaning)}</span></p>'
+        f"<h1>{text(said.sentence)}</h1>{more}</p>{numbers(totals)}"
+        f'<div class="repeat"><code>{text(results.command)}</code></div></section>'
+    )
+
+
+def _row(epoch: EpochSummary, url: str) -> list[str]:
+    service = epoch.service
+    return [
+        f'<a href="{url}">{epoch.number:04}</a>',
+        chip(epoch.verdict, epoch.verdict),
+        text(clock(epoch.started)),
+        text("; ".join(filter(None, (epoch.about, "on a new cluster" * epoch.new_cluster)))),
+        f"{epoch.operations:,}",
+        f"{epoch.faults:,}",
+        f"{service['ok_per_second']:,.0f}/s" if service else "",
+        f"{service['p99_ms']:,.0f} ms" if service else "",
+        f"{service['outage_seconds']:.1f} s" if service else "",
+    ]
