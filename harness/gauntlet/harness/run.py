@@ -34,8 +34,10 @@ from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import INTERRUPTED, RUNS, RunDirectory
 from gauntlet.harness.records.schema import Results, members_of
 from gauntlet.harness.report import write_report
+from gauntlet.harness.report.data import Log
 from gauntlet.harness.soak import Soak
 from gauntlet.harness.targets.data import remove_data
+from porcupine.gc_paused import gc_paused
 from porcupine.search import Verdict
 
 LAST_OUTPUT = 15
@@ -187,9 +189,12 @@ async def record(
 def conclude(directory: RunDirectory, tell: Tell = quietly, just_recorded: bool = False) -> RunResult:
     """Judges the run and writes its report; tells each step. RunDirectoryError for a run that cannot be
     judged. just_recorded: the epochs that a long run has checked are not checked again."""
-    results = judge(RunDirectory.open(directory.path), tell, keep_epochs=just_recorded)
+    read: list[Log] = []
+    opened = RunDirectory.open(directory.path)
+    results = judge(opened, tell, keep_epochs=just_recorded, lend=lambda run: read.append(Log(run.history)))
     tell("writing the report")
-    write_report(directory.path)
+    with gc_paused():  # the history is millions of objects, and no garbage
+        write_report(directory.path, read.pop() if read else None)
     return RunResult(directory, results)
 
 

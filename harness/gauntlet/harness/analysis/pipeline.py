@@ -77,12 +77,16 @@ def quietly(_step: str) -> None:
 
 
 def judge(
-    directory: RunDirectory, tell: Tell = quietly, strict: bool | None = None, keep_epochs: bool = False
+    directory: RunDirectory,
+    tell: Tell = quietly,
+    strict: bool | None = None,
+    keep_epochs: bool = False,
+    lend: Callable[[Run], None] | None = None,
 ) -> dict[str, Any]:
     """Checks everything, writes results.json and gives its content. RunDirectoryError for a broken file.
 
     strict: whether known bugs count like others; None: as the plan of the run says. keep_epochs: those of a
-    long run that have results are not checked again.
+    long run that have results are not checked again. lend: gets the history, to save reading it twice.
     """
     stored, begin = directory.read_plan(), time.monotonic()
     plan, kinds = planned(directory, stored)
@@ -121,6 +125,8 @@ def judge(
             except (HistoryError, UnknownCheck) as error:
                 raise RunDirectoryError(f"{directory.history_file}: {error}") from error
         unused = plan.relayed and not (run.processes or run.undecoded)
+        if lend:
+            lend(run)
         del run  # or the collector's first act is to walk all of it
     # Nobody administers somebody else's cluster, and a fault may have been refused.
     found = [each for each in checked.values() if each.exercised or each.name in (*asked, *always)]

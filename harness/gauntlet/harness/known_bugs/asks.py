@@ -22,9 +22,8 @@ def _inner(txn: Any) -> Iterator[Any]:
 
 def changes_a_key_twice(rpc: str, request: Any) -> bool:
     """In the two ways that etcd does not see: a delete from a key on, and a delete in a later inner txn."""
-    if rpc != "KV/Txn":
+    if rpc != "KV/Txn" or len(operations := list(_inner(request))) < 2:
         return False
-    operations = list(_inner(request))
     ends = [
         each.request_delete_range.key
         for each in operations

@@ -131,11 +131,11 @@ class RunFiles:
         return self.results.explanation or first_explanation(self.results.checks)
 
 
-def load_run(path: Path) -> RunFiles:
+def load_run(path: Path, history: Log | None = None) -> RunFiles:
     """Read a run directory. RunDirectoryError in one line for one that cannot be read."""
     run = RunDirectory(path)
     records = run.read_plan(), results_of(run) or Results(), faults_of(run), run.leaders()
-    members, history = members_of(run), Log(history_of(run).history)
+    members, history = members_of(run), Log(history_of(run).history) if history is None else history
     return RunFiles(path, *records, history, members=members, logs=read_logs(path, members))
 
 

@@ -14,6 +14,7 @@ from gauntlet.harness.report import long_run, sections, tables
 from gauntlet.harness.report.about import about
 from gauntlet.harness.report.data import (
     MOST_BYTES,
+    Log,
     Record,
     RunFiles,
     density,
@@ -31,8 +32,8 @@ from gauntlet.harness.spec import TargetSpec
 MOST_SPANS = 2_000
 
 
-def write_report(run_dir: Path) -> Path:
-    """Write report.html of a run directory, in one step; gives its path.
+def write_report(run_dir: Path, history: Log | None = None) -> Path:
+    """Write report.html of a run directory, in one step; gives its path. history: if it has been read.
 
     RunDirectoryError, in one line, for a directory that is not a readable run.
     """
@@ -40,7 +41,7 @@ def write_report(run_dir: Path) -> Path:
     if directory.plan_file.exists() and directory.is_long:
         _write_long(directory)
     else:
-        write_page(load_run(directory.path), directory.report_file)
+        write_page(load_run(directory.path, history), directory.report_file)
     return directory.report_file
 
 

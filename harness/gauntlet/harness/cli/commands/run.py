@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -32,6 +33,8 @@ from gauntlet.harness.tools.interrupt import answered_by, leave
 if TYPE_CHECKING:
     from gauntlet.harness.cli.terminal.live_page import LivePage
     from gauntlet.harness.engine.observer import Observer
+
+YOUNG_OBJECTS = 20_000  # between two collections: most belong to calls in flight, and are no garbage yet
 
 
 def _defaults_of_the_project(context: click.Context, _param: click.Parameter, ignored: bool) -> None:
@@ -146,6 +149,7 @@ def execute(plan: Plan, out: Path | None, verbose: bool, as_json: bool, page: Li
 
         if page is not None:
             display.also = page.look
+        gc.set_threshold(YOUNG_OBJECTS)
         path = (out or default_directory(plan)).absolute()
         try:
             directory = asyncio.run(_record(plan, path, display))
