@@ -16,7 +16,7 @@ def put_cost(request: pb.PutRequest) -> int:
 
 def txn_cost(request: pb.TxnRequest) -> int:
     """The larger of the two branches; 0 when neither puts anything, so that deleting is always possible."""
-    return max(_branch_cost(request.success), _branch_cost(request.failure))
+    return max(_branch_cost(request.success[:]), _branch_cost(request.failure[:]))
 
 
 def _branch_cost(operations: Iterable[pb.RequestOp]) -> int:

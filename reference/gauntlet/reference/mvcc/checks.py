@@ -28,6 +28,8 @@ DEFAULT_MAX_TXN_OPS = 128
 # Protobuf reads messages that are 100 deep; a txn is two of them, what it does and the log's entry one each.
 MAX_TXN_DEPTH = 49
 
+_Branches = tuple[list[pb.RequestOp], list[pb.RequestOp]]
+
 
 def check_range(request: pb.RangeRequest) -> None:
     if not request.key:
@@ -59,8 +61,8 @@ def check_txn(request: pb.TxnRequest, max_txn_ops: int = DEFAULT_MAX_TXN_OPS) ->
 
 def check_txn_in_steps(request: pb.TxnRequest, max_txn_ops: int) -> Steps[None]:
     """The same: nested txns may have a hundred thousand operations."""
-    yield from _check_operations(request, max_txn_ops, MAX_TXN_DEPTH)
-    for branch in (request.success, request.failure):
+    branches = yield from _check_operations(request, max_txn_ops, MAX_TXN_DEPTH)
+    for branch in branches:
         # One operation cannot collide with itself, unless it is a txn.
         if len(branch) > 1 or (branch and branch[0].HasField("request_txn")):
             yield from _check_overlaps(branch)
@@ -89,14 +91,16 @@ def _both(request: pb.TxnRequest) -> Iterable[pb.RequestOp]:
     yield from request.failure
 
 
-def _check_operations(request: pb.TxnRequest, allowed: int, depth: int) -> Steps[None]:
-    most = max(len(request.compare), len(request.success), len(request.failure))
+def _check_operations(request: pb.TxnRequest, allowed: int, depth: int) -> Steps[_Branches]:
+    compares, success, failure = request.compare, request.success, request.failure
+    most = max(len(compares), len(success), len(failure))
     if most > allowed or not depth:
         raise errors.TOO_MANY_OPS.fresh()
-    for compare in request.compare:
+    for compare in compares[:]:
         if not compare.key:
             raise errors.EMPTY_KEY.fresh()
-    for op in _both(request):
+    branches = success[:], failure[:]  # lists are faster to walk than the fields
+    for op in branches[0] + branches[1]:
         kind = op.WhichOneof("request")
         if kind == "request_range":
             check_range(op.request_range)
@@ -109,6 +113,7 @@ def _check_operations(request: pb.TxnRequest, allowed: int, depth: int) -> Steps
             yield
         else:
             raise errors.KEY_NOT_FOUND.fresh()
+    return branches
 
 
 class _Intervals:

@@ -42,6 +42,10 @@ _SPARE = 64 << 20
 TOO_LARGE = RpcError(Code.RESOURCE_EXHAUSTED, "etcdserver: the txn reads more than twice what there is")
 
 
+class _ComparesRanges(Exception):
+    """Few txns do, so the others are not searched for such compares first."""
+
+
 class _Path(NamedTuple):
     """The branch that a txn takes. `requests`: each with its kind; for a nested txn its path."""
 
@@ -93,34 +97,39 @@ def complete(store: Store, late: Iterable[Late]) -> Steps[None]:
 
 def is_long(store: Store, request: pb.TxnRequest, most: int) -> bool:
     """Whether a txn has more than `most` keys to look at; one that is in several ranges counts as often."""
-    for cost in _costs(store, request):
-        most -= cost
-        if most < 0:
-            return True
-    return False
+    return _left(store, request, most) < 0
 
 
-def _costs(store: Store, request: pb.TxnRequest) -> Iterator[int]:
+def _left(store: Store, request: pb.TxnRequest, left: int) -> int:
+    """Counts down, and stops below zero. Every txn comes here: slices are faster to walk than the fields."""
     extent = store.index.extent
-    for compare in request.compare:
-        yield extent(compare.key, compare.range_end) if compare.range_end else 1
-    for op in (*request.success, *request.failure):
-        if op.HasField("request_range"):
+    for compare in request.compare[:]:
+        if (left := left - (extent(compare.key, end) if (end := compare.range_end) else 1)) < 0:
+            return left
+    for op in request.success[:] + request.failure[:]:
+        kind = op.WhichOneof("request")
+        if kind == "request_range":
             asked = op.request_range
-            yield extent(asked.key, asked.range_end) if asked.range_end else _VALUE
-        elif op.HasField("request_delete_range"):
-            yield store.index.count(op.request_delete_range.key, op.request_delete_range.range_end)
-        elif op.HasField("request_txn"):
-            yield from _costs(store, op.request_txn)
+            left -= extent(asked.key, asked.range_end) if asked.range_end else _VALUE
+        elif kind == "request_delete_range":
+            left -= store.index.count(op.request_delete_range.key, op.request_delete_range.range_end)
+        elif kind == "request_txn":
+            left = _left(store, op.request_txn, left)
         else:
-            yield 1
+            left -= 1
+        if left < 0:
+            break
+    return left
 
 
 def _carry_out(
     view: View, request: pb.TxnRequest, lease_exists: LeaseExists, late: list[Late] | None
 ) -> Steps[pb.TxnResponse]:
-    judged = yield from compares.judge(view, _range_compares(request))
-    path = _choose_path(view, request, judged, lease_exists)
+    try:
+        path = _choose_path(view, request, None, lease_exists)
+    except _ComparesRanges:
+        judged = yield from compares.judge(view, _range_compares(request))
+        path = _choose_path(view, request, judged, lease_exists)
     response = pb.TxnResponse()
     yield from _execute(view, path, response, late)
     response.header.revision = view.current_revision
@@ -137,16 +146,22 @@ def _range_compares(request: pb.TxnRequest) -> Iterator[pb.Compare]:
 
 
 def _choose_path(
-    view: View, request: pb.TxnRequest, judged: dict[Question, bool], lease_exists: LeaseExists
+    view: View, request: pb.TxnRequest, judged: dict[Question, bool] | None, lease_exists: LeaseExists
 ) -> _Path:
-    """Raises what an operation on it would."""
-    succeeded = all(
-        judged[Question.of(compare)] if compare.range_end else operations.holds(view, compare)
-        for compare in request.compare
-    )
+    """Raises what an operation on it would; and without `judged`, _ComparesRanges where that is needed."""
+    succeeded = True
+    for compare in request.compare[:]:
+        if not compare.range_end:
+            succeeded = operations.holds(view, compare)
+        elif judged is None:
+            raise _ComparesRanges
+        else:
+            succeeded = judged[Question.of(compare)]
+        if not succeeded:
+            break
     requests: list[tuple[str | None, Any]] = []
     writes = False
-    for op in request.success if succeeded else request.failure:
+    for op in (request.success if succeeded else request.failure)[:]:
         kind = op.WhichOneof("request")
         asked: Any = kind and getattr(op, kind)
         if kind == "request_range":
@@ -174,8 +189,9 @@ def _check_revision(view: View, at: int) -> None:
 def _execute(view: View, path: _Path, response: pb.TxnResponse, late: list[Late] | None) -> Steps[None]:
     response.succeeded = path.succeeded
     response.header.SetInParent()
+    add = response.responses.add
     for kind, asked in path.requests:
-        result = response.responses.add()
+        result = add()
         if kind == "request_range":
             answer = result.response_range
             answer.header.revision = view.current_revision

@@ -114,13 +114,10 @@ class KvService(Service):
             self.when_linearizable(context, serve, reply)
 
     def _propose(self, context: Context, request: Request, reply: Reply) -> None:
-        def propose() -> None:
-            self.propose(context, request.name, request.body, reply)
-
         if self.node.machine.is_long(request):
-            context.in_line(propose)
+            context.in_line(partial(self.propose, context, request.name, request.body, reply))
         else:
-            propose()
+            self.propose(context, request.name, request.body, reply)
 
     def _read_txn(self, request: pb.TxnRequest) -> Steps[pb.TxnResponse]:
         response = yield from txn.read(self.node.machine.store, request)

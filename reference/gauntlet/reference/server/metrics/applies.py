@@ -87,14 +87,15 @@ class Applies:
         """Counts the operations of the branch that was taken, nested ones too, unless they are read late."""
         tally, done = self._tally, 0
         taken = request.success if response.succeeded else request.failure
-        for asked, answered in zip(taken, response.responses, strict=False):
+        answered = response.responses
+        for number, asked in enumerate(taken[: len(answered)]):
             kind = asked.WhichOneof("request")
             if kind == "request_txn":
-                done += self._operations(asked.request_txn, answered.response_txn)
+                done += self._operations(asked.request_txn, answered[number].response_txn)
                 continue
             done += 1
             if kind == "request_put":
-                self._put(asked.request_put, answered.response_put)
+                self._put(asked.request_put, None)
             elif kind == "request_delete_range":
                 tally.deletes += 1
             else:
