@@ -1,6 +1,9 @@
 """The kube-apiserver on PATH, with users who change and read config maps until they are stopped.
 
 gauntlet run --duration 20 --ready output:^serving -- python tests/applications/kubernetes_load.py
+
+With a number as its argument, so many objects of 2 KB go through their life as fast as they can, and it
+exits.
 """
 
 import os
@@ -11,6 +14,7 @@ import sys
 import tempfile
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 
@@ -19,15 +23,15 @@ from gauntlet.harness.targets.certificates import make_certificates
 from gauntlet.harness.tools.ports import PortPool
 
 
-def connect(port, files):
+def connect(port, files, seconds=1):
     session = requests.Session()
     session.trust_env, session.verify = False, str(files.authority)
     session.headers["Authorization"] = "Bearer token"
 
     def ask(method, below, body=None):
         with suppress(requests.RequestException):
-            url = f"https://127.0.0.1:{port}/api/v1/namespaces/default{below}?timeout=1s"
-            return session.request(method, url, json=body, timeout=3).ok
+            url = f"https://127.0.0.1:{port}/api/v1/namespaces/default{below}?timeout={seconds}s"
+            return session.request(method, url, json=body, timeout=seconds + 2).ok
 
     return ask
 
@@ -45,7 +49,18 @@ def use(ask, draw):
         time.sleep(0.1)
 
 
-def main(folder):
+def live(ask, names, draw):
+    """Each is created, read and updated twice; a fifth are deleted, and a list is made for every hundred."""
+    for number in names:
+        path, body = f"/configmaps/map{number}", {"metadata": {"name": f"map{number}"}}
+        for method, below in (("POST", "/configmaps"), ("PUT", path), ("PUT", path)):
+            assert ask(method, below, {**body, "data": {"text": draw.randbytes(1000).hex()}})
+        assert ask("GET", path)
+        assert number % 5 or ask("DELETE", path)
+        assert number % 100 or ask("GET", "/configmaps")
+
+
+def main(folder, objects):
     ports, files = PortPool("127.0.0.1"), make_certificates(folder)
     port = ports.take()
     (folder / "tokens.csv").write_text("token,operator,1\n")
@@ -64,6 +79,14 @@ def main(folder):
     try:
         while server.poll() is None and not ask("GET", ""):
             time.sleep(0.2)
+        if objects:
+            with ThreadPoolExecutor(12) as pool:
+                shares = [
+                    (connect(port, files, 30), range(n, objects, 12), random.Random(n)) for n in range(12)
+                ]
+                for done in [pool.submit(live, *share) for share in shares]:
+                    done.result()
+            return 0
         for seed in range(6):
             threading.Thread(
                 target=use, args=(connect(port, files), random.Random(seed)), daemon=True
@@ -77,4 +100,4 @@ def main(folder):
 if __name__ == "__main__":
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     with tempfile.TemporaryDirectory() as scratch:
-        sys.exit(main(Path(scratch)))
+        sys.exit(main(Path(scratch), int(sys.argv[1]) if sys.argv[1:] else 0))

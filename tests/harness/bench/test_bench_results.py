@@ -90,7 +90,7 @@ def test_what_is_worse_in_rounds_that_overlap_is_told(
 
 
 def test_a_page_says_which_versions_were_measured() -> None:
-    assert "etcd:/bin/etcd says it is 3.4.23" in as_markdown(results({"etcd:/bin/etcd": rates(1)}))
+    assert "etcd:/bin/etcd reports 3.4.23" in as_markdown(results({"etcd:/bin/etcd": rates(1)}))
 
 
 def test_several_targets_are_compared_by_their_ratios() -> None:

@@ -8,7 +8,7 @@ from gauntlet.workloads.client import compare, get, put
 from gauntlet.workloads.retiring import Retiring
 from gauntlet.workloads.workload import Workload, step
 
-WRITES = 64  # of one key
+WRITES = 24  # of one key
 
 
 class Append(Workload):

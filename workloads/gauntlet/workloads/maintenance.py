@@ -15,6 +15,8 @@ ROUND = 50  # revisions; members are asked for their hash at one that is a multi
 EDGE_SECONDS = 0.4  # in which a watch catches up
 EDGE_KEYS = 200  # that are read at the oldest revision
 CATCH_UP_SECONDS = 0.15  # members look after watches that are behind ten times a second
+SCANNED = 500  # revisions that they go through in that time, on average at most
+LONGEST_HISTORY = 10_000  # revisions
 HELD_SECONDS = 1.0
 PILE = 5  # calls at once, between two questions how far the member is
 PRESSED_SECONDS = 8.0
@@ -35,7 +37,7 @@ class Maintenance(Workload):
         self.clients = [self.place.connect(member) for member in self.place.members]
         self.watchers = [self.place.connect(member) for member in self.place.members]
         self.piles: dict[str, list[Client]] = {}
-        self.revision = self.oldest = 1
+        self.revision = self.oldest = self.compacted = 1
 
     async def a_member(self) -> Client:
         """One after a while: these calls are few."""
@@ -58,12 +60,14 @@ class Maintenance(Workload):
     @step(1)
     async def compact(self) -> None:
         """Then the edge is looked at: the oldest revision that is left can be read, and watched from. In some
-        runs the history is left to grow."""
-        if not self.swarm.share("compact", (0.0, 1.0, 1.0, 1.0)):
+        runs the history is left to grow, up to a bound."""
+        overgrown = self.revision - self.compacted > LONGEST_HISTORY
+        if not (self.swarm.share("compact", (0.0, 1.0, 1.0, 1.0)) or overgrown):
             self.pick()
         etcd = await self.a_member()
         oldest = self.revision - self.pick(0, 10, 200)
         await etcd.compact(oldest, physical=self.often("physical"))
+        self.compacted = oldest
         etcd = await self.a_member()
         await etcd.range(ALL, ALL, revision=oldest, limit=EDGE_KEYS)
         with suppress(TimeoutError):
@@ -88,6 +92,8 @@ class Maintenance(Workload):
                 await together(
                     etcd.watch(key, start_revision=self.oldest, seen=note) for etcd in self.watchers
                 )
+        if (behind := self.revision - self.oldest) > SCANNED:  # so that the members' work stays level
+            await asyncio.sleep(CATCH_UP_SECONDS * (behind / SCANNED - 1))
 
     @step(0.5)
     async def defragment(self) -> None:

@@ -11,6 +11,8 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.workloads.client import Client, Stream
 from gauntlet.workloads.workload import Swarm, Workload, beside, step
 
+PAST = 100  # revisions that a watch from the oldest one goes through, on average at most
+
 
 class Watch(Workload):
     """Keys change while many watch: with every option, many on a stream, from the past, after a cut."""
@@ -48,7 +50,10 @@ class Watch(Workload):
     def a_watch(self) -> dict[str, Any]:
         """From now on, or from a revision: of the past as far as the store still knows it, or to come."""
         key = self.a_key()
-        starts = self.revision, max(1, self.revision - 20), self.revision + 5, self.place.shared["oldest"]
+        oldest = self.place.shared["oldest"]
+        if (behind := self.revision - oldest) > PAST and not self.one_in(behind / PAST):
+            oldest = self.revision  # a long past is asked for seldom, so that its cost stays level
+        starts = self.revision, max(1, self.revision - 20), self.revision + 5, oldest
         return {
             "key": key.encode(),
             "range_end": self.pick("", f"{self.prefix}0", f"{key}0").encode(),

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final, Self
 
 from gauntlet.harness.bench.loads import LOADS, Sizes
-from gauntlet.harness.bench.plan import BenchPlan, BenchPlanError
+from gauntlet.harness.bench.plan import BenchPlan, BenchPlanError, Usual
 from gauntlet.harness.bench.timed import TIMED
 from gauntlet.harness.errors import unknown
 from gauntlet.workloads.registry import find
@@ -91,6 +91,8 @@ def size_names(load: str) -> tuple[str, ...]:
 def sizes_of(load: str, plan: BenchPlan) -> Iterator[Sizes]:
     """Every combination of the sizes that matter to the load, small ones first."""
     names = size_names(load)
+    if load in LOADS and LOADS[load].usual_value_size and isinstance(plan.value_size, Usual):
+        plan = replace(plan, value_size=(LOADS[load].usual_value_size,))
     for values in itertools.product(*(sorted(getattr(plan, name)) for name in names)):
         yield Sizes(**dict(zip(names, values, strict=True)), seed=plan.seed)
 

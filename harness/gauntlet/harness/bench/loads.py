@@ -35,6 +35,7 @@ LOCK: Final = "/v3lockpb.Lock/Lock"
 UNLOCK: Final = "/v3lockpb.Lock/Unlock"
 
 PAGE: Final = 500  # objects in a page of a list, as an API server asks for them
+IDLE_WATCHES: Final = 56  # of an API server, on kinds of objects that do not change
 TTL: Final = 3600  # seconds of a lease: longer than any run
 FAR: Final = 1_000_000_000  # from the leases of one process to those of the next
 SETUP_SECONDS: Final = 30.0
@@ -82,6 +83,8 @@ class Load(Described):
     sizes: ClassVar[tuple[str, ...]] = ("keys", "value_size")
     """The sizes that matter to it, by their names in `Sizes`."""
     writes: ClassVar[bool] = True
+    usual_value_size: ClassVar[int] = 0
+    """Bytes, where no size is asked for; 0: as for all loads."""
 
     def __init__(self, sizes: Sizes) -> None:
         self.of = sizes
@@ -187,7 +190,7 @@ class Txn(Load):
 
     async def begin(self, channels: Sequence[Http2Channel]) -> Sequence[Calls]:
         """Lists the keys, or the first comparison of each would fail and write nothing."""
-        request = pb.RangeRequest(key=self.of.prefix, range_end=self.of.end, limit=PAGE)
+        request = pb.RangeRequest(key=self.of.prefix, range_end=self.of.end, limit=PAGE, keys_only=True)
         while True:
             page = pb.RangeResponse.FromString(
                 await channels[0].unary(RANGE, request.SerializeToString(), SETUP_SECONDS)
@@ -218,28 +221,39 @@ class Txn(Load):
 
 
 class Kubernetes(Txn):
-    """What API servers ask: of 20 requests 9 updates and 8 reads of an object, a creation, a deletion and a
-    page of a list, with a watch of all objects on every connection."""
+    """As recorded from kube-apiserver 1.34: of 100 requests 45 update an object, 28 read one, 23 create one
+    and 4 delete one. Objects have 2,200 bytes. Of 57 watches with previous values, one gets their events."""
+
+    usual_value_size = 2200
 
     async def begin(self, channels: Sequence[Http2Channel]) -> Sequence[Calls]:
-        create = pb.WatchCreateRequest(key=self.of.prefix, range_end=self.of.end)
-        self._watches = [await _watch(channel, [create]) for channel in channels]
+        """An API server has a connection for each kind of object."""
+        idle = [b"%sidle/%d/" % (self.of.prefix, number) for number in range(IDLE_WATCHES)]
+        creates = [
+            pb.WatchCreateRequest(key=key, range_end=key[:-1] + b"0", prev_kv=True, progress_notify=True)
+            for key in (self.of.prefix, *idle)
+        ]
+        shares = zip(channels, (creates[n :: len(channels)] for n in range(len(channels))), strict=True)
+        self._watches = [await _watch(channel, share) for channel, share in shares if share]
         self._readers = [asyncio.create_task(_pass_over(stream)) for stream in self._watches]
-        return await super().begin(channels)
+        calls = await super().begin(channels)
+        self._created = len(self.known)  # so that names are new after an earlier measurement
+        return calls
 
     def operation(self) -> Operation:
-        drawn, key = self.random.randrange(20), self.a_key()
-        if drawn < 10:  # an update, or a creation where there is nothing
-            put = pb.PutRequest(key=key, value=self.value)
-            yield from self.swap(key, pb.RequestOp(request_put=put))
-        elif drawn < 18:
-            yield RANGE, pb.RangeRequest(key=key).SerializeToString()
-        elif drawn < 19:
-            delete = pb.DeleteRangeRequest(key=key)
-            yield from self.swap(key, pb.RequestOp(request_delete_range=delete))
+        drawn, key = self.random.randrange(100), self.a_key()
+        if drawn < 28:
+            yield RANGE, pb.RangeRequest(key=key, limit=1).SerializeToString()
+        elif drawn < 73:
+            yield from self.swap(key, pb.RequestOp(request_put=pb.PutRequest(key=key, value=self.value)))
+        elif drawn < 96:
+            self._created += 1
+            key = b"%s-%d-%d" % (key, self.of.part, self._created)
+            absent = pb.Compare(key=key, target=pb.Compare.MOD, result=pb.Compare.EQUAL, mod_revision=0)
+            put = pb.RequestOp(request_put=pb.PutRequest(key=key, value=self.value))
+            yield TXN, pb.TxnRequest(compare=[absent], success=[put]).SerializeToString()
         else:
-            page = pb.RangeRequest(key=key, range_end=self.of.end, limit=PAGE)
-            yield RANGE, page.SerializeToString()
+            yield from self.swap(key, pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key)))
 
 
 class Watch(Load):

@@ -1,4 +1,4 @@
-"""Results as one HTML page that refers to nothing outside itself: curves first, then every figure."""
+"""Results as one HTML page that refers to nothing outside itself: the conclusion, then curves and figures."""
 
 from __future__ import annotations
 
@@ -8,18 +8,22 @@ from itertools import groupby
 from typing import Final
 
 from gauntlet.harness.bench.cells import SIZES, Cell, members
+from gauntlet.harness.bench.conclusion import svg_chart
 from gauntlet.harness.bench.results import Results
 from gauntlet.harness.bench.text import (
     COLUMNS,
     MORE,
     Row,
     Table,
+    conclusions,
     head,
     how_to_read,
     machine_of,
+    ratios,
     rows,
     tables,
     title,
+    warnings,
 )
 from gauntlet.harness.report.chart import Curve, Panel, draw
 from gauntlet.harness.report.shell import document
@@ -30,7 +34,7 @@ GROWN: Final = 3
 
 def as_html(results: Results) -> str:
     body = [
-        f"<h1>{html.escape(title(results))}</h1>",
+        f"<h2>{html.escape(title(results))}</h2>",
         f'<p class="lead">{html.escape(machine_of(results))}.</p>',
     ]
     for table in tables(results):
@@ -50,7 +54,21 @@ def as_html(results: Results) -> str:
         every = _table(Table(nodes, False, rows(results, list(cells))), (*COLUMNS, *MORE))
         body.append(f"<details><summary>All that was measured, {members(nodes)}</summary>{every}</details>")
     footer = f"Repeat with <code>{html.escape(results.about['command'])}</code>"
-    return document("bench", title(results), "benchmark", f"<section>{''.join(body)}</section>", footer)
+    return document(
+        "bench", title(results), "benchmark", f"{_opening(results)}<section>{''.join(body)}</section>", footer
+    )
+
+
+def _opening(results: Results) -> str:
+    parts = [f'<section class="banner"><h2>{html.escape(each)}</h2></section>' for each in warnings(results)]
+    said = conclusions(results)
+    parts += (
+        f"<section><h1>{html.escape(said[target])}.</h1>"
+        f'<p class="lead">Speed of {html.escape(target)} relative to {html.escape(results.targets[0])}: the'
+        f" median and the range of the rounds.</p>{svg_chart(its)}</section>"
+        for target, its in ratios(results).items()
+    )
+    return "".join(parts)
 
 
 def _curves(results: Results, nodes: int) -> Iterator[str]:
@@ -72,7 +90,7 @@ def _curves(results: Results, nodes: int) -> Iterator[str]:
                 for target in results.targets
             }
             curves = {target: curve for target, curve in curves.items() if curve}
-            panels.append(Panel(f"{load}: {figure}", "answered per second", "ms", curves))
+            panels.append(Panel(f"{load}: {figure}", "requests per second", "ms", curves))
         if panels[0].curves:
             yield draw(panels)
 

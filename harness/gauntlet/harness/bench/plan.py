@@ -16,6 +16,13 @@ AUTO, NONE, ALL = "auto", "none", "all"
 LEADER, SPREAD = "leader", "spread"
 
 
+class Usual(tuple[int, ...]):
+    """A size that nobody asked for, so that a load may have its own."""
+
+
+USUAL_VALUE_SIZE = Usual((256,))
+
+
 class BenchPlanError(HarnessError, ValueError):
     """A benchmark that cannot be, said in one line."""
 
@@ -32,7 +39,7 @@ class BenchPlan:
     rates_for: str = ALL  # the loads that have open loops, with commas
     connections: int = 10
     keys: tuple[int, ...] = (10_000,)
-    value_size: tuple[int, ...] = (256,)
+    value_size: tuple[int, ...] = USUAL_VALUE_SIZE
     watchers: tuple[int, ...] = (100,)
     leases: tuple[int, ...] = (1000,)
     to: str = LEADER  # whom clients ask
@@ -100,7 +107,7 @@ class BenchPlan:
                 words += [word for target in value for word in ("--target", target)]
             elif value is True:
                 words.append(option(field.name))
-            elif value != field.default:
+            elif value != field.default or isinstance(field.default, Usual) > isinstance(value, Usual):
                 said = (
                     ",".join(map(str, value)) if isinstance(value, tuple) else f"{value}".removesuffix(".0")
                 )

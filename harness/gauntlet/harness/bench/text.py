@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import textwrap
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
@@ -10,6 +11,7 @@ from statistics import median_low
 from typing import Final, NamedTuple
 
 from gauntlet.harness.bench.cells import KEEPS_UP, Cell, members, units_of
+from gauntlet.harness.bench.conclusion import Ratio, conclusion, text_chart
 from gauntlet.harness.bench.loads import Sizes
 from gauntlet.harness.bench.results import FIGURES, Results
 from gauntlet.harness.spec import Kind, TargetSpec
@@ -34,8 +36,9 @@ DISPENSABLE: Final = ("p50", "errors", "memory", "p99.9", "max", "saturation", *
 WORST: Final = ("max", "errors")  # of these the worst round is shown
 BOUND: Final = 85  # per cent of a client's time
 
+SCREEN: Final = 24  # lines
 SPEED: Final = "speed"
-BUSY: Final = ". The machine had other work to do: only CPU can be compared"
+BUSY: Final = 0.25  # of all cores, before the first round
 
 
 class Row(NamedTuple):
@@ -70,22 +73,19 @@ def how_to_read(results: Results) -> list[str]:
     """For whoever meets these tables for the first time."""
     first, rounds = results.targets[0], results.about["rounds"]
     said = [
-        f"Each figure is the median of {rounds} rounds, in each of which every target was started fresh."
-        " Max and errors are those of the worst round."
-        f" Speed is compared with {first}, within a round: 2 is twice as many requests a second, or half the"
-        " time (at a fixed rate: half the p99). Behind it stand the least and the most of the rounds: where"
-        " 1 lies between them, the rounds show no difference.",
-        '"In flight": so many callers, each of which asks again when it has its answer. "At N a second":'
-        " requests leave at an even pace, whatever the server does, and latency counts from the plan."
-        ' "Keeps up with" is the highest such rate of which 95 % were answered in time; the row shows the one'
-        " nearest to half of the best target's.",
-        "The loads of a round follow each other on one store, which is not compacted: a target that writes"
-        " faster carries more revisions into the later ones.",
-        "CPU is the processor time of all members for one request. Where clients and members share a"
-        " machine it says more than requests per second, for it does not depend on what was left for whom.",
-        "Memory is the most that the members had. Written and syncs are what went to their disks for one"
-        " request. Client busy is how much of its time the busiest client process worked: near 100 % it is"
-        " the client that is measured.",
+        f"Each figure is the median of {rounds} rounds, each with every target started fresh; max and errors"
+        f" are those of the worst round. Speed is relative to {first} within a round: 2 is twice the"
+        " throughput, or half the time (at a fixed rate: half the p99). The range of the rounds follows it. A"
+        " difference counts if it is 5% or more, and all of at least three rounds show it.",
+        '"In flight": so many callers, each waiting for its response. "At N a second": requests are sent on'
+        ' schedule, and latency counts from when they were due. "Keeps up with" is the highest such rate at'
+        " which 95% were served in time; the row shows the rate nearest to half of the best target's.",
+        "The loads of a round share one store, which is not compacted: a target that writes faster carries"
+        " more revisions into the later loads.",
+        "CPU is the processor time of all members for one request. On a shared machine it is more reliable"
+        " than throughput.",
+        "Memory is the members' peak. Written and syncs are per request. Client busy is the utilization of"
+        " the busiest client process: near 100%, the client is the limit.",
     ]
     if any(cell.load == "watch" for cell in results.cells):
         said.append(
@@ -109,15 +109,39 @@ def machine_of(results: Results) -> str:
     about = results.about
     begin, end = about["machine"]["begin"], about["machine"]["end"]
     versions = about["versions"]
-    told = [f"; {target} says it is {version}" for target, version in versions["targets"].items() if version]
+    told = [f"; {target} reports {version}" for target, version in versions["targets"].items() if version]
     return (
         f"{begin['at'][:10]}, {begin['cores']} cores, load average {begin['load'][0]:g} before and"
         f" {end['load'][0]:g} after, fdatasync of 4 KiB {about['machine']['fdatasync_ms']:g} ms;"
         f" {versions['platform']}, Python {versions['python']}, Gauntlet {versions['gauntlet']}"
         f" {versions['commit']}".rstrip()
         + "".join(told)
-        + (BUSY if about["machine"].get("busy", 0) > 0.25 else "")
     )
+
+
+def warnings(results: Results) -> list[str]:
+    """What nobody may miss who reads the conclusion."""
+    busy = results.about["machine"].get("busy", 0)
+    said = f"WARNING: other work kept the machine {busy:.0%} busy. Speeds are unreliable: compare only CPU."
+    return [said] * (busy > BUSY)
+
+
+def ratios(results: Results) -> dict[str, list[Ratio]]:
+    """By target, for all but the first: of the rows that the tables have."""
+    found: dict[str, list[Ratio]] = {}
+    sizes = len({cell.nodes for cell in results.cells}) > 1
+    for table in tables(results):
+        for row in table.rows:
+            if row.target != results.targets[0] and (speed := results.speed(row.cell, row.target)):
+                name = row.name + ": p99" * bool(row.cell.rate) + f", {members(table.nodes)}" * sizes
+                rounds = min(len(results.of(row.cell, each)) for each in (row.target, results.targets[0]))
+                found.setdefault(row.target, []).append(Ratio(name, speed, rounds))
+    return found
+
+
+def conclusions(results: Results) -> dict[str, str]:
+    """By target."""
+    return {name: conclusion(name, results.targets[0], each) for name, each in ratios(results).items()}
 
 
 def tables(results: Results) -> Iterator[Table]:
@@ -188,38 +212,51 @@ def _bound(results: Results, cell: Cell, target: str) -> str:
 
 def as_text(results: Results, width: int | None) -> str:
     """width: columns; what does not fit is left out."""
-    parts = []
+    said = [*warnings(results), *conclusions(results).values()]
+    opening = "\n".join(
+        textwrap.fill(each, width, subsequent_indent="  ") if width else each for each in said
+    )
+    parts = [opening] * bool(said)
+    for target, its in ratios(results).items():
+        parts.append("\n".join([f"speed of {target}", *text_chart(its, width or 100)]))
     for table in tables(results):
-        columns = table.columns((*COLUMNS, *MORE))
-        lines = _lines(table, columns)
-        for name in reversed(DISPENSABLE):
-            if width is not None and name in columns and max(map(len, lines)) > width:
-                columns.remove(name)
-                lines = _lines(table, columns)
+        columns, stacked = table.columns((*COLUMNS, *MORE)), False
+        lines = _lines(table, columns, stacked)
+        for name in (*reversed(MORE), "", *reversed(DISPENSABLE)):
+            if width is not None and max(map(len, lines)) > width:
+                columns, stacked = [each for each in columns if each != name], stacked or not name
+                lines = _lines(table, columns, stacked)
         parts.append("\n".join([table.title, *lines]))
-    return "\n\n".join([*parts, *results.about.get("caveats", ())])
+    parts += results.about.get("caveats", ())
+    scrolls = sum(part.count("\n") + 2 for part in parts) > SCREEN
+    return "\n\n".join(parts + [opening] * (scrolls and bool(said)))
 
 
-def _lines(table: Table, columns: Sequence[str]) -> list[str]:
+def _lines(table: Table, columns: Sequence[str], stacked: bool) -> list[str]:
+    """stacked: the name of a row has a line of its own."""
     lines = [["", "", *(head(name) for name in columns)]]
     lines += [
-        [row.name if row.first else "", row.target, *(row.figures.get(name, "") for name in columns)]
+        [row.name * (row.first and not stacked), row.target, *(row.figures.get(name, "") for name in columns)]
         for row in table.rows
     ]
     widths = [max(len(line[column]) for line in lines) for column in range(len(lines[0]))]
-    return [
+    heads, *aligned = (
         "  ".join(
             cell.ljust(wide) if column < 2 else cell.rjust(wide)
             for column, (cell, wide) in enumerate(zip(line, widths, strict=True))
         ).rstrip()
         for line in lines
-    ]
+    )
+    named = zip(table.rows, aligned, strict=True)
+    return [heads, *(each for row, line in named for each in [row.name] * (stacked and row.first) + [line])]
 
 
 def as_markdown(results: Results) -> str:
     """A whole page."""
     parts = [
         f"# Benchmarks: {title(results)}",
+        *(f"**{each}**" for each in warnings(results)),
+        *(f"{each}." for each in conclusions(results).values()),
         f"Made by `{results.about['command']} --markdown FILE`.",
         machine_of(results) + ".",
     ]
@@ -272,9 +309,9 @@ def _figure(name: str, value: float) -> str:
 
 
 def _varied(results: Results) -> set[str]:
-    """The sizes that are not the same in all cells."""
-    seen: dict[str, set[int]] = {}
+    """The sizes that are not the same in all cells of a load."""
+    seen: dict[tuple[str, str], set[int]] = {}
     for cell in results.cells:
         for name, value in cell.sizes:
-            seen.setdefault(name, set()).add(value)
-    return {name for name, values in seen.items() if len(values) > 1}
+            seen.setdefault((cell.load, name), set()).add(value)
+    return {name for (_, name), values in seen.items() if len(values) > 1}

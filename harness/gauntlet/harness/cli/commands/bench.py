@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
+from click.core import ParameterSource
 from gauntlet.harness.bench.plan import BenchPlan
 from gauntlet.harness.cli import completion
 from gauntlet.harness.cli.commands.lists import Entry, show
@@ -84,7 +85,7 @@ def _sizes(name: str, about: str, group: str = "Load") -> Callable[[F], F]:
 @load("--connections", metavar="N", default=_BENCH.connections, help="Of all callers together.")
 @load("--to", metavar="WHOM", default=_BENCH.to, help="Clients ask the leader, or all members (spread).")
 @_sizes("--keys", "Keys there are.")
-@_sizes("--value-size", "Bytes of a value.")
+@_sizes("--value-size", "Bytes of a value. Unless this is given, `kubernetes` has 2,200.")
 @_sizes("--watchers", "Watchers of the key that `watch` writes.")
 @_sizes("--leases", "Leases that `lease` renews.")
 @load("--processes", metavar="N", default=_BENCH.processes, help="That put the load on.")
@@ -112,7 +113,7 @@ def bench(
     again: Path | None,
     **values: Any,
 ) -> int:
-    """Measure how fast clusters answer, side by side, and what a request costs their members.
+    """Measure how fast clusters respond, side by side, and what a request costs their members.
 
     Exit codes: 0 done, 1 something is worse than in the baseline, 3 the harness failed or was interrupted.
     """
@@ -128,6 +129,8 @@ def bench(
 
     if not (delay_ms := round(delay * 1000, 6)).is_integer():
         raise click.BadParameter(f"--delay takes whole milliseconds, not {delay_ms:g}")
+    if click.get_current_context().get_parameter_source("value_size") is ParameterSource.DEFAULT:
+        del values["value_size"]
     plan = BenchPlan(loads=tuple(loads.split(",")), delay=int(delay_ms), **values)
     if listed:
         entries = [Entry(name, "Requests", each.about()) for name, each in LOADS.items()]
@@ -169,7 +172,7 @@ def _judge(before: Results, now: Results, threshold: float) -> int:
                 f"nothing that was measured is in the baseline: it lacks these loads on {target}"
             )
     if now.targets[0] not in judged:
-        print(f"{now.targets[0]} is the yardstick, and is not judged: name what you test behind it")
+        print(f"{now.targets[0]} is the yardstick, and is not checked: name what you test behind it")
     for cell in before.cells:
         for target in judged:
             if before.of(cell, target) and not now.of(cell, target) and not cell.rate:  # rates vary

@@ -1,0 +1,149 @@
+"""What runs cost as they get longer, and how much load they can check.
+
+    python benchmarks/long_runs.py growth [--seconds 6] [--seed 1] [WORKLOAD ...]
+    python benchmarks/long_runs.py soak [--minutes 30]
+    python benchmarks/long_runs.py heavy [--rounds 3]
+
+growth  disk and CPU of each workload at one duration and at ten times that, in simulated time, where the rate
+        does not depend on the machine. It fails if either grows more than 11 times.
+soak    memory of the harness and size of the directory in one default run on etcd.
+heavy   checked calls a second of `-w heavy` beside release 8aec900 at an unlimited rate, on three members of
+        etcd. It needs the repository's history.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import subprocess
+import sys
+import time
+from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any, NamedTuple
+
+import psutil
+from gauntlet.harness.bench.results import Spread
+from gauntlet.workloads.registry import BUILT_IN, MIXED
+
+TOP = Path(__file__).resolve().parent.parent
+RUN = [sys.executable, "-m", "gauntlet.harness", "run", "--no-config"]
+ETCD, RELEASE = "etcd:3.7.4", "8aec900"
+MOST_GROWTH = 11
+EARLY = 300  # seconds
+
+
+class Cost(NamedTuple):
+    """`cpu`: seconds of the harness and all that it started."""
+
+    disk: int
+    cpu: float
+    seconds: float
+    results: dict[str, Any]
+
+
+def size_of(folder: Path) -> int:
+    size = 0
+    for path in folder.rglob("*"):
+        with suppress(FileNotFoundError):  # members remove files
+            size += path.stat().st_size * path.is_file()
+    return size
+
+
+def run(arguments: str, environment: Mapping[str, str] | None = None) -> Cost:
+    with TemporaryDirectory() as scratch:
+        out, began = Path(scratch, "run"), time.monotonic()
+        command = [*RUN, *arguments.split(), "--out", str(out)]
+        child = subprocess.Popen(command, stdout=subprocess.DEVNULL, env=environment, cwd=scratch)
+        _, status, usage = os.wait4(child.pid, 0)
+        child.returncode = os.waitstatus_to_exitcode(status)
+        if child.returncode:
+            raise SystemExit(f"exit code {child.returncode}: gauntlet run {arguments}")
+        results = json.loads((out / "results.json").read_text(encoding="utf-8"))
+        return Cost(size_of(out), usage.ru_utime + usage.ru_stime, time.monotonic() - began, results)
+
+
+def grown(seconds: float, seed: int, workload: str) -> tuple[Cost, Cost]:
+    load = f"--rate {1 if workload == 'heavy' else 100} --clients {30 if workload == MIXED else 6}"
+    same = f"--target simulated --faults none --seed {seed} --workload {workload} {load}"
+    return run(f"{same} --duration {seconds}"), run(f"{same} --duration {10 * seconds}")
+
+
+def growth(seconds: float, seed: int, workloads: list[str]) -> bool:
+    print("| workload | disk | CPU | operations |\n|---|---:|---:|---:|")
+    level = True
+    with ThreadPoolExecutor(os.cpu_count()) as pool:
+        for name, (short, long) in zip(
+            workloads, pool.map(partial(grown, seconds, seed), workloads), strict=True
+        ):
+            disk, cpu = long.disk / short.disk, long.cpu / short.cpu
+            operations = long.results["stats"]["operations"] / short.results["stats"]["operations"]
+            print(f"| {name} | {disk:.1f} | {cpu:.1f} | {operations:.1f} |", flush=True)
+            level &= max(disk, cpu) <= MOST_GROWTH
+    return level
+
+
+def soak(minutes: float, out: Path) -> bool:
+    """Memory is the sum of the peaks of the harness and its proxies: of all processes but the members."""
+    began, peaks, early, largest = time.monotonic(), dict[str, int](), 0, 0
+    with psutil.Popen(
+        [*RUN, f"--target={ETCD}", "--seed=1", f"--duration={minutes}m", f"--out={out}"]
+    ) as child:
+        while child.poll() is None:
+            with suppress(psutil.Error, OSError, IndexError):
+                for process in (child, *child.children()):
+                    if process.name() not in ("etcd", "strace"):
+                        status = Path(f"/proc/{process.pid}/status").read_text(encoding="utf-8")
+                        name, peak = " ".join(process.cmdline()[:3]), status.split("VmHWM:")[1].split()[0]
+                        peaks[name] = max(peaks.get(name, 0), 1024 * int(peak))
+            early = sum(peaks.values()) if time.monotonic() - began <= EARLY else early
+            largest = max(largest, size_of(out) - sum(map(size_of, out.glob("members/*.data"))))
+            time.sleep(5)
+    print(f"peak memory: {early / 1e6:.0f} MB after {EARLY} s, {sum(peaks.values()) / 1e6:.0f} MB at the end")
+    print(f"disk: {size_of(out) / 1e6:.0f} MB at the end, at most {largest / 1e6:.0f} MB without data")
+    print(f"it took {(time.monotonic() - began) / 60:.1f} minutes")
+    return child.returncode == 0
+
+
+def heavy(rounds: int, seconds: float = 10.0) -> bool:
+    with TemporaryDirectory() as old:
+        archive = subprocess.run(["git", "archive", RELEASE], cwd=TOP, capture_output=True, check=True)
+        subprocess.run(["tar", "x", "-C", old], input=archive.stdout, check=True)
+        roots = os.pathsep.join(str(package.parent) for package in Path(old).glob("*/gauntlet"))
+        loaded, whole = [], []
+        for seed in range(1, rounds + 1):
+            same = f"--target {ETCD} --faults none --seed {seed} --duration {seconds} --rate 1000000"
+            before, now = run(same, {**os.environ, "PYTHONPATH": roots}), run(f"{same} --workload heavy")
+            was, calls = (each.results["stats"]["operations"] for each in (before, now))
+            print(
+                f"seed {seed}: {calls / seconds:,.0f} calls a second, and {was / seconds:,.0f} at {RELEASE}"
+            )
+            loaded.append(calls / was)
+            whole.append(calls / now.seconds / (was / before.seconds))
+    print(f"ratio: {Spread.of(loaded)} per second of load, {Spread.of(whole)} with start, checks and report")
+    return True
+
+
+def main() -> bool:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    commands = parser.add_subparsers(required=True)
+    (each := commands.add_parser("growth")).set_defaults(measure=growth)
+    each.add_argument("--seconds", type=float, default=6.0)
+    each.add_argument("--seed", type=int, default=1)
+    each.add_argument("workloads", nargs="*", default=[MIXED, *(kind.name() for kind in BUILT_IN)])
+    (each := commands.add_parser("soak")).set_defaults(measure=soak)
+    each.add_argument("--minutes", type=float, default=30.0)
+    each.add_argument("--out", type=Path, default=Path("gauntlet-runs/soak"))
+    (each := commands.add_parser("heavy")).set_defaults(measure=heavy)
+    each.add_argument("--rounds", type=int, default=3)
+    given = vars(parser.parse_args())
+    return bool(given.pop("measure")(**given))
+
+
+if __name__ == "__main__":
+    sys.exit(not main())
