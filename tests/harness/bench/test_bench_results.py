@@ -134,10 +134,10 @@ def test_a_file_holds_everything(tmp_path: Path) -> None:
 
 
 def test_the_table_fits_the_terminal() -> None:
-    wide, narrow = as_text(whole(), None), as_text(whole(), 80)
+    wide, narrow = as_text(whole(), None), as_text(whole(), 68)
     assert "p99.9" in wide
     assert "p99.9" not in narrow
-    assert max(map(len, narrow.splitlines())) <= 80
+    assert max(map(len, narrow.splitlines())) <= 68
     for text in (wide, narrow):
         assert "2.00 (2.00-2.00)" in text  # twice as many requests
         assert "0.50 (0.50-0.50)" in text  # twice as long for a restart
@@ -303,3 +303,22 @@ def test_what_else_can_be_measured(options: str, tmp_path: Path, monkeypatch: py
         assert put["written"] > 256
         assert put["syncs"] > 0
     assert all(each["seconds"] > 0 for each in figures.values())
+
+
+@pytest.mark.parametrize(
+    ("theirs", "said"),
+    [
+        ((1200, 1300, 1100), "b is faster than a: 1.20 times its speed"),
+        ((500, 600, 900), "b is slower than a: 0.60 times its speed"),
+        ((1200, 1300, 990), "No measurable difference between b and a"),
+        ((1010, 1020, 1030), "No measurable difference between b and a"),
+        ((2000,), "No measurable difference between b and a: that takes 3 rounds"),
+    ],
+)
+def test_output_opens_with_the_conclusion(theirs, said):
+    found = results({"a": rates(*[1000] * len(theirs)), "b": rates(*theirs)})
+    assert as_text(found, 80).splitlines()[0] == said
+    assert f"<h1>{said}.</h1>" in as_html(found)
+    busy = Results({**ABOUT, "machine": {**ABOUT["machine"], "busy": 0.6}}, found.targets, found.samples)
+    assert as_text(busy, 80).startswith("WARNING: other work kept the machine 60% busy")
+    assert as_html(busy).index("WARNING") < as_html(busy).index("<h1>")

@@ -183,7 +183,10 @@ def _range(view: View, call: c.Range, answer: c.RangeAnswer) -> Difference | Non
         return None  # of a time before all that is known
     there = view.at(call.revision).range(call.key, call.end)
     if answer.count is not None and answer.count != len(there):
-        return _differ(Code.RANGE_WRONG_COUNT, f"{len(there)} keys", f"{answer.count} keys")
+        listed = {kv.key for kv in answer.kvs or ()}
+        lost = (f", among them {text(kv.key)}" for kv in there if kv.key not in listed)
+        named = next(lost, "") if len(listed) == answer.count and not call.count_only else ""
+        return _differ(Code.RANGE_WRONG_COUNT, f"{len(there)} keys{named}", f"{answer.count} keys")
     if answer.kvs is None:
         return None
     if call.count_only:

@@ -39,22 +39,27 @@ def epoch_prefix(prefix: str, number: int) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Carried:
-    """The response of `member` to `request`. `as_root`: whether clients have to log in."""
+    """The response of `member` to `request`. `as_root`: whether clients have to log in. `later`: a write that
+    followed it in its epoch."""
 
     member: str
     request: pb.RangeRequest
     response: pb.RangeResponse
     as_root: bool
+    later: pb.TxnRequest | None = None
 
     @property
     def revision(self) -> int:
         return int(self.response.header.revision)
 
     def record(self, recorder: Recorder, client: int) -> None:
-        """As the first line of a history."""
-        asked = {"id": recorder.number(), "client": client, "member": self.member, "rpc": "KV/Range"}
-        times = {"call_ns": 0, "return_ns": 0, "outcome": "ok", "carried": True}
-        recorder.write({**asked, "request": plain(self.request), **times, "response": plain(self.response)})
+        """As the first lines of a history."""
+        about = {"client": client, "member": self.member, "call_ns": 0, "return_ns": 0, "carried": True}
+        read = {"rpc": "KV/Range", "request": plain(self.request), "response": plain(self.response)}
+        recorder.write({"id": recorder.number(), **about, **read, "outcome": "ok"})
+        if self.later is not None:
+            write = {"rpc": "KV/Txn", "request": plain(self.later), "outcome": "unknown"}
+            recorder.write({"id": recorder.number(), **about, **write})
 
     async def make_room(self, client: Client, prefix: str, compact: bool) -> None:
         """Deletes the keys that earlier epochs left beyond the budget. What fails now, the next epoch

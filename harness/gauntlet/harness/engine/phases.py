@@ -14,7 +14,7 @@ import errno
 import shutil
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
 from contextlib import AsyncExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -46,7 +46,7 @@ from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import Pace, Recorder, RunClock
 from gauntlet.harness.engine.resources import leftovers, levels
 from gauntlet.harness.engine.services import Services
-from gauntlet.harness.engine.store_watch import StoreWatch
+from gauntlet.harness.engine.store_watch import StoreWatch, end_mark
 from gauntlet.harness.faults import FaultContext, LeaderObserver, Schedule
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.lines import COMPRESSED, LineWriter
@@ -464,7 +464,8 @@ class Play:
         if self._epoch and not self._found_down:
             self.carried = await self.stop.unless(read_store(through, self._scope(), self._clients.is_root))
         if self.plan.others_write and self._scope()[1] != ALL:
-            await self.stop.unless(self._store.mark_end(f"{self.prepared.prefix}/end"))
+            await self.stop.unless(self._store.mark_end(key := f"{self.prepared.prefix}/end"))
+            self.carried = self.carried and replace(self.carried, later=end_mark(key))
         await self.stop.unless(self._store.drain(seconds, there))
         await self._store.close()  # what comes now is not the workload's
 

@@ -14,11 +14,16 @@ from functools import partial
 from typing import Any
 
 from gauntlet.api.errors import RpcError
+from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.tasks import ended
 from gauntlet.workloads.client import ALL, Avoided, Client, compare, put
 
 PATIENCE = 12  # times as long as a member that tells nothing is waited for one that is behind
 _LOOK_AGAIN = 0.02
+
+
+def end_mark(key: str) -> pb.TxnRequest:
+    return pb.TxnRequest(compare=[compare(key, "mod", "=", 0)], success=[put(key, "end")])
 
 
 class StoreWatch:
@@ -98,7 +103,7 @@ class StoreWatch:
         made, changed none of the watched keys."""
         for client in self._clients.values():
             with contextlib.suppress(RpcError, Avoided):
-                await client.txn([compare(key, "mod", "=", 0)], [put(key, "end")])
+                await client.call("KV/Txn", end_mark(key))
                 return
 
     async def drain(self, seconds: float, members: Collection[str] | None = None) -> None:

@@ -1,0 +1,185 @@
+"""Long runs are checked in epochs; killed ones, and those that fill the disk, up to where they came."""
+
+import errno
+import json
+import shutil
+import subprocess
+import sys
+from dataclasses import replace
+
+import pytest
+import support
+from gauntlet.api.messages import mvccpb
+from gauntlet.harness import cli
+from gauntlet.harness.engine import carry, recorder
+from gauntlet.harness.engine.prepare import prepare
+from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.plan import SIMULATED, Plan
+from gauntlet.harness.records.lines import LineWriter
+from gauntlet.harness.records.rundir import RunDirectory, RunDirectoryError
+from gauntlet.harness.records.runs import find_runs
+from gauntlet.harness.run import conclude
+from gauntlet.harness.testing import ClusterUnderTest, Settings, run_once
+from gauntlet.reference.apply import StateMachine
+from gauntlet.reference.mvcc import keyindex
+from support.bystander import Bystander
+
+SLOW = replace(SIMULATED, workload="register", faults="none", rate=2.0, clients=3, unattended=True)
+
+
+def run(folder, **changes):
+    return run_once(Settings(SLOW.changed(changes)), folder)
+
+
+@pytest.mark.parametrize(
+    ("changes", "epochs"),
+    [
+        ({"duration": 120}, 1),
+        ({"duration": 121}, 3),
+        ({"duration": "8h"}, 480),
+        ({"duration": "8h", "epoch": "8h"}, 1),
+        ({"duration": 10, "epoch": 4}, 3),
+        ({"duration": 60, "workload": "heavy"}, 4),
+        ({"duration": 600, "workload": "auth"}, 10),
+        ({"duration": 600, "until": 200}, 1),
+    ],
+)
+def test_how_many_epochs_a_run_has(changes, epochs, tmp_path):
+    assert prepare(Plan().changed(changes), tmp_path).epochs == epochs
+
+
+def test_epochs_add_up_to_one_run(tmp_path, monkeypatch):
+    monkeypatch.setattr(carry, "KEPT_KEYS", 10)
+    changes = {"workload": "set,lease,watch", "faults": "kill,isolate", "rate": 20, "unattended": False}
+    result = run(tmp_path, duration=18, epoch=6, auth=True, **changes)
+    result.check()
+    epochs = result.directory.epochs()
+    assert [each.history_file.name for each in epochs] == ["history.jsonl.gz"] * 3
+    assert [each.read_plan()["continued"] for each in epochs] == [False, True, True]
+    operations = [each.read_results()["stats"]["operations"] for each in epochs]
+    assert result.record.stats["operations"] == sum(operations)
+    first = json.loads(next(epochs[2].text_of(epochs[2].history_file)))
+    assert sum(kv["key"].startswith("/gauntlet/e1/") for kv in first["response"]["kvs"]) == 10
+    assert [each.path for each in find_runs(tmp_path)] == [result.directory.path]
+    assert conclude(result.directory).record.stats == result.record.stats
+
+    data = epochs[1].history_file.read_bytes()
+    epochs[1].history_file.write_bytes(data[:-100])
+    with pytest.raises(RunDirectoryError, match="damaged or cut off"):
+        conclude(result.directory)
+    shutil.rmtree(epochs[1].path)
+    with pytest.raises(RunDirectoryError, match="0002 does not exist"):
+        conclude(result.directory)
+
+
+def test_a_write_that_vanishes_minutes_later_ends_the_run(tmp_path, monkeypatch):
+    """All members forget the same key of the first epoch at the same entry, so that their hashes agree."""
+    apply = StateMachine.apply
+
+    def forgetting(machine, index, term, request, now):
+        if request.name == "put" and request.body.key.startswith(b"/gauntlet/e4/"):
+            keys = machine.store.index
+            for key in keys.live_keys(b"/gauntlet/e1/set/0", b"/gauntlet/e1/set/1"):
+                keys._live.remove(key)
+                del keys._tables[hash(key) % keyindex._TABLES][key]
+        return apply(machine, index, term, request, now)
+
+    monkeypatch.setattr(StateMachine, "apply", forgetting)
+    result = run(tmp_path, duration="8h", workload="set", nodes=1)
+    assert [each.verdict for each in result.record.epochs] == ["valid"] * 3 + ["invalid"]
+    assert result.exit_code == 1
+    assert "/gauntlet/e1/set/0" in json.dumps(result.results["checks"])
+    assert result.report == result.directory.epoch(4).report_file
+    assert result.report.exists()
+    assert 'href="epochs/0004/report.html"' in result.directory.report_file.read_text()
+
+
+def test_a_workload_that_changes_users_gets_a_new_cluster_for_each_epoch(tmp_path):
+    result = run(tmp_path, duration=6, epoch=3, workload="auth", rate=40, clients=6, nodes=1)
+    result.check()
+    assert [each.new_cluster for each in result.record.epochs] == [False, True]
+
+
+def test_a_standing_cluster_takes_long_runs(tmp_path):
+    with ClusterUnderTest(Settings(replace(SLOW, rate=20.0)), tmp_path) as cluster:
+        assert [len(cluster.run(duration=4, epoch=2).record.epochs) for _ in range(2)] == [2, 2]
+        cluster.assert_valid()
+
+
+def test_what_goes_beyond_the_budget_is_deleted_in_ranges_that_spare_other_keys(monkeypatch):
+    monkeypatch.setattr(carry, "KEPT_KEYS", 16)
+    ours = [b"/p/e%d/%s/%03d" % (epoch, name, n) for epoch in (1, 2) for name in (b"a",) for n in range(50)]
+    keys = sorted([b"/other", b"/p/e1x", b"/p/marker", *ours])
+    ranges = list(carry.surplus([mvccpb.KeyValue(key=key) for key in keys], "/p"))
+    left = [key for key in keys if not any(begin <= key < end for begin, end in ranges)]
+    assert len(ranges) == 2
+    assert left == sorted([b"/other", b"/p/e1x", b"/p/marker", *ours[:8], *ours[50:58]])
+
+
+@pytest.mark.parametrize(
+    ("changes", "verdict"),
+    [
+        ({"workload": "mixed", "clients": 16, "faults": "kill,isolate"}, "unknown"),
+        ({"workload": "append", "epoch": 3}, "unknown"),
+        ({"mutant": "reused-revisions", "faults": "kill", "nodes": 1}, "invalid"),
+    ],
+)
+def test_a_run_that_fills_the_disk_is_checked_up_to_there(changes, verdict, tmp_path, monkeypatch):
+    monkeypatch.setattr(recorder, "CHECKPOINT_SECONDS", 0.02)
+    write, room = LineWriter.write_encoded, iter(range(2500))
+
+    def until_full(writer, line):
+        if next(room, None) is None:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        write(writer, line)
+
+    with monkeypatch.context() as full:
+        full.setattr(LineWriter, "write_encoded", until_full)
+        with pytest.raises(HarnessError, match=r"the disk is full: .*gauntlet recheck"):
+            run(tmp_path, duration=60, rate=100, **changes)
+    (path,) = tmp_path.iterdir()
+    result = conclude(RunDirectory(path))
+    assert (result.verdict, result.interrupted) == (verdict, True)
+    assert result.record.stats["operations"] > 200
+    assert verdict == "invalid" or result.record.checks[0].verdict == "valid"
+
+
+@pytest.mark.chaos
+def test_a_killed_harness_leaves_a_run_that_can_be_checked(tmp_path, capsys):
+    options = "-w heavy --clients 3 --rate 3 --nodes 1 --faults none --duration 8h --epoch 2"
+    command = [sys.executable, "-m", "gauntlet.harness", "run", *options.split(), "--out", tmp_path]
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as harness:
+        try:
+            support.wait_until(RunDirectory(tmp_path).epoch(2).checkpoint_file.exists)
+        finally:
+            harness.kill()
+    assert not (tmp_path / "members" / "toxiproxy.log").exists()
+    assert cli.call(["recheck", str(tmp_path), "--json"]) == 2
+    results = json.loads(capsys.readouterr().out)
+    assert [each["verdict"] for each in results["epochs"]] == ["valid", "unknown"]
+    assert results["undecided"]["reason"] == "the run was interrupted"
+
+
+@pytest.mark.chaos
+def test_a_long_run_keeps_to_its_prefix_of_an_external_cluster(tmp_path):
+    with Bystander("reference", tmp_path / "etcd", nodes=1) as used:
+        plan = Plan(target=used.target, workload="kv,set", faults="none", clients=4, duration=3.0, epoch=1.5)
+        result = run_once(Settings(plan), tmp_path / "runs")
+        assert [each.verdict for each in result.record.epochs] == ["valid", "valid"]
+        used.assert_unharmed()
+
+
+@pytest.mark.parametrize(
+    ("changes", "unlinked"),
+    [
+        ({"faults": "none"}, "client peer"),
+        ({"faults": "kill,pause"}, "client peer"),
+        ({"faults": "kill,client-cut"}, "peer"),
+        ({"faults": "isolate"}, "client"),
+        ({"faults": "restore"}, ""),
+        ({"faults": "none", "toxiproxy": "embedded"}, ""),
+        ({"faults": "none", "standing": True}, ""),
+    ],
+)
+def test_links_that_no_fault_breaks_get_no_proxy(changes, unlinked, tmp_path):
+    assert prepare(Plan().changed(changes), tmp_path).target.options.unlinked == {*unlinked.split()}
