@@ -76,6 +76,7 @@ nav:
       - how-to/test-your-store.md
       - how-to/test-an-etcd-patch.md
       - how-to/validate-a-running-cluster.md
+      - how-to/soak-a-cluster.md
       - how-to/read-a-report.md
       - how-to/write-a-workload.md
       - how-to/write-a-fault.md

@@ -183,7 +183,7 @@ REASONS: Mapping[str, Sequence[tuple[str, str]]] = {
             "it has no gRPC, and no streams but that of watches",
         ),
         (
-            r"ended by itself|end of the stream",
+            r"died with|end of the stream",
             "a watch of a range that is not a directory crashes the process",
         ),
         (r"^set:|put_of_an_empty_value", "a put of an empty value stores nothing"),

@@ -137,7 +137,7 @@ def pytest_options() -> Iterator[str]:
 
 def workloads() -> Iterator[str]:
     yield table(
-        ("workload", "what its clients do", "judged by", "in `mixed`"),
+        ("workload", "what its clients do", "checks", "in `mixed`"),
         (
             (
                 f"`{kind.name()}`",

@@ -148,21 +148,20 @@ def table(timings: list[Timing]) -> list[str]:
     whos = [who for who in (GO, NATIVE, FULL, PYTHON) if who in timings[0].seconds]
     head = [
         "track",
-        "aim: native, pure",
         *(f"{who}" if who == GO else f"{who} (times faster than Go)" for who in whos),
     ]
     rows = [head, ["---"] * len(head)]
     for timing in timings:
         if len(timing.track.cases) > 1:
-            rows.append(_row(timing.track.name + ", geometric mean", timing.track.wanted, timing.mean, whos))
-            rows.append(_row(timing.track.name + ", in all", timing.track.in_all, timing.total, whos))
+            rows.append(_row(timing.track.name + ", geometric mean", timing.mean, whos))
+            rows.append(_row(timing.track.name + ", in all", timing.total, whos))
         else:
-            rows.append(_row(timing.track.name, timing.track.wanted, timing.total, whos))
+            rows.append(_row(timing.track.name, timing.total, whos))
     return ["| " + " | ".join(row) + " |" for row in rows]
 
 
-def _row(name: str, wanted: str, value: Callable[[str], float], whos: list[str]) -> list[str]:
-    cells = [name, wanted]
+def _row(name: str, value: Callable[[str], float], whos: list[str]) -> list[str]:
+    cells = [name]
     go = value(GO)
     for who in whos:
         own = value(who)

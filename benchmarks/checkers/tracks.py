@@ -22,14 +22,9 @@ class Case:
 
 @dataclass(frozen=True)
 class Track:
-    """`wanted` says how much faster than Go the native kernel and the pure one should be; `in_all` the same
-    for the sum of many cases."""
-
     name: str
     cases: tuple[Case, ...]
-    wanted: str
     repeats: int = 20
-    in_all: str = ""
 
 
 def recorded(module: Path) -> list[Track]:
@@ -40,12 +35,12 @@ def recorded(module: Path) -> list[Track]:
         with (module / "test_data" / "jepsen" / f"{name}.log").open(encoding="utf-8") as lines:
             history = jepsen_log.read(lines)
         jepsen.append(Case(name, "cas-register", history, "valid" if linearizable == "true" else "invalid"))
-    tracks = [Track("102 Jepsen histories", tuple(jepsen), "20x, 1x", in_all="50x, 3x")]
+    tracks = [Track("102 Jepsen histories", tuple(jepsen))]
     for name, model in (("c50-ok", "kv"), ("c50-bad", "kv"), ("c10-ok", "kv-whole"), ("c10-bad", "kv-whole")):
         with (module / "test_data" / "kv" / f"{name}.txt").open(encoding="utf-8") as lines:
             case = Case(name, model, kv_log.read(lines), "valid" if name.endswith("ok") else "invalid")
         whole = " without partition" if model == "kv-whole" else ""
-        tracks.append(Track(f"kv {name}{whole}", (case,), "20x, 1x", repeats=10))
+        tracks.append(Track(f"kv {name}{whole}", (case,), repeats=10))
     return tracks
 
 
@@ -53,10 +48,9 @@ def unknown_half() -> list[Track]:
     """3,000 operations, half of them of unknown outcome: with five values, and with every value unique."""
     few = simulate(1, 3000, unknown=0.5)
     unique = simulate(1, 3000, unknown=0.5, unique=True)
-    wanted = "under 1 s, under 10 s"
     return [
-        Track("3,000 operations, half unknown", (Case("few", "cas-register", few, "valid"),), wanted, 5),
-        Track("the same, every value unique", (Case("unique", "cas-register", unique, "valid"),), wanted, 5),
+        Track("3,000 operations, half unknown", (Case("few", "cas-register", few, "valid"),), 5),
+        Track("the same, every value unique", (Case("unique", "cas-register", unique, "valid"),), 5),
     ]
 
 

@@ -72,7 +72,7 @@ def test_a_write_without_an_answer_that_the_store_shows_has_succeeded() -> None:
     read = call("KV/Range", 4, {"key": "b"}, answer(4))
     verdict, (_, stats) = judge(run_of(*put, seen, read), ["etcd"])
     assert verdict is Verdict.VALID, stats.summary
-    assert "3 of them without an answer" in stats.summary
+    assert "3 of them without a response" in stats.summary
     assert judge(run_of(*put, read), ["etcd"])[1][1].verdict is Verdict.UNKNOWN
 
 

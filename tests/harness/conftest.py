@@ -177,7 +177,7 @@ class FakeTarget(Target):
 
     def check(self) -> None:
         if self.behaviour == "dies" and self.calls > SOON:
-            raise MemberDied("m3 ended by itself with signal 11", detail="the end of its log")
+            raise MemberDied("m3 died with signal 11", detail="the end of its log")
 
     async def wait_healthy(self, timeout: float) -> None:
         self.check()

@@ -49,7 +49,7 @@ def test_a_workload_of_which_nothing_succeeds_proves_nothing(tmp_path: Path) -> 
 
 def test_a_check_that_saw_nothing_asks_for_another_workload(tmp_path: Path) -> None:
     undecided = run(Register, tmp_path, duration=2, checks=["queue"]).results["undecided"]
-    assert undecided["advice"][0] == "a workload whose calls it judges"
+    assert undecided["advice"][0] == "a workload whose calls it checks"
 
 
 def test_a_newcomer_that_is_turned_away_starts_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

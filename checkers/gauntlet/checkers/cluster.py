@@ -89,14 +89,13 @@ AWAKE: Final = 500_000_000  # ns for which an answer shows that its member ran
     identity="all responses come from one cluster, and each member keeps its own ID",
     learners="a learner becomes a voter only by MemberPromote, and only if it has started",
     compaction="a hash names a compaction no older than the last that its member acknowledged",
-    members="a linearizable list of members has all that were added, and none that was removed; the answer "
+    members="a linearizable list of members has all that were added, and none that was removed; the response "
     "to a change has the change, and an update that was refused changes nothing",
-    alarms="an alarm that was raised is told until it is lowered; under NOSPACE no key is put and no lease "
-    "granted",
-    snapshots="a copy of the store has the length and the digest that it says",
-    service="a member that carries out what others ask leaves no kind of request without an answer, and "
+    alarms="an alarm is reported until it is disarmed; under NOSPACE no key is put and no lease granted",
+    snapshots="a snapshot has the length and the digest that it states",
+    service="a member that serves other requests responds to every kind of request, and "
     "offers by JSON what it offers by gRPC",
-    leaders="a replaced leader stops claiming to lead within five election time-outs of running",
+    leaders="a replaced leader stops claiming to lead within five election timeouts of running",
 )
 def check_cluster(run: Run, tally: Tally) -> CheckResult:
     """By the headers of all answers, and what members told of themselves."""
@@ -115,7 +114,7 @@ def check_cluster(run: Run, tally: Tally) -> CheckResult:
         _leaders(run, run.election_ms, tally)
     asked = sum(tally.checked.values())
     nothing = None if asked else "nobody asked members about themselves"
-    return tally.result(NAME, f"{asked} answers of members", {}, run.faults, nothing)
+    return tally.result(NAME, f"{asked} responses of members", {}, run.faults, nothing)
 
 
 def _hashes(run: Run, tally: Tally) -> None:

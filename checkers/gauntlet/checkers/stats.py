@@ -232,5 +232,5 @@ def _judge(outside: Mapping[str, Any], inside: Mapping[str, Any], faults: bool) 
     if total and (ok + seen) / total < LEAST_SUCCESS:
         return Verdict.UNKNOWN, f"only {ok + seen} of {total} operations outside faults succeeded"
     during = f"{inside['ok']} of {inside['operations']} during faults" if faults else "no faults"
-    late = f", {seen} of them without an answer" if seen else ""
+    late = f", {seen} of them without a response" if seen else ""
     return Verdict.VALID, f"{ok + seen} of {total} operations outside faults succeeded{late}; {during}"

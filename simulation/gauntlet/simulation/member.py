@@ -43,7 +43,7 @@ class SimulatedMember(Member):
 
     @property
     def ended(self) -> str | None:
-        """Why it first ended by itself without an excuse. A fault that restarts it does not hide that."""
+        """Why it first died without an excuse. A fault that restarts it does not hide that."""
         return self._ended_before or (None if self.excused or self.turned_away else self.process.ended)
 
     @property

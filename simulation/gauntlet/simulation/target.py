@@ -167,7 +167,7 @@ class SimulatedTarget(Target):
             if process.failure:
                 raise HarnessError(f"the simulator could not run {name}: {process.failure}")
             if member.ended is not None and name in self.members:
-                what = f"ended by itself: {member.ended}"
+                what = f"died: {member.ended}"
             elif process.errors:
                 what = f"met an error that it did not handle: {process.errors[0]}"
             else:

@@ -107,7 +107,7 @@ def test_a_stale_read_is_invalid_and_explained(write_run: WriteRun, operation: O
 def test_invalid_outranks_unknown(write_run: WriteRun, operation: Operation) -> None:
     history = good_history(operation)
     history[-1]["response"] = history[-3]["response"]
-    died = [{"error": "m1 ended by itself", "log": ""}]
+    died = [{"error": "m1 died", "log": ""}]
     results = judge(RunDirectory.open(write_run(history, {"died": died})))
     assert checks_of(results)["members"] == "invalid"
     assert results["exit_code"] == 1

@@ -155,7 +155,7 @@ def test_unknown_is_2_and_names_what_blew_up(tmp_path: Path, capsys: Capture) ->
         (["{kv}", "--model", "kv", "--kernel", "third"], "unknown kernel 'third'"),
         (["{kv}", "--model", "kv", "--html", "{missing}/page"], "cannot write"),
         (["{kv}", "--model", "register"], "judged by the models kv and kv-whole"),
-        (["{kv}", "--model", "etcd"], "which the model etcd cannot judge; try kv, kv-whole"),
+        (["{kv}", "--model", "etcd"], "which the model etcd cannot check; try kv, kv-whole"),
         (["{txns}", "--model", "txn", "--jobs", "2"], "--jobs is for the models of porcupine; txn is none"),
         (["{ours}", "--model", "register"], "holds the history of a run"),
         (["{shown}", "--model", "set"], "operation 1: read() -> 5"),

@@ -164,10 +164,10 @@ def test_unknown_says_why_and_what_to_try(write_run: WriteRun, operation: Operat
 
 
 def test_a_death_is_named_first_and_its_log_shown(write_run: WriteRun, operation: Operation) -> None:
-    died = {"error": "m3 ended by itself with signal 11", "log": "a line\nthe last line", "at_ns": 5}
+    died = {"error": "m3 died with signal 11", "log": "a line\nthe last line", "at_ns": 5}
     history = [operation(0, RANGE, 0, 1, {}, {"header": {"revision": 1}})]
     said = shown(write_run(history, members={"died": [died]}))
-    assert said[0] == "INVALID: members: m3 ended by itself with signal 11"
+    assert said[0] == "INVALID: members: m3 died with signal 11"
     assert "    the last line" in said
 
 

@@ -201,4 +201,4 @@ def test_a_torn_file_is_no_excuse_for_a_member_that_has_served(
     monkeypatch.setattr(TornFile, "took_effect", crash)
     phases = written(tmp_path, [{"name": "torn-file", "file": "database", "seconds": 0.5}])
     result = run_once(Settings(replace(QUIET, target="reference", phases=phases, nodes=1)), tmp_path)
-    assert "ended by itself with signal 9" in result.describe()
+    assert "died with signal 9" in result.describe()

@@ -22,7 +22,7 @@ def test_the_last_calls_before_a_panic_are_told(write_run: Any, operation: Any, 
         operation(6, "KV/Range", 4, 5, {}),
         operation(7, "KV/Put", 6, 7, {"value": "too late"}, {"header": {"revision": 4}}),
     ]
-    died = {"died": [{"error": "m1 ended by itself", "log": "", "at_ns": 200 * 10**6}]}
+    died = {"died": [{"error": "m1 died", "log": "", "at_ns": 200 * 10**6}]}
     path = write_run(history, died, versions={"members": {}})
     (path / "members" / "m1.log").write_text("panic: boom\n")
     symptom = symptoms(conclude(RunDirectory(path)).record.checks, {})[0]

@@ -151,7 +151,7 @@ def test_different_hashes_are_found(
 def test_a_member_that_ends_by_itself_is_a_finding(fakes: list[Any], tmp_path: Path) -> None:
     result = asyncio.run(run(dataclasses.replace(QUICK, target="fake:dies"), tmp_path / "run"))
     assert result.exit_code == 1
-    assert "m3 ended by itself with signal 11" in " ".join(result.reasons)
+    assert "m3 died with signal 11" in " ".join(result.reasons)
 
 
 @pytest.mark.parametrize(

@@ -219,7 +219,7 @@ def test_a_member_that_dies_by_itself_is_noticed(etcd: str, options: TargetOptio
 
             await eventually(noticed)
             await asyncio.sleep(0)
-            with pytest.raises(MemberDied, match=r"m2 \(pid \d+\) ended by itself with signal 9") as caught:
+            with pytest.raises(MemberDied, match=r"m2 \(pid \d+\) died with signal 9") as caught:
                 await target.wait_healthy(10.0)
             assert "ready to serve" in caught.value.detail or caught.value.detail
 

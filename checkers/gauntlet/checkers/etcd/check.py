@@ -60,7 +60,7 @@ class _Provable(Tally):
 
 @checker(
     NAME,
-    "Every answer is what the store held at its revision, none is stale, and each write happened once.",
+    "Every response matches the store at its revision, none is stale, and each write happened once.",
     reads=Guarantee(
         "a read returns exactly what the store held at the revision of its response",
         "KV Service operations are atomic and occur in a total order",
@@ -84,7 +84,7 @@ def check_etcd(run: Run, tally: Tally) -> CheckResult:
     """Valid, invalid or unknown for the whole store."""
     operations = [each for each in run.history if not isinstance(each.call, Other)]
     if not any(operation.is_ok for operation in operations):
-        why = "no operation was answered: there is nothing to check"
+        why = "no operation got a response: there is nothing to check"
         return CheckResult(NAME, Verdict.UNKNOWN, why, exercised=False)
     known = known_store(run)
     tally = _Provable(tally.names, tally.known)
@@ -128,7 +128,7 @@ def check_etcd(run: Run, tally: Tally) -> CheckResult:
         "not_judged": answers.unjudged,
         "certificate": {
             "kind": "rules",
-            "text": "each answer alone, held against what every revision did",
+            "text": "each response, checked against the changes of every revision",
         },
     }
     scope = "the whole store" if known.store.scope == EVERYTHING else "the run's keys"

@@ -46,7 +46,7 @@ def check_linearizable(run: Run) -> CheckResult:
         )
         return CheckResult(NAME, Verdict.UNKNOWN, summary)
     if not any(operation.is_ok for operation in operations):
-        return CheckResult(NAME, Verdict.UNKNOWN, "no operation was answered: there is nothing to check")
+        return CheckResult(NAME, Verdict.UNKNOWN, "no operation got a response: there is nothing to check")
     by_revision = _run(operations, Revisions(), run)
     # An order that explains values and revisions explains the values too: try it before searching again.
     witnesses = {part.key: part.order for part in by_revision.parts if part.verdict is Verdict.VALID}

@@ -75,7 +75,7 @@ def judge_watchers(
     if not watchers:
         nothing = "no watch was recorded: there is nothing to check"
     elif not any(each.kind in ("events", "progress", "canceled") for w in watchers for each in w.deliveries):
-        nothing = f"{len(watchers)} watchers were told nothing: there is nothing to check"
+        nothing = f"{len(watchers)} watchers received nothing: there is nothing to check"
     return tally.result(NAME, subject, details, faults, nothing)
 
 

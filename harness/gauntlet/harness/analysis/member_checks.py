@@ -18,7 +18,7 @@ from msgspec import to_builtins
 from porcupine.search import Verdict
 
 
-@checker("faults", "The schedule of faults was carried out to its end, and at least one took effect.")
+@checker("faults", "The fault schedule ran to its end, and at least one took effect.")
 def check_faults(run: Run, _tally: Tally) -> CheckResult:
     """Unknown when the schedule broke off, or no fault took effect: this is not the run that was asked
     for."""
@@ -72,7 +72,7 @@ def check_members(run: Run, tally: Tally) -> CheckResult:
     members, logs = cluster.members, cluster.checked.get(check_logs.name)
     shown = ("died", "unhealthy", "recovery_seconds", "examined")
     details = {name: to_builtins(getattr(members, name)) for name in shown}
-    result = CheckResult("members", Verdict.UNKNOWN, "nobody looked whether all members recovered", details)
+    result = CheckResult("members", Verdict.UNKNOWN, "the recovery of the members was not checked", details)
     late = members.faults_broke_off if members.broke_off_unserved else None
     if members.died:
         result.summary = text = members.died[0].error

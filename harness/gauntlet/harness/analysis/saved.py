@@ -55,7 +55,7 @@ FORMATS: Final = {
     **detect.FORMATS,
     ROBUSTNESS: "records of etcd's robustness tests",
     REPORT: "a report of etcd's robustness tests",
-    WATCHES: "JSON lines of what watchers were told",
+    WATCHES: "JSON lines of watch responses",
     RUN_DIRECTORY: "a run directory",
 }
 GIVEN: Final = ("auto", *detect.FORMATS, ROBUSTNESS)
@@ -254,7 +254,7 @@ def _of_a_run(path: Path, source: Source, format: str, model: str) -> Saved:
 
 def _unfit(path: Path, format: str, model: str) -> SavedError:
     return SavedError(
-        f"{path} is {FORMATS[format]}, which the model {model} cannot judge; try {_try(format)}"
+        f"{path} is {FORMATS[format]}, which the model {model} cannot check; try {_try(format)}"
     )
 
 
@@ -331,7 +331,7 @@ def _as_check(saved: Saved, result: Result, seconds: float) -> CheckResult:
     }
     explanation = None
     if result.verdict is Verdict.VALID:
-        summary = f"{stats.operations} operations have an order that explains every answer"
+        summary = f"{stats.operations} operations have an order that explains every response"
     elif result.verdict is Verdict.UNKNOWN:
         summary = f"not decided: {result.reason}"
         crowds = (part.found.crowded for part in result.parts if part.verdict is Verdict.UNKNOWN)

@@ -40,13 +40,13 @@ def why_undecided(
         return Undecided("nothing was checked", [])
     reason = unknown[first].summary
     if FAILED in unknown[first].details:
-        return Undecided(f"{first}: {reason}", ["fix it; `gauntlet recheck DIR` judges again"])
+        return Undecided(f"{first}: {reason}", ["fix it; `gauntlet recheck DIR` checks again"])
     if first == "faults" and cluster.members.ended_before_faults:
         return Undecided(reason, ["an application that runs longer", "--faults none"])
     if plan.relayed and first not in ("members", "faults"):  # --rate and --clients do not govern its load
         return Undecided(f"{first}: {reason}" if first in searched else reason)
     if first in searched and not unknown[first].exercised:
-        advice = ["a workload whose calls it judges", f"a longer run: --duration {_round(plan.duration * 2)}"]
+        advice = ["a workload whose calls it checks", f"a longer run: --duration {_round(plan.duration * 2)}"]
         return Undecided(f"{first}: {reason}", advice)
     if first in searched:
         advice = [f"a shorter run: --duration {_round(plan.duration / 2)}", "fewer clients on more keys"]

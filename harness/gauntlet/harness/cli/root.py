@@ -51,7 +51,7 @@ from gauntlet.harness.tools.interrupt import EXIT_CODE
 @click.option("--version", is_flag=True, help="Print the version and exit.")
 @click.pass_context
 def main(context: click.Context, version: bool) -> None:
-    """Runs etcd, or what claims to be etcd, through load and faults, and judges every answer it gave.
+    """Tests etcd and compatible stores under load and faults, and checks every response.
 
     Start with `gauntlet run`: it needs nothing else and ends with a verdict after about a minute.
     """

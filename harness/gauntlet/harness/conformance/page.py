@@ -15,12 +15,12 @@ from gauntlet.harness.report.shell import document
 
 # The order in which a reader wants them, and what they mean to one who has not read the documentation.
 _MEANINGS = {
-    Status.FAIL: "not as promised",
-    Status.DIFFERENT: "the two targets answered the same request differently",
+    Status.FAIL: "not as specified",
+    Status.DIFFERENT: "the two targets gave different responses to one request",
     Status.KNOWN: "fails because of a known bug of this release",
-    Status.NOT_POSSIBLE: "the target cannot be made what the case needs",
-    Status.NOT_OFFERED: "the promise is younger, or older, than this version",
-    Status.PASS: "as promised",
+    Status.NOT_POSSIBLE: "the target cannot be set up as the case needs",
+    Status.NOT_OFFERED: "this version does not have the feature",
+    Status.PASS: "as specified",
 }
 _LINK = re.compile(r"^(https://[\w./-]+): ")
 

@@ -92,7 +92,7 @@ async def _on_a_foreign_cluster(plan: Plan, path: Path, observer: Observer | Non
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.ask)
     directory = await record(plan, path, observer or _Aloud(), stop)
     if stop.asked:
-        raise HarnessError("the run was told to end")
+        raise HarnessError("the run was stopped")
     for fault in faults_of(directory):
         if fault.kind == Command.kind and fault.evidence.error:
             raise HarnessError(fault.evidence.error)

@@ -25,24 +25,24 @@ def about(run: RunFiles) -> str:
     """What the words on this page mean."""
     source = run.source
     what = (
-        f"The history {source.get('file')}, read as {source.get('format')} and judged by"
+        f"The history {source.get('file')}, read as {source.get('format')} and checked by"
         f" {source.get('model')}."
         if source
         else "One test run: clients sent requests to a cluster while faults were applied to it, every request"
-        " and answer was written down, and the history was judged afterwards."
+        " and response was recorded, and the history was checked afterwards."
     )
     times = (
         f"The history has no clock times; what is drawn as time is the number of the {run.unit}, and"
         " durations mean nothing but order."
         if run.unit
-        else "Times are seconds since the load began. Out of service: no operation succeeded for a second or"
+        else "Times are seconds since the load began. Unavailable: no operation succeeded for a second or"
         " longer."
     )
     items = [
         what,
-        "An operation lasts from its call to its return. It is ok (answered), failed (it certainly did not"
-        " happen) or unknown (a time-out or a lost connection: it may have happened, even later).",
-        "Valid: an order of all operations explains every answer, and each stands between its call and its"
+        "An operation lasts from its call to its return. It is ok (it got a response), failed (it certainly did not"
+        " happen) or unknown (a timeout or a lost connection: it may have happened, even later).",
+        "Valid: an order of all operations explains every response, and each lies between its call and its"
         " return. Invalid: no such order exists. Unknown: not decided, or too little evidence; never a pass.",
         times,
     ]

@@ -71,7 +71,7 @@ def _promises(checks: Sequence[CheckResult]) -> str:
             said = declared.guarantee(promise).text if declared else ""
             rows.append([*map(text, (f"{name}: {promise}", state, f"{found['checked']:,}", said))])
     heads = ["Promise", "State", "Times tried", "What it says"]
-    return fold("Promise by promise", table(heads, rows)) if rows else ""
+    return fold("By guarantee", table(heads, rows)) if rows else ""
 
 
 def _counts(run: RunFiles) -> str:
@@ -144,7 +144,7 @@ def _errors(run: RunFiles) -> str:
         texts += [[text(code), text(each), f"{count:,}"] for each, count in messages[code].most_common(5)]
     columns = ["Code", *(member or "member not known" for member in heads), "all"]
     words = fold("What they said", table(["Code", "Message", "Times"], texts, (2,)))
-    note = '<p class="note">Under faults operations may fail: only wrong answers break a promise.</p>'
+    note = '<p class="note">Under faults operations may fail: only a wrong response violates a guarantee.</p>'
     return f"<div><h3>Errors</h3>{table(columns, rows, range(1, len(columns)))}{note}{words}</div>"
 
 

@@ -365,7 +365,7 @@ class LocalMember(Member):
             return
         if not (self.turned_away or (self._may_crash and self.crashed_at())):
             how = f"signal {-code}" if code < 0 else f"exit code {code}"
-            self.died = f"{self.name} (pid {child.pid}) ended by itself with {how}"
+            self.died = f"{self.name} (pid {child.pid}) died with {how}"
 
 
 class LocalCluster(Target):

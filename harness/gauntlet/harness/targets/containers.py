@@ -98,7 +98,7 @@ class ContainerMember(Member):
         ended = await asyncio.wrap_future(waiting)
         self._state = None
         if not self._told_to_end:
-            self.died = f"{self.name} ended by itself with exit code {ended['StatusCode']}"
+            self.died = f"{self.name} died with exit code {ended['StatusCode']}"
         await asyncio.to_thread(self.keep_log)
 
     async def kill(self) -> None:

@@ -125,9 +125,7 @@ class ProxiedTarget(Target):
         for name, child in self._children.items():
             if child.returncode is not None:
                 log = tail(self.options.directory / f"proxy-{name}.log", 60)
-                raise MemberDied(
-                    f"the proxy of {name} ended by itself with status {child.returncode}", "\n".join(log)
-                )
+                raise MemberDied(f"the proxy of {name} died with status {child.returncode}", "\n".join(log))
 
     async def start(self) -> None:
         """The members first: etcd's gRPC proxy exits if it finds none."""

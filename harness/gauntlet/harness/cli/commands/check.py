@@ -167,7 +167,7 @@ def _check_one(file: Path, asked: _Request) -> Output:
     if asked.verify_certificate is not None:
         with saved.reading(asked.verify_certificate):
             verdict, how = saved.verify(history, read_lines(asked.verify_certificate))
-        return _verdict_only(verdict, "the certificate stands", *how)
+        return _verdict_only(verdict, "the certificate is verified", *how)
     if asked.jobs > 1 or asked.certificate is not None:
         history = saved.for_search(history)
     if history.searched is None and asked.jobs > 1:
@@ -260,7 +260,7 @@ def _why(judged: Judged) -> list[str]:
     if judged.explanation is not None:
         return in_words(judged.explanation)
     if judged.verdict is Verdict.VALID:
-        return ["every answer can be explained"]
+        return ["every response is correct"]
     return [next(check.summary for check in judged.checks if check.verdict is judged.verdict)]
 
 

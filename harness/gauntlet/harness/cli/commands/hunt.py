@@ -73,7 +73,7 @@ def hunt(
     page = directory.write_index(findings, missed)
     if findings.failed and findings.failed.total() == findings.runs:
         reason, _ = findings.failed.most_common(1)[0]
-        raise HarnessError(f"no run could be carried out: {reason}")
+        raise HarnessError(f"no run could be completed: {reason}")
     result = hunt_result.HuntResult(search, directory, page, missed, bool(interrupted or search.broken))
     print(result.as_json() if as_json else "\n".join(result.lines()))
     goes_on = f"gauntlet hunt --out {near(directory.path)} goes on"
