@@ -11,11 +11,11 @@ from collections.abc import Callable
 from pathlib import Path
 
 from gauntlet.harness.analysis.pipeline import judge
-from gauntlet.harness.confinement.claim import Claim
+from gauntlet.harness.confinement.claim import Claim, claimed
 from gauntlet.harness.engine.carry import Carried
 from gauntlet.harness.engine.epochs import needs_new_clusters
 from gauntlet.harness.engine.observer import Observer, Stop, Stopped, View
-from gauntlet.harness.engine.phases import Epoch, Play, claimed
+from gauntlet.harness.engine.phases import Epoch, Play
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recording import recording
 from gauntlet.harness.instrumented.settings import delayed_sites
@@ -73,7 +73,7 @@ class Soak:
     async def run(self) -> None:
         claim = None
         try:
-            async with claimed(self._prepared.plan, self.target, self._observer) as claim:
+            async with claimed(self._prepared.plan, self.target, self._observer.announce) as claim:
                 for number in range(1, self._prepared.epochs + 1):
                     results = await self._check(await self._play(number, claim), number)
                     if number == self._prepared.epochs or not await self._can_go_on(results):

@@ -27,7 +27,7 @@ from gauntlet.harness.known_bugs.matching import affecting, avoided, recognise
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records import earlier
 from gauntlet.harness.records.formats import RUN_FORMAT, Format
-from gauntlet.harness.records.rundir import INTERRUPTED, RunDirectory, RunDirectoryError, reading
+from gauntlet.harness.records.rundir import COMPLETE, INTERRUPTED, RunDirectory, RunDirectoryError, reading
 from gauntlet.harness.records.schema import FaultRecord, Results, Undecided, faults_of, members_of
 from gauntlet.harness.records.versions import gauntlet_version
 from gauntlet.workloads.registry import checks, subjects
@@ -86,14 +86,15 @@ def judge(
     """Checks everything, writes results.json and gives its content. RunDirectoryError for a broken file.
 
     strict: whether known bugs count like others; None: as the plan of the run says. keep_epochs: those of a
-    long run that have results are not checked again. lend: gets the history, to save reading it twice.
+    long run that were checked as they ended are not checked again. lend: gets the history, to save reading it
+    twice.
     """
     stored, begin = directory.read_plan(), time.monotonic()
     plan, kinds = planned(directory, stored)
     if directory.is_long:
         epochs = directory.epochs()
         for number, epoch in enumerate(epochs, 1):
-            if not (keep_epochs and epoch.results_file.exists()):
+            if not (keep_epochs and epoch.read_plan()["state"] == COMPLETE):
                 tell(f"checking epoch {number} of {len(epochs)}")
                 judge(RunDirectory.open(epoch.path), strict=strict)
         directory.write_results(written := RUN_FORMAT.stamped(to_builtins(summed_up(directory, plan))))

@@ -10,8 +10,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
-from contextlib import AsyncExitStack, aclosing, suppress
+from collections.abc import AsyncIterator, Callable
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
 from typing import Final, Self
 
 from gauntlet.api.errors import PERMISSION_DENIED, USER_EMPTY, RpcError
@@ -24,6 +24,7 @@ from gauntlet.harness.confinement.marker import LOOK_SECONDS, Marker
 from gauntlet.harness.confinement.room import Room
 from gauntlet.harness.confinement.session import Session
 from gauntlet.harness.confinement.terms import MIB, chosen_prefix, in_mib, probe_key
+from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.schema import Account
 from gauntlet.harness.targets.base import Target, TargetError
 from gauntlet.harness.tasks import ended, shielded
@@ -149,3 +150,19 @@ class Claim:
                 self.trouble = _LOST
         if self.trouble:
             logging.getLogger(__name__).warning(self.trouble)  # also after an interrupt, when nothing reports
+
+
+@asynccontextmanager
+async def claimed(plan: Plan, target: Target, say: Callable[[str], None]) -> AsyncIterator[Claim | None]:
+    """Says what is about to be done to an external cluster, and holds its prefix unless it is disposable."""
+    load = f"{plan.clients} clients run {plan.workload} for {plan.duration:g} s"
+    load += f", at up to {plan.rate:g} steps a second"
+    if plan.relayed:
+        load = f"the load is {plan.load}"
+    if plan.confined:
+        async with Claim(target, plan.prefix, plan.write_budget, load, say) as claim:
+            yield claim
+        return
+    if plan.foreign:
+        say(f"disposable cluster: {load}; any of its data may be destroyed")
+    yield None

@@ -24,7 +24,7 @@ from gauntlet.api.errors import PERMISSION_DENIED, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.channel import guarded
-from gauntlet.harness.confinement.claim import Claim
+from gauntlet.harness.confinement.claim import Claim, claimed
 from gauntlet.harness.confinement.terms import probe_key
 from gauntlet.harness.engine.aftermath import (
     HASH_SECONDS,
@@ -48,12 +48,11 @@ from gauntlet.harness.engine.resources import leftovers, levels
 from gauntlet.harness.engine.services import Services
 from gauntlet.harness.engine.store_watch import StoreWatch, end_mark
 from gauntlet.harness.faults import FaultContext, LeaderObserver, Schedule
-from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.lines import COMPRESSED, LineWriter
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import Incident, Machine, Members
 from gauntlet.harness.records.versions import versions
-from gauntlet.harness.targets import PROCESS, MemberDied, Target, TargetError
+from gauntlet.harness.targets import PROCESS, MemberDied, TargetError
 from gauntlet.harness.targets.base import NotServing
 from gauntlet.harness.targets.identity import identified_versions
 from gauntlet.harness.tasks import ended
@@ -72,22 +71,6 @@ QUIET_END = 15.0  # seconds of a run that is long enough for one
 TRIAL_SECONDS = 600.0  # a trial ends its calls itself
 ROOM = 64 << 20  # bytes; with fewer free, etcd cannot begin a segment of its log
 _LOOK_AGAIN = 0.2
-
-
-@contextlib.asynccontextmanager
-async def claimed(plan: Plan, target: Target, observer: Observer) -> AsyncIterator[Claim | None]:
-    """Says what is about to be done to an external cluster, and holds its prefix unless it is disposable."""
-    load = f"{plan.clients} clients run {plan.workload} for {plan.duration:g} s"
-    load += f", at up to {plan.rate:g} steps a second"
-    if plan.relayed:
-        load = f"the load is {plan.load}"
-    if plan.confined:
-        async with Claim(target, plan.prefix, plan.write_budget, load, observer.announce) as claim:
-            yield claim
-        return
-    if plan.foreign:
-        observer.announce(f"disposable cluster: {load}; any of its data may be destroyed")
-    yield None
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,7 +115,7 @@ class Play:
         async with self._stack:
             self._stack.callback(self._write_members)
             if not self._epoch:
-                claiming = claimed(self.plan, self.target, self.observer)
+                claiming = claimed(self.plan, self.target, self.observer.announce)
                 self._claim = await self._stack.enter_async_context(claiming)
             await self._stack.enter_async_context(self._counting_resources())
             await self._connect()

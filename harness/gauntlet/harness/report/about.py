@@ -40,7 +40,7 @@ def about(run: RunFiles) -> str:
     )
     items = [
         what,
-        "An operation lasts from its call to its return. It is ok (it got a response), failed (it certainly did not"
+        "An operation lasts from its call to its return. It is ok (it got a response), failed (it did not"
         " happen) or unknown (a timeout or a lost connection: it may have happened, even later).",
         "Valid: an order of all operations explains every response, and each lies between its call and its"
         " return. Invalid: no such order exists. Unknown: not decided, or too little evidence; never a pass.",
