@@ -28,5 +28,5 @@ def test_what_no_workload_sets_is_a_gap(monkeypatch: pytest.MonkeyPatch) -> None
     monkeypatch.setattr(script, "BUILT_IN", (Register,))
     text, gaps = script.tables()
     assert "| `Compare.target` |  | register |" in text
-    assert {"Lease/LeaseGrant", "KV/Range: RangeRequest.limit"} <= set(gaps)
+    assert {"Lease/LeaseGrant", "KV/Range: RangeRequest.sort_order"} <= set(gaps)
     assert "KV/Range: RangeRequest.key" not in gaps

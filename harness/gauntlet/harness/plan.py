@@ -121,7 +121,9 @@ class Plan:
         if self.duration < LEAST_DURATION:
             raise PlanError(f"--duration must be at least {LEAST_DURATION:g} s, not {self.duration:g}")
         if self.epoch and not LEAST_DURATION * 2 <= self.epoch < math.inf:
-            raise PlanError(f"--epoch must be at least {LEAST_DURATION * 2:g} s, not {self.epoch:g}")
+            raise PlanError(
+                f"--epoch must be a time of at least {LEAST_DURATION * 2:g} s, not {self.epoch:g}"
+            )
         for setting in self.env:
             if "=" not in setting or not self.for_member(setting)[1].partition("=")[0]:
                 raise PlanError(f"--env takes NAME=VALUE or MEMBER:NAME=VALUE, not {setting!r}")

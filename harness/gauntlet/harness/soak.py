@@ -20,7 +20,7 @@ from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recording import recording
 from gauntlet.harness.instrumented.settings import delayed_sites
 from gauntlet.harness.known_bugs.table import SPOILING
-from gauntlet.harness.records.rundir import EPOCHS, INTERRUPTED, RunDirectory
+from gauntlet.harness.records.rundir import EPOCH_OF, EPOCHS, INTERRUPTED, RunDirectory
 from gauntlet.harness.records.schema import Members, Results, results_of
 from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.data import remove_data
@@ -88,7 +88,9 @@ class Soak:
         self.view.clock, self.view.earlier = None, (number - 1) * prepared.plan.duration
         self._directory.update_plan(**{EPOCHS: number})
         with recording(prepared, self._directory.epoch(number).path) as directory:
-            directory.update_plan(continued=epoch.carried is not None)
+            whole = self._directory.read_plan()  # only all of it repeats an epoch, which inherits a store
+            belongs = {EPOCH_OF: [whole["started"], number], "command": whole["command"]}
+            directory.update_plan(continued=epoch.carried is not None, **belongs)
             play = Play(prepared, directory, self._observer, self._stop, epoch)
             try:
                 await play.run()

@@ -171,7 +171,7 @@ def test_recheck_names_a_broken_line(
 def test_an_unexpected_error_is_one_line_with_its_traceback_saved(
     fakes: list[Any], capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def fail(directory: RunDirectory, tell: Any) -> None:
+    def fail(directory: RunDirectory, tell: Any, **_: Any) -> None:
         raise ZeroDivisionError("a defect\nof two lines")
 
     monkeypatch.setattr(run, "judge", fail)

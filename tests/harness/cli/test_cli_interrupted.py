@@ -101,13 +101,13 @@ def test_while_members_start(tmp_path: Path) -> None:
     "phase", ["load", "healing", "reading every key on every member", "comparing the members"]
 )
 def test_while_the_cluster_runs(phase: str, tmp_path: Path) -> None:
-    assert "what was recorded is judged above" in interrupted(IN_A_PHASE, phase, tmp_path)
+    assert "what was recorded is checked above" in interrupted(IN_A_PHASE, phase, tmp_path)
     directory = RunDirectory.open(tmp_path / "out")
     assert directory.read_plan()["state"] == INTERRUPTED
     assert directory.report_file.exists()
 
 
-@pytest.mark.parametrize("phase", ["reading the history", "judging: etcd", "writing the report"])
+@pytest.mark.parametrize("phase", ["reading the history", "checking: etcd", "writing the report"])
 def test_while_the_history_is_judged(phase: str, tmp_path: Path) -> None:
     assert "`gauntlet recheck out`" in interrupted(IN_A_PHASE, phase, tmp_path)
     assert RunDirectory.open(tmp_path / "out").read_plan()["state"] == COMPLETE

@@ -55,7 +55,7 @@ def test_a_hunt_chooses_what_can_be_confined():
     def workloads(**given):
         return {drawn(seed, "endpoints:a:1", {"faults": "none", **given}, []).workload for seed in range(40)}
 
-    assert workloads(disposable=True) - workloads() == {"api", "auth", "membership", "overload"}
+    assert workloads(disposable=True) - workloads() == {"api", "auth", "heavy", "membership", "overload"}
 
 
 def test_all_runs_of_a_hunt_share_one_budget():

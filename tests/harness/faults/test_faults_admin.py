@@ -82,7 +82,7 @@ def test_a_newcomer_that_ends_is_no_pass(tmp_path: Path, monkeypatch: pytest.Mon
 
 @pytest.mark.parametrize(
     ("after", "does", "said"),
-    [("_join", "pause", "does not serve"), ("add", "pause", "does not serve"), ("compare", "kill", "ended")],
+    [("_join", "pause", "does not serve"), ("add", "pause", "does not serve"), ("compare", "kill", "exited")],
 )
 def test_a_newcomer_has_to_serve_until_it_is_removed(
     after: str, does: str, said: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -61,7 +61,7 @@ def test_the_table(folder: Path, capsys: Capture) -> None:
         "2026-12-05 03:04:05|valid|register|reference|isolate,kill|7|25 s|1,234",
         "2026-12-06 03:04:05|failed|f: m1 does not start",
         "2026-12-07 03:04:05|running|g: it has not ended, or was killed",
-        "2026-12-08 03:04:05|not judged|h: gauntlet recheck judges it",
+        "2026-12-08 03:04:05|not judged|h: gauntlet recheck checks it",
     ]
     assert told[11].startswith("9 runs in ")
     assert str(folder / "index.html") in told[12]

@@ -10,6 +10,8 @@ from dataclasses import replace
 import pytest
 import support
 from gauntlet.api.messages import mvccpb
+from gauntlet.checkers import Check
+from gauntlet.checkers.etcd.calls import Put, Range
 from gauntlet.harness import cli
 from gauntlet.harness.engine import carry, recorder
 from gauntlet.harness.engine.prepare import prepare
@@ -63,13 +65,38 @@ def test_epochs_add_up_to_one_run(tmp_path, monkeypatch):
     assert [each.path for each in find_runs(tmp_path)] == [result.directory.path]
     assert conclude(result.directory).record.stats == result.record.stats
 
+    assert epochs[1].read_results()["command"] == result.command
+
     data = epochs[1].history_file.read_bytes()
-    epochs[1].history_file.write_bytes(data[:-100])
-    with pytest.raises(RunDirectoryError, match="damaged or cut off"):
-        conclude(result.directory)
-    shutil.rmtree(epochs[1].path)
-    with pytest.raises(RunDirectoryError, match="0002 does not exist"):
-        conclude(result.directory)
+    for damage, reason in (
+        (lambda: epochs[1].history_file.write_bytes(data[:-100]), "damaged or cut off"),
+        (lambda: shutil.rmtree(epochs[1].path), "0002 does not exist"),
+        (lambda: shutil.copytree(epochs[0].path, epochs[1].path), "is not epoch 2 of this run"),
+    ):
+        damage()
+        assert reason in conclude(result.directory).record.undecided.reason
+
+
+class Written(Check):
+    """Every key that is read was put. Only the first epoch gives it something to count."""
+
+    def judge(self, run, tally):
+        written = {call.key for _, call, _ in run.answered(Put)}
+        for operation, _, answer in run.answered(Range):
+            if any(kv.key not in written for kv in answer.kvs):
+                tally.accuse("written", "from nowhere", "Never put.", operation)
+        if not run.continued:
+            tally.saw("written")
+
+    promises = ("written",)
+
+
+def test_a_users_check_sees_only_its_epoch_and_needs_only_one(tmp_path):
+    result = run(
+        tmp_path, duration=12, epoch=6, workload="set", checks=[Written], nodes=1, rate=20, unattended=False
+    )
+    assert [each.verdict for each in result.record.epochs] == ["valid", "unknown"]
+    result.check()
 
 
 def test_a_write_that_vanishes_minutes_later_ends_the_run(tmp_path, monkeypatch):
@@ -151,13 +178,15 @@ def test_a_killed_harness_leaves_a_run_that_can_be_checked(tmp_path, capsys):
     with subprocess.Popen(command, stdout=subprocess.DEVNULL) as harness:
         try:
             support.wait_until(RunDirectory(tmp_path).epoch(2).checkpoint_file.exists)
+            with pytest.raises(RunDirectoryError, match="still going on"):
+                RunDirectory.open(tmp_path)
         finally:
             harness.kill()
     assert not (tmp_path / "members" / "toxiproxy.log").exists()
     assert cli.call(["recheck", str(tmp_path), "--json"]) == 2
     results = json.loads(capsys.readouterr().out)
-    assert [each["verdict"] for each in results["epochs"]] == ["valid", "unknown"]
-    assert results["undecided"]["reason"] == "the run was interrupted"
+    assert results["epochs"][0]["verdict"] == "valid"
+    assert results["undecided"]["reason"].startswith("the run was interrupted after ")
 
 
 @pytest.mark.chaos

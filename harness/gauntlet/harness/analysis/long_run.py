@@ -3,61 +3,130 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Any, NamedTuple
 
 from gauntlet.checkers.verdict import EXIT_CODES, CheckResult
 from gauntlet.harness.errors import counted
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.records.rundir import COMPLETE, INTERRUPTED, RunDirectory, RunDirectoryError
+from gauntlet.harness.records.rundir import (
+    COMPLETE,
+    EPOCH_OF,
+    INTERRUPTED,
+    RunDirectory,
+    RunDirectoryError,
+    RunFormatError,
+)
 from gauntlet.harness.records.schema import EpochSummary, Results, Undecided, members_of, results_of
+from msgspec.structs import replace as replace_fields
 from porcupine.checking import worst
 from porcupine.search import Verdict
 
 
-def summed_up(directory: RunDirectory, plan: Plan) -> Results:
-    """Of epochs that have been checked."""
-    stored, epochs = directory.read_plan(), directory.epochs()
+class Checked(NamedTuple):
+    """An epoch. `whole`: it ran to its end, and its files have all their lines."""
+
+    plan: Mapping[str, Any]
+    results: Results
+    whole: bool
+
+
+def checked(run: RunDirectory, number: int, check: Callable[[], None]) -> Checked:
+    """One that cannot be read is unknown, so that it does not hide a violation in another."""
+    epoch = run.epoch(number)
+    try:
+        check()
+        if (stored := epoch.read_plan()).get(EPOCH_OF) != [run.read_plan().get("started"), number]:
+            raise RunDirectoryError(f"{epoch.path} is not epoch {number} of this run")
+        results = results_of(epoch) or Results()
+        complete = results.state == COMPLETE
+        return Checked(
+            stored, results, complete and (results.verdict is Verdict.VALID or not epoch.missing_lines())
+        )
+    except RunFormatError:
+        raise
+    except RunDirectoryError as error:
+        return Checked(
+            {}, Results(undecided=Undecided(str(error), ["a whole copy of the run directory"])), False
+        )
+
+
+def summed_up(directory: RunDirectory, plan: Plan, epochs: Sequence[Checked]) -> Results:
     if not epochs:
         raise RunDirectoryError(f"{directory.path} has no epoch that can be checked")
-    checked = [results_of(each) or Results() for each in epochs]
-    verdict = worst(each.verdict for each in checked)
-    number, deciding = next(each for each in enumerate(checked, 1) if each[1].verdict is verdict)
+    every = [each.results for each in epochs]
+    settled = _settled(every)
+    counting = [
+        (number, each.results) for number, each in enumerate(epochs, 1) if not _is_idle(each, settled)
+    ]
+    verdict = worst([Verdict.VALID, *(each.verdict for _, each in counting)])
+    number, deciding = next((each for each in counting if each[1].verdict is verdict), (0, Results()))
+    stored = directory.read_plan()
     state = COMPLETE if stored.get("state") == COMPLETE else INTERRUPTED
-    undecided = deciding.undecided
-    if undecided and deciding.state != INTERRUPTED:
-        undecided = Undecided(f"in epoch {number}, {undecided.reason}", undecided.advice)
-    if verdict is Verdict.VALID and (undecided := _unfinished(directory, len(epochs), state)):
-        verdict = Verdict.UNKNOWN
+    undecided = deciding.undecided and replace_fields(
+        deciding.undecided, reason=f"in epoch {number}, {deciding.undecided.reason}"
+    )
+    if verdict is not Verdict.INVALID and (not undecided or deciding.state == INTERRUPTED):
+        undecided = _unfinished(directory, sum(each.whole for each in epochs), state)
+        verdict, number = (Verdict.UNKNOWN if undecided else verdict), 0
     return Results(
         verdict,
         EXIT_CODES[verdict],
         undecided,
         deciding.explanation,
-        _checks(checked, deciding),
-        stats=_stats([each.stats for each in checked]),
-        faults=_faults([each.faults for each in checked]),
+        _checks(every, settled),
+        stats=_stats([each.stats for each in every]),
+        faults=_faults([each.faults for each in every]),
         state=state,
         command=plan.command(),
         run_dir=str(directory.path),
-        versions=deciding.versions,
-        judged_in_seconds=round(sum(each.judged_in_seconds for each in checked), 3),
-        epochs=[_summary(number, *each) for number, each in enumerate(zip(epochs, checked, strict=True), 1)],
+        versions=every[0].versions,
+        judged_in_seconds=round(sum(each.judged_in_seconds for each in every), 3),
+        epochs=[_summary(*each) for each in enumerate(epochs, 1)],
+        deciding=number,
     )
 
 
-def _unfinished(directory: RunDirectory, epochs: int, state: str) -> Undecided | None:
+def _saw_nothing(check: CheckResult) -> bool:
+    """For want of an occasion: no call to check, or no fault that took effect."""
+    no_effect = (
+        check.name == "faults" and check.verdict is Verdict.UNKNOWN and "not_serving" not in check.details
+    )
+    return no_effect or not check.exercised
+
+
+def _settled(epochs: Sequence[Results]) -> set[str]:
+    """The checks that some epoch passed, or did not need."""
+    return {
+        check.name
+        for epoch in epochs
+        for check in epoch.checks
+        if (Verdict.VALID in (check.verdict, epoch.verdict))
+        and (check.name != "faults" or check.details.get("took_effect"))
+    }
+
+
+def _is_idle(epoch: Checked, settled: Container[str]) -> bool:
+    """Is it unknown only because checks saw nothing, which other epochs have settled? As one run, they would
+    be valid together."""
+    open_checks = [each for each in epoch.results.checks if each.verdict is not Verdict.VALID]
+    excused = all(_saw_nothing(each) and each.name in settled for each in open_checks)
+    return epoch.whole and epoch.results.verdict is Verdict.UNKNOWN and bool(open_checks) and excused
+
+
+def _unfinished(directory: RunDirectory, whole: int, state: str) -> Undecided | None:
     stored, guard = directory.read_plan(), members_of(directory).guard
-    if state == INTERRUPTED:
-        return Undecided("the run was interrupted", ["let it run to its end"])
-    if epochs != stored.get("planned_epochs"):
-        return Undecided(f"after {counted(epochs, 'epoch')} {stored.get('ended_early', 'the run ended')}")
+    if state == INTERRUPTED or whole != stored.get("planned_epochs"):
+        why = (
+            "the run was interrupted" if state == INTERRUPTED else stored.get("ended_early", "the run ended")
+        )
+        return Undecided(f"{why} after {whole:,} of {stored.get('planned_epochs')} epochs")
     return Undecided(guard.trouble) if guard and guard.trouble else None
 
 
-def _summary(number: int, epoch: RunDirectory, results: Results) -> EpochSummary:
-    stored, why = epoch.read_plan(), results.explanation or {}
+def _summary(number: int, epoch: Checked) -> EpochSummary:
+    stored, results, why = epoch.plan, epoch.results, epoch.results.explanation or {}
     about = results.undecided.reason if results.undecided else why.get("headline") or why.get("label")
     return EpochSummary(
         number,
@@ -68,26 +137,21 @@ def _summary(number: int, epoch: RunDirectory, results: Results) -> EpochSummary
         results.stats.get("operations", 0),
         results.faults.get("took_effect", 0),
         results.stats.get("service") or {},
-        number > 1 and not stored.get("continued"),
+        number > 1 and stored.get("continued") is False,
     )
 
 
-def _checks(epochs: Sequence[Results], deciding: Results) -> list[CheckResult]:
+def _checks(epochs: Sequence[Results], settled: Container[str]) -> list[CheckResult]:
     by_name: dict[str, list[tuple[int, CheckResult]]] = {}
     for number, epoch in enumerate(epochs, 1):
         for check in epoch.checks:
             by_name.setdefault(check.name, []).append((number, check))
-    return [_check(each, deciding) for each in by_name.values()]
+    return [_check(each, name in settled) for name, each in by_name.items()]
 
 
-def _check(results: Sequence[tuple[int, CheckResult]], deciding: Results) -> CheckResult:
-    """The gravest result, with the known bugs of all. Where the check had nothing to look at counts only if
-    that decided the run."""
-    counting = [
-        (number, check)
-        for number, check in results
-        if check.exercised or (deciding.verdict is Verdict.UNKNOWN and check in deciding.checks)
-    ] or results
+def _check(results: Sequence[tuple[int, CheckResult]], settled: bool) -> CheckResult:
+    """The gravest result, with the known bugs of all."""
+    counting = [each for each in results if not (settled and _saw_nothing(each[1]))] or results
     verdict = worst(check.verdict for _, check in counting)
     number, check = next(each for each in counting if each[1].verdict is verdict)
     bugs: dict[str, Any] = {}

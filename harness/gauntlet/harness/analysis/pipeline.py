@@ -5,19 +5,22 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from gauntlet.checkers import certificates
 from gauntlet.checkers.check import Checker
+from gauntlet.checkers.etcd.calls import Range
+from gauntlet.checkers.etcd.check import known_store
 from gauntlet.checkers.guarantees import Known
 from gauntlet.checkers.history import Run, read
 from gauntlet.checkers.registry import BESIDE, UnknownCheck, apply, find
 from gauntlet.checkers.stats import LOAD, Load
 from gauntlet.checkers.verdict import EXIT_CODES, CheckResult, first_explanation, overall
+from gauntlet.harness.analysis import long_run
 from gauntlet.harness.analysis.budget import limit
 from gauntlet.harness.analysis.cluster import CLUSTER, Cluster
-from gauntlet.harness.analysis.long_run import summed_up
 from gauntlet.harness.analysis.member_checks import MEMBER_CHECKS
 from gauntlet.harness.analysis.member_logs import FOLDER, took_damage_for_an_end
 from gauntlet.harness.analysis.parts import APPLICATION, COMMAND_FAILED, parts
@@ -27,7 +30,14 @@ from gauntlet.harness.known_bugs.matching import affecting, avoided, recognise
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records import earlier
 from gauntlet.harness.records.formats import RUN_FORMAT, Format
-from gauntlet.harness.records.rundir import COMPLETE, INTERRUPTED, RunDirectory, RunDirectoryError, reading
+from gauntlet.harness.records.rundir import (
+    COMPLETE,
+    EPOCH_OF,
+    INTERRUPTED,
+    RunDirectory,
+    RunDirectoryError,
+    reading,
+)
 from gauntlet.harness.records.schema import FaultRecord, Results, Undecided, faults_of, members_of
 from gauntlet.harness.records.versions import gauntlet_version
 from gauntlet.workloads.registry import checks, subjects
@@ -93,11 +103,13 @@ def judge(
     plan, kinds = planned(directory, stored)
     if directory.is_long:
         epochs = directory.epochs()
+        checked_epochs = []
         for number, epoch in enumerate(epochs, 1):
-            if not (keep_epochs and epoch.read_plan()["state"] == COMPLETE):
-                tell(f"checking epoch {number} of {len(epochs)}")
-                judge(RunDirectory.open(epoch.path), strict=strict)
-        directory.write_results(written := RUN_FORMAT.stamped(to_builtins(summed_up(directory, plan))))
+            tell(f"checking epoch {number} of {len(epochs)}")
+            check = partial(_judge_epoch, epoch, strict, keep_epochs)
+            checked_epochs.append(long_run.checked(directory, number, check))
+        whole = long_run.summed_up(directory, plan, checked_epochs)
+        directory.write_results(written := RUN_FORMAT.stamped(to_builtins(whole)))
         return written
     tell("reading the history")
     state = INTERRUPTED if directory.checkpoint() else stored.get("state")
@@ -148,7 +160,7 @@ def judge(
         stats=checked["stats"].details,
         faults=checked["faults"].details,
         state=state,
-        command=plan.command(),
+        command=str(stored["command"]) if EPOCH_OF in stored else plan.command(),
         run_dir=str(directory.path),
         certificate=directory.certificate_file.name,
         versions={**stored.get("versions", {}), "judge": gauntlet_version(), "kernel": kernel},
@@ -166,6 +178,11 @@ def judge(
         certified = (each for each in found if each.name in (*asked, "stats"))
         directory.write_certificate(certificates.lines(certified))
     return written
+
+
+def _judge_epoch(epoch: RunDirectory, strict: bool | None, keep: bool) -> None:
+    if not (keep and epoch.read_plan()["state"] == COMPLETE):
+        judge(RunDirectory.open(epoch.path), strict=strict)
 
 
 def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
@@ -212,7 +229,14 @@ def _application_was_served(run: Run) -> bool:
 
 
 def applied(check: Checker, run: Run, refusal: type[Exception] = HistoryError) -> CheckResult:
-    """A user's check may expect only the workload's writes, so it does not see the liveness trials."""
+    """A user's check may expect only the workload's writes, so it does not see the liveness trials, nor what
+    the harness reads and deletes of earlier epochs."""
+    if check.module and run.continued:
+        known_store(run)  # which needs all of it
+        own = run.notes[LOAD].clients if LOAD in run.notes else ()
+        others = (each for each in run.history if each.client not in own)
+        wide = {each.id for each in others if isinstance(each.call, Range) and each.call.key == b"\0"}
+        run = replace(run, history=[each for each in run.history if each.id not in wide])
     if check.module and (triers := {str(number) for number in run.notes.get(TRIERS, ())}):
         history = [each for each in run.history if str(each.client).partition("/")[0] not in triers]
         watches = [each for each in run.watches if str(each.client) not in triers]

@@ -38,12 +38,10 @@ class Ratio(NamedTuple):
 
 def conclusion(target: str, first: str, ratios: Sequence[Ratio]) -> str:
     counts, total = Counter(each.word for each in ratios), len(ratios)
+    if max(each.rounds for each in ratios) < LEAST_ROUNDS:
+        return f"Too few rounds to compare {target} with {first}: that takes {LEAST_ROUNDS}"
     if counts[SAME] == total:
-        few = max(each.rounds for each in ratios) < LEAST_ROUNDS
-        return (
-            f"No measurable difference between {target} and {first}"
-            + f": that takes {LEAST_ROUNDS} rounds" * few
-        )
+        return f"No measurable difference between {target} and {first}"
     most, other = (FASTER, SLOWER) if counts[FASTER] >= counts[SLOWER] else (SLOWER, FASTER)
     mean = geometric_mean(each.speed.middle for each in ratios)
     if total == 1:

@@ -27,6 +27,7 @@ class Load:
         plan, target = run.plan, run.target
         self.workloads: list[Workload] = []
         self.probes: list[Client] = []
+        self.hidden: list[Client] = []  # the harness's own, whose calls users' checks do not see
         self.usage = Usage()
         self._prompt: list[int] = []
         self._own: list[Client] = []  # not the harness's, nor the administrator's
@@ -70,8 +71,11 @@ class Load:
         return dict.fromkeys(changed + [USERS for each in self.workloads if each.makes_users], "the workload")
 
     def record(self) -> Clients:
-        own, probes = ([client.number for client in each] for each in (self._own, self.probes))
-        return Clients(own, any(client.answered for client in self._own), probes, self._prompt)
+        own, probes, hidden = (
+            [client.number for client in each] for each in (self._own, self.probes, self.hidden)
+        )
+        answered = any(client.answered for client in self._own)
+        return Clients(own, answered, probes + hidden, self._prompt, hidden)
 
 
 def _beside(run: PreparedRun) -> list[type[Workload]]:

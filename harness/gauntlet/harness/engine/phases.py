@@ -227,14 +227,14 @@ class Play:
 
     async def _take_over(self, carried: Carried) -> None:
         clients = self._clients
-        carried.record(self._recorder, next(clients.numbers))
+        member, connection = next(iter((await self._direct_connections()).items()))
+        self._load.hidden.append(cleaner := clients.of(connection, member, WATCH_SECONDS))
+        carried.record(self._recorder, cleaner.number)
         if carried.as_root:
             clients.as_root(True)
         elif any(workload.needs_auth for workload in self._load.workloads):
             await clients.turn_auth_on()
         await self._store.start(WATCH_SECONDS, carried.revision)
-        member, connection = next(iter((await self._direct_connections()).items()))
-        cleaner = clients.of(connection, member, WATCH_SECONDS)
         await carried.make_room(cleaner, self.plan.prefix, compact=not self.plan.confined)
 
     async def _probe_compactions(self) -> Callable[[], Coroutine[Any, Any, None]]:
@@ -411,15 +411,15 @@ class Play:
         self.members.recovery_seconds = round(self.clock.seconds() - begin, 3)
 
     async def _try_services(self) -> None:
-        if self._found_down or (record := self.members.workload) is None:
+        if self._found_down or self.members.workload is None:
             return
         self.phase("trying every service at every member")
         await self._store.drain(DRAIN_SECONDS)
         one, other = [await self._direct_connections(self.target.tested_endpoints) for _ in range(2)]
         new = partial(self._clients.of, timeout=TRIAL_SECONDS)
         clients = {name: (new(one[name], name), new(other[name], name)) for name in one}
-        record.triers = [client.number for pair in clients.values() for client in pair]
-        record.probes += record.triers
+        self._load.hidden += (client for pair in clients.values() for client in pair)
+        self.members.workload = self._load.record()
         services = Services(self.prepared, self._load.usage, clients, self._store)
         trials = await Liveness(
             self.prepared, services, self._direct, lambda: self._leader.term, self.clock
@@ -445,7 +445,10 @@ class Play:
         attempts, seconds = (1, LOST_SECONDS) if self._found_down else (READ_ATTEMPTS, DRAIN_SECONDS)
         await self.stop.unless(final_reads(writers, through, attempts))
         if self._epoch and not self._found_down:
-            self.carried = await self.stop.unless(read_store(through, self._scope(), self._clients.is_root))
+            readers = {name: self._clients.connect(name) for name in there}
+            self._load.hidden += readers.values()
+            self.members.workload = self._load.record()
+            self.carried = await self.stop.unless(read_store(readers, self._scope(), self._clients.is_root))
         if self.plan.others_write and self._scope()[1] != ALL:
             await self.stop.unless(self._store.mark_end(key := f"{self.prepared.prefix}/end"))
             self.carried = self.carried and replace(self.carried, later=end_mark(key))

@@ -83,6 +83,8 @@ def prepare(plan: Plan, where: Path | Target, observer: Observer | None = None) 
     _check_confinable(plan, target)
     epochs = count_epochs(plan, replaceable=target is not where and not plan.foreign)
     first, faults = choose(plan_of(plan, 1, epochs), target)
+    if plan.phases and sum(each.seconds for each in faults.phases) > first.duration:
+        epochs = 1  # an epoch ends with everything healed
     plan = replace(plan, left_out=first.left_out)
     ids = [fault.id for fault in faults.faults]
     if plan.only and not set(plan.only.split(",")) <= set(ids):

@@ -34,7 +34,8 @@ def recording(prepared: PreparedRun, path: Path) -> Iterator[RunDirectory]:
     directory.write_plan({**plan.to_json(), **begun, "schedule": prepared.faults.as_json()})
     ended, full = {"state": INTERRUPTED}, False
     try:
-        yield directory
+        with directory.held():
+            yield directory
         ended = {"state": COMPLETE}
     except Stopped:
         pass

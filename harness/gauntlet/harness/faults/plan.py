@@ -61,6 +61,10 @@ class Phase:
     quiet: float
     faults: tuple[PlannedFault, ...] = ()
 
+    @property
+    def seconds(self) -> float:
+        return self.quiet + max((each.end for each in self.faults), default=0.0)
+
 
 @dataclass(frozen=True, slots=True)
 class FaultPlan:

@@ -27,6 +27,7 @@ Each has a `format_version`; that of plan.json is the directory's.
 
 from __future__ import annotations
 
+import fcntl
 import gzip
 import json
 import os
@@ -47,6 +48,7 @@ from gauntlet.harness.records.lines import LineWriter as LineWriter
 RUNS = Path("gauntlet-runs")  # where runs go that are not told where
 SIMULATION = "simulation.json"
 EPOCHS = "epochs"
+EPOCH_OF = "epoch_of"  # in the plan of an epoch: when its run started, and its number
 _MOST_EPOCHS = 10_000_000
 RUNNING, COMPLETE, INTERRUPTED, FAILED = "running", "complete", "interrupted", "failed"
 
@@ -125,15 +127,40 @@ class RunDirectory:
             raise RunDirectoryError(f"{path} is not a run directory: it has no {run.plan_file.name}")
         plan = run.read_plan()
         state = plan.get("state")
+        if state == RUNNING and run._is_held():
+            raise RunDirectoryError(f"{path} holds a run that is still going on")
         if run.checkpoint() or (EPOCHS in plan and run.epochs()):
             return run
         if state == FAILED:
             raise RunDirectoryError(f"{path} holds a run that failed: {plan.get('error', 'no reason given')}")
         if state not in (COMPLETE, INTERRUPTED):
-            raise RunDirectoryError(f"{path} holds a run that has not ended (state {state!r})")
+            raise RunDirectoryError(
+                f"{path} holds a run that has not ended (state {state!r}), and has no checkpoint"
+            )
         if not has_history:
             raise RunDirectoryError(f"{path} is not a whole run: it has no {run.history_file.name}")
         return run
+
+    @contextmanager
+    def held(self) -> Iterator[None]:
+        """While a run writes here. The system lets go when the process is killed."""
+        folder = os.open(self.path, os.O_RDONLY)
+        try:
+            with suppress(OSError):  # not every file system has locks
+                fcntl.flock(folder, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            yield
+        finally:
+            os.close(folder)
+
+    def _is_held(self) -> bool:
+        folder = os.open(self.path, os.O_RDONLY)
+        try:
+            fcntl.flock(folder, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except OSError as error:
+            return isinstance(error, BlockingIOError)
+        finally:
+            os.close(folder)
+        return False
 
     @property
     def has_begun(self) -> bool:

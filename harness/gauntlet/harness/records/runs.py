@@ -131,5 +131,5 @@ def _outcome(plan: Mapping[str, Any], results: Results | None) -> tuple[str, str
     if plan.get("state") == FAILED:
         return FAILED, str(plan.get("error", "no reason given"))
     if plan.get("state") == RUNNING:
-        return RUNNING, "it has not ended, or was killed; gauntlet recheck checks what it has recorded"
+        return RUNNING, "it has not ended, or was killed"
     return NOT_JUDGED, "gauntlet recheck checks it"

@@ -93,7 +93,7 @@ class Clients(Struct):
     answered: bool
     probes: list[int] = []
     prompt_readers: list[int] = []  # of `clients`, those known to read their streams without delay
-    triers: list[int] = []  # of `probes`, those who made the trials
+    triers: list[int] = []  # of `probes`, those who made the trials, or carried the store between epochs
 
 
 class Trial(Struct):
@@ -245,12 +245,11 @@ class Results(Struct):
     judged_in_seconds: float = 0.0
     parts: Parts | None = None
     epochs: list[EpochSummary] = []
+    deciding: int = 0  # the number of the epoch that makes a long run invalid or unknown
 
     @property
     def deciding_epoch(self) -> EpochSummary | None:
-        """The first that has the verdict of a long run, unless that is valid."""
-        alike = (each for each in self.epochs if each.verdict is self.verdict)
-        return None if self.verdict is Verdict.VALID else next(alike, None)
+        return next((each for each in self.epochs if each.number == self.deciding), None)
 
     @property
     def failed_command(self) -> str:

@@ -43,7 +43,7 @@ def epoch_words(results: Results) -> str:
     """How far a long run came."""
     epochs, deciding = results.epochs, results.deciding_epoch
     valid = sum(each.verdict == "valid" for each in epochs)
-    said = f"{valid:,} of {len(epochs):,} valid, of {epochs[0].seconds:.3g} s each"
+    said = f"{valid:,} of {len(epochs):,} valid, of {max(each.seconds for each in epochs):.3g} s each"
     return said + (f"; epoch {deciding.number} is {deciding.verdict}" if deciding else "")
 
 
@@ -53,6 +53,8 @@ def lead(run: RunFiles) -> Lead:
         return Lead("unknown", "", "This run has not been checked yet.", [])
     verdict = results.verdict.value
     meaning = (OF_A_HISTORY if run.source else MEANING)[verdict]
+    if results.epochs and verdict == "unknown":
+        meaning = "No pass, although no violation was found."
     if results.failed_command:
         return Lead(verdict, "The command failed.", f"{results.failed_command}.", [])
     if results.parts and results.parts.blamed == "application":

@@ -48,7 +48,7 @@ def write_report(run_dir: Path, history: Log | None = None) -> Path:
 def _write_long(directory: RunDirectory) -> None:
     run = long_run.without_history(directory, results_of(directory) or Results())
     for epoch in run.results.epochs:
-        if epoch.verdict != "valid":
+        if epoch.verdict != "valid" and epoch.started:  # else it cannot be read
             write_report(directory.epoch(epoch.number).path)
     write_lines(directory.report_file, [_document("long", run, long_run.body(run))])
 

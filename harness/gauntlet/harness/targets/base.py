@@ -100,7 +100,6 @@ class TargetOptions:
     failpoints: bool = False  # members are built with them, and offer them
     toxiproxy: str = "auto"
     proxied: bool = True  # False: local processes talk directly, and no link can be broken
-    unlinked: frozenset[str] = frozenset()  # kinds of links (links.py) that no fault needs, and get no proxy
     flags: tuple[str, ...] = ()
     member_flags: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     env: Mapping[str, str] = field(default_factory=dict)
@@ -115,6 +114,7 @@ class TargetOptions:
     interleaving: int = 0  # beside the seed, it decides how simulated etcd schedules its goroutines
     coverage: bool = False  # etcd counts the statements that it reaches
     verbose: bool = True  # a simulated cluster says which settings the seed chose
+    unlinked: frozenset[str] = frozenset()  # kinds of links (links.py) that no fault needs, and get no proxy
 
     def flags_of(self, member: str) -> list[str]:
         return [*self.flags, *self.member_flags.get(member, ())]

@@ -10,7 +10,7 @@ from gauntlet.harness.cli.help import command, option
 from gauntlet.harness.cli.options import output, verbose
 from gauntlet.harness.cli.values import a_file
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.records.rundir import COMPLETE, RUNS, RunDirectory
+from gauntlet.harness.records.rundir import COMPLETE, EPOCH_OF, RUNS, RunDirectory
 
 
 @command()
@@ -33,6 +33,8 @@ def replay(
 
     original = RunDirectory.open(directory)
     plan, _ = planned(original, stored := original.read_plan())
+    if EPOCH_OF in stored:
+        raise HarnessError(f"{directory} is one epoch; replay its run: {original.path.parent.parent}")
     if not plan.spec.simulated:
         raise HarnessError(f"only a simulated run replays exactly; to try this one again: {plan.command()}")
     if stored.get("state") != COMPLETE:

@@ -54,7 +54,8 @@ def _verdict(result: RunResult) -> str:
     if how := result.record.failed_command:
         return f"FAILED: {how}"
     if undecided := result.record.undecided:
-        return f"UNKNOWN: {undecided.reason}, so this run proves nothing"
+        rest = "; no violation was found" if result.record.epochs else ", so this run proves nothing"
+        return f"UNKNOWN: {undecided.reason}{rest}"
     if result.verdict is Verdict.INVALID:
         return f"INVALID: {(result.explanation.splitlines() or result.reasons)[0]}"
     return f"VALID: {all_valid(result.record.checks)}"
