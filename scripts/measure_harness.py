@@ -1,4 +1,4 @@
-"""Prints what the harness itself costs, for docs/performance.md: recording a call, the rate of a `mixed` run,
+"""Prints what the harness itself costs: recording a call, the rate of a `mixed` run,
 and judging 100,000 of its operations without the native kernel. It takes five minutes."""
 
 from __future__ import annotations
@@ -59,7 +59,9 @@ async def recording(folder: Path) -> float:
 
 def mixed(folder: Path, **plan: Any) -> tuple[RunDirectory, int]:
     """A run of `mixed` at the rate that the cluster bears, and the number of its calls."""
-    directory = asyncio.run(record(Plan(faults="none", rate=100_000.0, clients=60, **plan), folder))
+    directory = asyncio.run(
+        record(Plan(faults="none", rate=100_000.0, clients=60, epoch=3600.0, **plan), folder)
+    )
     return directory, len(read_run(directory).history)
 
 
@@ -100,7 +102,7 @@ def main() -> None:
         _, calls = mixed(Path(folder, "rate"), duration=TRIAL)
         print(f"mixed: {calls / TRIAL:,.0f} calls a second")
 
-        # One member of etcd leaves the cores to the clients. Runs slow down as their sets grow.
+        # One member of etcd leaves the cores to the clients.
         duration, calls = TRIAL, 0
         while calls < OPERATIONS:
             duration *= 1.15 * OPERATIONS / calls if calls else 1
