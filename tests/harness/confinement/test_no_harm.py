@@ -110,7 +110,7 @@ def test_every_workload(used, out):
     settings = Settings.of({**SHORT, "target": used.target, "seed": 1, "prefix": "/registry/", "timeout": 2})
     with ClusterUnderTest(settings, out) as cluster:
         for name in (kind.name() for kind in BUILT_IN):
-            if name in ("api", "auth", "membership", "overload"):
+            if name in ("api", "auth", "heavy", "membership", "overload"):
                 with pytest.raises(NotPossible, match="--disposable"):
                     cluster.run(workload=name)
                 continue
