@@ -186,13 +186,3 @@ def test_no_run_follows_a_command_that_failed_while_a_finding_was_made_small() -
 
     assert asyncio.run(main()) == "undo failed"
     assert len(carried_out) == 2
-
-
-def test_members_that_apply_a_write_twice_do_not_hide_those_that_lose_one():
-    differ = CheckResult.from_json(check("hashes", findings=[found(Code.MEMBERS_DIFFER, "")]))
-    findings = Findings()
-    for label in (Code.WRITE_APPLIED_TWICE, Code.ACKNOWLEDGED_WRITE_MISSING, Code.WRITE_APPLIED_TWICE):
-        findings.add(
-            run(*symptoms([differ, CheckResult.from_json(check("etcd", findings=[found(label)]))], {}))
-        )
-    assert [(each.symptom.diverged, each.times) for each in findings] == [(True, 2), (True, 1)]

@@ -180,7 +180,7 @@ class Findings:
         if not rest or any(each.label in SPOILING for each in known):
             return known
         panics = [each for each in rest if each.check == LOGS]
-        differing = [each for each in rest if each.diverged]
+        differing = [each for each in rest if "hashes" in (each.check, each.promise)]
         there = [each for each in differing or rest if each in self.found and each not in panics]
         if panics or (there and differing):
             return [*known, *panics, *there]

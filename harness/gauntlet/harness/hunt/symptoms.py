@@ -17,7 +17,6 @@ from gauntlet.checkers.verdict import CheckResult, Explanation
 
 KNOWN: Final = "known bug"
 START: Final = "start"
-TWICE: Final = "with a write applied twice"  # in place of the call, where members diverge
 FINDINGS: Final = "findings"  # in results.json of a run that is shown: the explanations, by `Symptom.bare`
 _NUMBERS: Final = re.compile(r"(?=[a-f]*\d)[0-9a-f]{6,}|\d+")
 
@@ -34,11 +33,6 @@ class Symptom:
     @property
     def known(self) -> bool:
         return self.check == KNOWN
-
-    @property
-    def diverged(self) -> bool:
-        """Do members hold different data?"""
-        return "hashes" in (self.check, self.promise)
 
     @property
     def proven(self) -> bool:
@@ -76,8 +70,6 @@ def symptoms(checks: Sequence[CheckResult], rpcs: Mapping[int, str]) -> tuple[Sy
     for symptom, about in sorted(evidence(checks), key=lambda each: each[1].get("at_ns") or 0):
         accused = next(reversed(about.get("operations") or ()), -1)  # it stands last
         told.append(symptom if symptom.known else replace(symptom, call=rpcs.get(accused, "")))
-    if any(each.label == Code.WRITE_APPLIED_TWICE for each in told):  # members that lose one are another bug
-        told = [replace(each, call=TWICE) if each.diverged else each for each in told]
     return tuple(dict.fromkeys(told))
 
 
