@@ -9,6 +9,7 @@ Attribution goes by signature and traces no cause:
 1. A run counts if it has the bug's symptom and what the bug needs, and lacks what look-alike bugs of that
    release need. So the numbers of runs are lower bounds.
 2. Where a run does not tell and was shrunk, the shrunk run decides for it.
+   If two members agree and the third differs, only a defragmentation of that one counts.
 3. A run that fits two look-alike bugs counts for neither. Nor does one count whose files were damaged.
 """
 
@@ -35,9 +36,10 @@ from gauntlet.harness.hunt.sitting import counts
 from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.known_bugs.table import SPOILING
 from gauntlet.harness.records.rundir import RUNS, RunDirectory, read_lines
-from gauntlet.harness.records.schema import FaultRecord, faults_of
+from gauntlet.harness.records.schema import FaultRecord, faults_of, members_of
 
 MINUTES = 10
+DEFRAGMENT = "Maintenance/Defragment"
 
 
 class Had(Flag):
@@ -172,6 +174,17 @@ def injected(outcome: Outcome) -> list[FaultRecord]:
     return [each for each in faults if each.id in outcome.faults]
 
 
+def _spared(outcome: Outcome) -> bool:
+    """Does one member differ from all others, which agree, and was it never asked to defragment? That shows
+    only in a run that was kept."""
+    if outcome.directory is None or not (hashes := members_of(run := RunDirectory(outcome.directory)).hashes):
+        return False
+    shared = Counter(each.get("hash") for each in hashes.members.values())
+    odd = [name for name, each in hashes.members.items() if shared[each.get("hash")] == 1]
+    asked = {line["member"] for line in read_lines(run.history_file) if line.get("rpc") == DEFRAGMENT}
+    return len(shared) == 2 and len(odd) == 1 and odd[0] not in asked
+
+
 def circumstances(outcome: Outcome) -> Had:
     plan, calls, faults = outcome.plan, outcome.calls, injected(outcome)
     labels, workloads = {each.label for each in outcome.symptoms}, plan.client_workloads()
@@ -184,7 +197,7 @@ def circumstances(outcome: Outcome) -> Had:
         (Had.PEERS | Had.SNAPSHOT, "Cluster/MemberAdd" in calls and any(each.spares for each in workloads)),
         (Had.COMPACTION, "KV/Compact" in calls or any("auto-compaction" in flag for flag in plan.flags)),
         (Had.COMPACTION, any(each.params.get("compact", "no") != "no" for each in faults)),
-        (Had.DEFRAG, "Maintenance/Defragment" in calls),
+        (Had.DEFRAG, DEFRAGMENT in calls and not _spared(outcome)),
         (Had.AUTH, plan.auth or "Auth/AuthEnable" in calls or any(each.needs_auth for each in workloads)),
         (Had.DAMAGE, not labels.isdisjoint(SPOILING)),
         (Had.WRONG_STORE, not labels.isdisjoint((*DIVERGED, *LOST, *TWICE))),

@@ -20,6 +20,7 @@ from gauntlet.harness.hunt.findings import Finding
 from gauntlet.harness.hunt.symptoms import KNOWN, Symptom
 from gauntlet.harness.known_bugs.table import BY_REFERENCE
 from gauntlet.harness.plan import Plan
+from gauntlet.harness.records.rundir import RunDirectory
 
 SCRIPT = runpy.run_path(str(Path(__file__).parents[3] / "scripts" / "track_record.py"))
 DIFFER = Code.MEMBERS_DIFFER
@@ -148,3 +149,16 @@ def test_a_hunt_gets_ten_minutes_and_no_hints(tmp_path: Path, commands: list[str
     assert commands == ["hunt --target simulated:etcd:3.5.2 --for 10m --first 1 --out", "hunt --out"]
     with pytest.raises(HarnessError, match="another hunt"):
         SCRIPT["hunt"]("3.5.2", 2, path)
+
+
+@pytest.mark.parametrize(
+    ("hashes", "defragmented", "bugs"),
+    [((1, 1, 2), "m2", {13766}), ((1, 1, 2), "m3", set()), ((1, 2, 3), "m2", set())],
+)
+def test_a_defragmentation_counts_on_the_member_that_differs(hashes, defragmented, bugs, tmp_path):
+    kept = RunDirectory(tmp_path)
+    kept.write_members({"hashes": {"members": {f"m{n}": {"hash": each} for n, each in enumerate(hashes, 1)}}})
+    kept.faults_file.write_text(json.dumps({"id": "f1", "name": "kill"}))
+    kept.history_file.write_text(json.dumps({"rpc": "Maintenance/Defragment", "member": defragmented}))
+    outcome = replace(run(DIFFER, "kill Maintenance/Defragment"), faults=("f1",), directory=tmp_path)
+    assert credited("3.5.2", outcome) == bugs
