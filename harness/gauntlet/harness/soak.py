@@ -7,6 +7,8 @@ workload need a new one, or a known bug has spoiled it. The first violation ends
 from __future__ import annotations
 
 import asyncio
+import gc
+import itertools
 from collections.abc import Callable
 from pathlib import Path
 
@@ -63,7 +65,7 @@ class Soak:
         self._logs, self._new_target = logs or NewLogs(self.target), new_target
         self._members = Members()
         self._carried: Carried | None = None
-        directory.update_plan(**{EPOCHS: 0}, planned_epochs=prepared.epochs)
+        directory.update_plan(**{EPOCHS: 0})
         observer.begin(self.view)
 
     def phase(self, phase: str) -> None:
@@ -74,18 +76,21 @@ class Soak:
         claim = None
         try:
             async with claimed(self._prepared.plan, self.target, self._observer.announce) as claim:
-                for number in range(1, self._prepared.epochs + 1):
-                    results = await self._check(await self._play(number, claim), number)
-                    if number == self._prepared.epochs or not await self._can_go_on(results):
+                for number in itertools.count(1):
+                    play = await self._play(number, claim)
+                    results = await self._check(play.directory, number)
+                    if play.is_last:
+                        self._directory.update_plan(finished=True)
+                    if play.is_last or not await self._can_go_on(results):
                         return
+                    self.view.clock, self.view.earlier = None, self.view.earlier + play.load_seconds
         finally:
             self._members.guard = claim.account if claim else None
             self._directory.write_members(self._members.to_json())
 
-    async def _play(self, number: int, claim: Claim | None) -> RunDirectory:
+    async def _play(self, number: int, claim: Claim | None) -> Play:
         prepared = self._prepared.of_epoch(number, self.target)
-        epoch = Epoch(self.view, claim, self._carried, number == self._prepared.epochs)
-        self.view.clock, self.view.earlier = None, (number - 1) * prepared.plan.duration
+        epoch = Epoch(self.view, claim, self._carried)
         self._directory.update_plan(**{EPOCHS: number})
         with recording(prepared, self._directory.epoch(number).path) as directory:
             whole = self._directory.read_plan()  # only all of it repeats an epoch, which inherits a store
@@ -94,6 +99,7 @@ class Soak:
             play = Play(prepared, directory, self._observer, self._stop, epoch)
             try:
                 await play.run()
+                directory.update_plan(load_seconds=round(play.load_seconds, 3))
             finally:
                 self._members, self._carried = play.members, play.carried
                 self._logs.copy_to(directory.members)
@@ -101,14 +107,15 @@ class Soak:
                     directory.update_plan(delayed_at=delayed_sites(self.target.options.directory))
         if not directory.has_begun or directory.read_plan()["state"] == INTERRUPTED:
             raise Stopped
-        return directory
+        return play
 
     async def _check(self, directory: RunDirectory, number: int) -> Results:
-        self.phase(f"checking epoch {number} of {self._prepared.epochs}")
+        self.phase(f"checking epoch {number}")
         if self._prepared.plan.spec.simulated:  # where no time passes meanwhile
             judge(directory)
         else:
             await shielded(asyncio.to_thread(judge, directory))
+        gc.collect()  # or this history may still be there when the next one is read
         results = results_of(directory)
         assert results is not None
         if results.verdict is Verdict.UNKNOWN and results.undecided:

@@ -12,8 +12,9 @@ import support
 from gauntlet.api.messages import mvccpb
 from gauntlet.checkers import Check
 from gauntlet.checkers.etcd.calls import Put, Range
+from gauntlet.checkers.responses import raft
 from gauntlet.harness import cli
-from gauntlet.harness.engine import carry, recorder
+from gauntlet.harness.engine import carry, phases, recorder
 from gauntlet.harness.engine.prepare import prepare
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.plan import SIMULATED, Plan
@@ -125,6 +126,20 @@ def test_a_workload_that_changes_users_gets_a_new_cluster_for_each_epoch(tmp_pat
     result = run(tmp_path, duration=6, epoch=3, workload="auth", rate=40, clients=6, nodes=1)
     result.check()
     assert [each.new_cluster for each in result.record.epochs] == [False, True]
+
+
+def test_an_epoch_ends_when_its_history_is_large(tmp_path, monkeypatch):
+    monkeypatch.setattr(phases, "EPOCH_BYTES", 100_000)
+    result = run(tmp_path, duration=8, epoch=4, rate=200, nodes=1)
+    result.check()
+    assert len(result.record.epochs) > 2
+    assert sum(each.seconds for each in result.record.epochs) > 7.5
+
+
+def test_a_later_epoch_inherits_a_long_log(tmp_path, monkeypatch):
+    monkeypatch.setattr(raft, "BATCH", 5)
+    monkeypatch.setattr(raft, "APPLY_NS", 10_000_000)  # as if the first epoch had lasted for hours
+    run(tmp_path, duration=20, epoch=10, rate=30, nodes=1, unattended=False).check()
 
 
 def test_a_standing_cluster_takes_long_runs(tmp_path):

@@ -94,7 +94,7 @@ def indexes(conditions: Conditions) -> Wrong:
             committed, applied = status.get("raftIndex", 0), status.get("raftAppliedIndex", 0)
             member, highest = header.member_id, max(committed, applied)
             reached.append((header.back, max(highest, reached[-1][1])))
-            if highest > BATCH + header.back // APPLY_NS:
+            if conditions.run.alone and highest > BATCH + header.back // APPLY_NS:
                 yield (
                     Code.WRONG_STATUS,
                     operation,

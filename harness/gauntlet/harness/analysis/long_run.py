@@ -68,7 +68,7 @@ def summed_up(directory: RunDirectory, plan: Plan, epochs: Sequence[Checked]) ->
         deciding.undecided, reason=f"in epoch {number}, {deciding.undecided.reason}"
     )
     if verdict is not Verdict.INVALID and (not undecided or deciding.state == INTERRUPTED):
-        undecided = _unfinished(directory, sum(each.whole for each in epochs), state)
+        undecided = _unfinished(directory, [each for each in epochs if each.whole], state)
         verdict, number = (Verdict.UNKNOWN if undecided else verdict), 0
     return Results(
         verdict,
@@ -115,13 +115,16 @@ def _is_idle(epoch: Checked, settled: Container[str]) -> bool:
     return epoch.whole and epoch.results.verdict is Verdict.UNKNOWN and bool(open_checks) and excused
 
 
-def _unfinished(directory: RunDirectory, whole: int, state: str) -> Undecided | None:
+def _unfinished(directory: RunDirectory, whole: Sequence[Checked], state: str) -> Undecided | None:
     stored, guard = directory.read_plan(), members_of(directory).guard
-    if state == INTERRUPTED or whole != stored.get("planned_epochs"):
+    if state == INTERRUPTED or not stored.get("finished"):
         why = (
             "the run was interrupted" if state == INTERRUPTED else stored.get("ended_early", "the run ended")
         )
-        return Undecided(f"{why} after {whole:,} of {stored.get('planned_epochs')} epochs")
+        done = sum(each.plan.get("load_seconds", 0) for each in whole)
+        return Undecided(
+            f"{why} after {counted(len(whole), 'epoch')}, {done:,.0f} of {stored['duration']:,.0f} s"
+        )
     return Undecided(guard.trouble) if guard and guard.trouble else None
 
 
@@ -133,7 +136,7 @@ def _summary(number: int, epoch: Checked) -> EpochSummary:
         results.verdict,
         about or results.suppressed,
         str(stored.get("started", "")),
-        float(stored.get("duration", 0)),
+        float(stored.get("load_seconds", 0)),
         results.stats.get("operations", 0),
         results.faults.get("took_effect", 0),
         results.stats.get("service") or {},

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import replace
@@ -183,6 +184,7 @@ def judge(
 def _judge_epoch(epoch: RunDirectory, strict: bool | None, keep: bool) -> None:
     if not (keep and epoch.read_plan()["state"] == COMPLETE):
         judge(RunDirectory.open(epoch.path), strict=strict)
+        gc.collect()  # or this history may still be there when the next one is read
 
 
 def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:

@@ -69,6 +69,7 @@ LOST_SECONDS = 1.0  # the same where a member ended by itself: the others may ha
 EXPIRY_SECONDS = 14.0  # a short TTL, and the delays that the lease check allows
 QUIET_END = 15.0  # seconds of a run that is long enough for one
 TRIAL_SECONDS = 600.0  # a trial ends its calls itself
+EPOCH_BYTES = 50_000_000  # of history, at which an epoch ends early: its checks need four times that
 ROOM = 64 << 20  # bytes; with fewer free, etcd cannot begin a segment of its log
 _LOOK_AGAIN = 0.2
 
@@ -80,7 +81,6 @@ class Epoch:
     view: View
     claim: Claim | None
     carried: Carried | None
-    last: bool
 
 
 class Play:
@@ -100,12 +100,16 @@ class Play:
         self.view.waiting = lambda: sorted(self.target.waiting)
         self.members = Members()
         self.carried: Carried | None = None
+        self.load_seconds = 0.0
         self._epoch = epoch
+        self._over = asyncio.Event() if epoch else None  # ends the load and the faults before their time
         self._stack = AsyncExitStack()
         self._loading = True
         self._patience = max(HEALTHY_SECONDS, FOR_EACH_MEMBER * self.plan.nodes)
         self._claim = epoch.claim if epoch else None
         self._application = Application(prepared, directory, self.members) if self.plan.relayed else None
+        if self._application:
+            self._over = self._application.over
         self._schedule: Schedule | None = None
         if not epoch:
             observer.begin(self.view)
@@ -131,6 +135,11 @@ class Play:
             await self.stop.unless(last_look())
             await self.stop.unless(self._compare())
             await self._tidy()
+
+    @property
+    def is_last(self) -> bool:
+        """After the load of an epoch: has the long run had all of its own?"""
+        return self.view.earlier + self.load_seconds >= self.view.plan.duration - _LOOK_AGAIN
 
     def phase(self, phase: str) -> None:
         self.view.phase = phase
@@ -329,7 +338,7 @@ class Play:
                 done, waiting = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
                 for task in done:
                     task.result()
-            self._loading = False
+            self._loading, self.load_seconds = False, self._load_clock.seconds()
             self.phase("stopping" if self.stop.asked else "healing")
             if not self.stop.asked:
                 await _first(asked, clients, self.plan.timeout + _LOOK_AGAIN)
@@ -349,7 +358,7 @@ class Play:
         schedule = self._schedule = Schedule(self.prepared.faults, context, writer, self._patience)
         if self._ends_quietly():
             schedule.before_last_heal = partial(setattr, self, "_loading", False)
-        schedule.over = self._application.over if self._application else None
+        schedule.over = self._over
         self.view.active = lambda: schedule.active
         try:
             planned = len(self.prepared.faults.faults)
@@ -375,7 +384,9 @@ class Play:
         """Until the planned end, and that of the faults unless the load is to be cut short; or until a member
         ended by itself."""
         while not self._note_deaths():
-            if self._application and self._application.over.is_set():
+            if self._over and self._epoch and self._history.flushed > EPOCH_BYTES:
+                self._over.set()
+            if self._over and self._over.is_set():
                 self._loading = False
             left = max(0.0, (self.plan.until or self.plan.duration) - self._load_clock.seconds())
             if not (left and self._loading) and (faults.done() or self.plan.until):
@@ -470,7 +481,7 @@ class Play:
     async def _tidy(self) -> None:
         """Takes our keys out of a disposable cluster, if one member lets us."""
         begin, end = f"{self.plan.prefix}/", f"{self.plan.prefix}0"
-        stay = self._claim or self.target.can(PROCESS) or (self._epoch and not self._epoch.last)
+        stay = self._claim or self.target.can(PROCESS) or (self._epoch and not self.is_last)
         for client in () if stay else self._direct.values():
             with contextlib.suppress(RpcError):
                 await client.delete(begin.encode(), end.encode(), timeout=5.0)

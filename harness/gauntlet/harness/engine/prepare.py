@@ -52,7 +52,7 @@ START_SECONDS = 30.0  # until every member serves
 @dataclass(frozen=True, slots=True)
 class PreparedRun:
     """`plan` has the run's own key prefix. `workloads`: one for each client. `faults`: of a long run, those
-    of its first epoch. `epoch`: its number, if this is one."""
+    of its first epoch. `epochs`: as planned. `epoch`: its number, if this is one."""
 
     plan: Plan
     target: Target

@@ -26,6 +26,7 @@ class LineWriter:
         self._file = path.open("ab")
         self._compressed = path.suffix == COMPRESSED
         self._buffer = bytearray()
+        self.flushed = 0  # bytes, before compression
 
     def write(self, value: Mapping[str, Any]) -> None:
         self.write_encoded(encode(value).encode())
@@ -39,6 +40,7 @@ class LineWriter:
 
     def flush(self) -> None:
         data, self._buffer = self._buffer, bytearray()
+        self.flushed += len(data)
         if data:
             self._file.write(gzip.compress(data, _LEVEL, mtime=0) if self._compressed else data)
             self._file.flush()

@@ -43,7 +43,7 @@ def epoch_words(results: Results) -> str:
     """How far a long run came."""
     epochs, deciding = results.epochs, results.deciding_epoch
     valid = sum(each.verdict == "valid" for each in epochs)
-    said = f"{valid:,} of {len(epochs):,} valid, of {max(each.seconds for each in epochs):.3g} s each"
+    said = f"{valid:,} of {len(epochs):,} valid, with {sum(each.seconds for each in epochs):,.0f} s of load"
     return said + (f"; epoch {deciding.number} is {deciding.verdict}" if deciding else "")
 
 
