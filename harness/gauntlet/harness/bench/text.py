@@ -207,7 +207,7 @@ def _figures(results: Results, cell: Cell, target: str) -> dict[str, str]:
 def _bound(results: Results, cell: Cell, target: str) -> str:
     """What a speed beside the first target's must not stand without."""
     clients = (results.figure(cell, each, "busy") for each in (results.targets[0], target))
-    return ", client at its limit" * any(each.middle > BOUND for each in clients if each)
+    return ", client-bound" * any(each.middle > BOUND for each in clients if each)
 
 
 def as_text(results: Results, width: int | None) -> str:
