@@ -103,7 +103,7 @@ def soak(minutes: float, out: Path) -> bool:
                         peaks[name] = max(peaks.get(name, 0), 1024 * int(peak))
             early = sum(peaks.values()) if time.monotonic() - began <= EARLY else early
             largest = max(largest, size_of(out) - sum(map(size_of, out.glob("members/*.data"))))
-            time.sleep(5)
+            time.sleep(5)  # between samples; Linux keeps the peak of memory meanwhile
     print(f"peak memory: {early / 1e6:.0f} MB after {EARLY} s, {sum(peaks.values()) / 1e6:.0f} MB at the end")
     print(f"disk: {size_of(out) / 1e6:.0f} MB at the end, at most {largest / 1e6:.0f} MB without data")
     print(f"it took {(time.monotonic() - began) / 60:.1f} minutes")

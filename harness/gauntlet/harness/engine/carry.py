@@ -30,11 +30,12 @@ from gauntlet.workloads.client import Avoided, Client
 KEPT_KEYS: Final = 2000
 KEPT_BYTES: Final = 500_000
 READ_SECONDS: Final = 15.0
+_EPOCH: Final = "e"  # before its number, in keys
 _NEIGHBOURS: Final = 8  # keys of one directory that are kept together, so that few deletes remove the rest
 
 
 def epoch_prefix(prefix: str, number: int) -> str:
-    return f"{prefix}/e{number}"
+    return f"{prefix}/{_EPOCH}{number}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +92,7 @@ async def read_store(
 def surplus(kvs: Sequence[Any], prefix: str) -> Iterator[tuple[bytes, bytes]]:
     """Ranges of the keys to delete, among all pairs in the order of their keys. Which stay does not depend on
     their age, and every directory has a few before any has many."""
-    ours = re.compile(re.escape(epoch_prefix(prefix, 0)[:-1].encode()) + rb"\d+/").match
+    ours = re.compile(re.escape(f"{prefix}/{_EPOCH}".encode()) + rb"\d+/").match
     before: Counter[bytes] = Counter()
 
     def rank(kv: Any) -> tuple[int, int]:

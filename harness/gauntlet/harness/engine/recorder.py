@@ -18,12 +18,11 @@ from gauntlet.harness.records.lines import LineWriter, encode
 CHECKPOINT_SECONDS: Final = 1.0
 VERY_LONG: Final = 512  # bytes of a value
 _VERY_LONG_VALUE: Final = re.compile(rb'"value":(?:\{"base64":)?"(?:[^"\\]|\\.){%d}' % VERY_LONG)
-_SNAPSHOT: Final = "Maintenance/Snapshot"
 _fast = msgspec.json.Encoder().encode
 
 
 def _encoded(line: Mapping[str, Any]) -> bytes:
-    """msgspec is ten times as fast as `encode`, but does not escape what some readers take for a line end."""
+    """msgspec is faster than `encode`, but does not escape what some readers take for a line end."""
     try:
         encoded = _fast(line)
     except UnicodeEncodeError:
@@ -98,6 +97,7 @@ class Recorder:
         self._new_packer = partial(long_values.Packer, digests, long_values.LONG if relayed else VERY_LONG)
         self._packer = self._new_packer()
         self._packed = {VERSION_FIELD: long_values.FORMAT}
+        self._snapshot = long_values.SNAPSHOT
         self._secrets: dict[str, str] = {}
         self._first = dict(self._packed) if relayed else {VERSION_FIELD: HISTORY_FORMAT}
         if digests:
@@ -118,7 +118,9 @@ class Recorder:
             self._writer.write(self._packer.pack(self._without_secrets(line)))
         else:
             encoded = _encoded(line)
-            if line["rpc"] == _SNAPSHOT or (len(encoded) > VERY_LONG and _VERY_LONG_VALUE.search(encoded)):
+            if line["rpc"] == self._snapshot or (
+                len(encoded) > VERY_LONG and _VERY_LONG_VALUE.search(encoded)
+            ):
                 encoded = _encoded({**self._packer.pack(line), **self._packed})
             self._writer.write_encoded(encoded)
         if "client" in line:
@@ -132,9 +134,9 @@ class Recorder:
     def cut_off(self) -> list[Mapping[str, Any]]:
         """The lines that the calls in flight would get if the run were stopped now."""
         ended = {"return_ns": self.now(), "error": {"code": "CANCELLED", "message": "the run was stopped"}}
-        lines = [{**line, **ended} for line in self.pending.values()]
+        lines: list[Mapping[str, Any]] = [{**line, **ended} for line in self.pending.values()]
         if not self._relayed:
-            return [*lines]
+            return lines
         packer = self._new_packer()  # the history's own would take these values for stored
         return [packer.pack(self._without_secrets(each)) if "rpc" in each else each for each in lines]
 
