@@ -11,6 +11,7 @@ import gc
 import itertools
 from collections.abc import Callable
 from pathlib import Path
+from typing import Final
 
 from gauntlet.harness.analysis.pipeline import judge
 from gauntlet.harness.confinement.claim import Claim, claimed
@@ -21,13 +22,15 @@ from gauntlet.harness.engine.phases import Epoch, Play
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recording import recording
 from gauntlet.harness.instrumented.settings import delayed_sites
-from gauntlet.harness.known_bugs.table import SPOILING
+from gauntlet.harness.known_bugs.table import HANGS_AFTER_A_DENIED_WATCH, SPOILING
 from gauntlet.harness.records.rundir import EPOCH_OF, EPOCHS, INTERRUPTED, RunDirectory
 from gauntlet.harness.records.schema import Members, Results, results_of
 from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.data import remove_data
 from gauntlet.harness.tasks import shielded
 from porcupine.search import Verdict
+
+LASTING: Final = frozenset({*SPOILING, HANGS_AFTER_A_DENIED_WATCH.reference})
 
 
 class NewLogs:
@@ -119,7 +122,7 @@ class Soak:
         results = results_of(directory)
         assert results is not None
         if results.verdict is Verdict.UNKNOWN and results.undecided:
-            self._observer.say(f"epoch {number} proves nothing: {results.undecided.reason}")
+            self._observer.say(f"epoch {number} is inconclusive: {results.undecided.reason}")
         return results
 
     async def _can_go_on(self, results: Results) -> bool:
@@ -131,7 +134,7 @@ class Soak:
         bugs = [bug for check in results.checks for bug in check.known_bugs]
         hashes, members = self._members.hashes, self._members
         down = members.died or members.unhealthy or members.faults_broke_off
-        spoiled = bugs and (down or not (hashes and hashes.equal) or any(bug in SPOILING for bug in bugs))
+        spoiled = bugs and (down or not (hashes and hashes.equal) or not LASTING.isdisjoint(bugs))
         if self._new_target and (spoiled or (needs_new_clusters(self._prepared.plan) and not down)):
             await self._replace_cluster(self._new_target)
         elif spoiled or down or self._carried is None:

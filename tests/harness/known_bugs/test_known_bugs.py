@@ -163,6 +163,25 @@ def test_a_bug_that_needs_a_fault_excuses_no_run_without_it() -> None:
     assert recognise(bugs, ["kill"])(early, []) is None
 
 
+@pytest.mark.parametrize(
+    ("fault", "trial", "known"),
+    [
+        ("switch-auth", {}, True),
+        ("switch-auth", {"service": "lock for the next waiter"}, True),
+        ("kill", {}, False),
+        ("switch-auth", {"service": "event on a new watch"}, False),
+        ("switch-auth", {"error": "ABORTED: the stream was ended"}, False),
+        ("switch-auth", {"helped": True}, False),
+    ],
+)
+def test_a_denied_watch_explains_only_a_hang_of_locks_and_elections(fault, trial, known):
+    records = [{"service": "observation of an election", "error": "no response", "helped": False} | trial]
+    finding = Finding("serves", Code.SERVICE_UNAVAILABLE, "", records)
+    assert recognise(affecting(["3.7.4"]), [fault])(finding, []) == (
+        "hang after a denied watch" if known else None
+    )
+
+
 @pytest.mark.parametrize(("version", "bug"), [("3.5.15", "etcd#18089"), ("3.5.16", "etcd#19179")])
 def test_a_delete_that_is_lost_at_the_compaction_is_one_bug_or_another(version: str, bug: str) -> None:
     lost = Finding("reliable", Code.LOST_DELETE_AT_COMPACTION, "")

@@ -25,6 +25,7 @@ from gauntlet.harness.confinement.terms import probe_key
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import RunClock
 from gauntlet.harness.engine.services import Service, Services
+from gauntlet.harness.known_bugs.shows import NO_RESPONSE
 from gauntlet.harness.records.schema import Trial
 from gauntlet.harness.targets.foreign import not_offered
 from gauntlet.harness.tasks import ended
@@ -133,7 +134,7 @@ class Liveness:
 
     async def _try(self, ask: Callable[[str], Awaitable[object]], member: str, seconds: float) -> str:
         """What went wrong; empty if it was served in time. After an error it is asked again at once."""
-        error = "no response"
+        error = NO_RESPONSE
         with suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 while True:

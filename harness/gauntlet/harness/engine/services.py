@@ -17,7 +17,7 @@ from gauntlet.harness.config import seconds
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.store_watch import StoreWatch
 from gauntlet.harness.engine.usage import CANCEL, NOTIFY, PROGRESS, Usage
-from gauntlet.harness.known_bugs.shows import ABANDONED
+from gauntlet.harness.known_bugs.shows import ABANDONED, NEXT_CANDIDATE, NEXT_WAITER, OBSERVED
 from gauntlet.harness.known_bugs.table import KEEPS_ABANDONED_KEY
 from gauntlet.harness.tasks import ended
 from gauntlet.workloads.client import Avoided, Client, Stream, compare, put
@@ -84,15 +84,11 @@ class Services:
         if calls[CANCEL]:
             yield Service("creation and cancellation of watches", self._cancellations)
         if calls["Election/Observe"] and calls["Election/Campaign"]:
-            yield Service("observation of an election", self._observe)
+            yield Service(OBSERVED, self._observe)
         if calls["Lock/Lock"]:
-            yield Service(
-                "lock for the next waiter", partial(self._hand_over, ByService.lock, ByService.unlock)
-            )
+            yield Service(NEXT_WAITER, partial(self._hand_over, ByService.lock, ByService.unlock))
         if calls["Election/Campaign"]:
-            yield Service(
-                "election of the next candidate", partial(self._hand_over, self._campaign, ByService.resign)
-            )
+            yield Service(NEXT_CANDIDATE, partial(self._hand_over, self._campaign, ByService.resign))
         if calls[NOTIFY] and writes and (interval := self._notify_interval()):
             yield Service(
                 "periodic progress notification", self._notifications, takes=4 * interval, once=True

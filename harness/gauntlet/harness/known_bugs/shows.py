@@ -116,6 +116,22 @@ def lock_without_its_key(finding: Finding, operations: Sequence[Operation]) -> b
 
 ABANDONED: Final = "removal of a waiter that gave up"  # the name of a trial, as members.json stores it
 
+# The trials for which a member watches through a client inside itself.
+OBSERVED: Final = "observation of an election"
+NEXT_WAITER: Final = "lock for the next waiter"
+NEXT_CANDIDATE: Final = "election of the next candidate"
+NO_RESPONSE: Final = "no response"
+
+
+def inner_watch_hangs(finding: Finding, _operations: Sequence[Operation]) -> bool:
+    """Ordinary watches are tried before these, so they worked. No write gets the member going again."""
+    return finding.has(Code.SERVICE_UNAVAILABLE) and any(
+        each.get("service") in (OBSERVED, NEXT_WAITER, NEXT_CANDIDATE)
+        and each.get("error") == NO_RESPONSE
+        and not each.get("helped")
+        for each in finding.records
+    )
+
 
 def waiter_of_a_user_stayed(finding: Finding, _operations: Sequence[Operation]) -> bool:
     return finding.has(Code.SERVICE_UNAVAILABLE) and any(

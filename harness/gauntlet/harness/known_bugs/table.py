@@ -71,6 +71,14 @@ KEEPS_ABANDONED_KEY: Final = KnownBug(
     shows.waiter_of_a_user_stayed,
 )
 
+HANGS_AFTER_A_DENIED_WATCH: Final = KnownBug(
+    "hang after a denied watch",
+    "after authentication denied one of its own watches, a member hands over no lock and no election",
+    "3.4-",
+    shows.inner_watch_hangs,
+    faults=("switch-auth",),
+)
+
 KNOWN_BUGS: Final = (
     # It stands first: what a store does that has forgotten its last entries looks like many another bug.
     KnownBug(
@@ -465,6 +473,7 @@ KNOWN_BUGS: Final = (
         cases=("lock.a_contender_whose_lease_is_revoked_gets_an_error",),
     ),
     KEEPS_ABANDONED_KEY,
+    HANGS_AFTER_A_DENIED_WATCH,
     KnownBug(
         "etcd#20426",
         "with ETCD_VERIFY, a leader panics when it sends a snapshot of a database that is ahead of it",
