@@ -17,7 +17,7 @@ from gauntlet.harness import cli
 from gauntlet.harness.engine import carry, phases, recorder
 from gauntlet.harness.engine.prepare import prepare
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.plan import SIMULATED, Plan
+from gauntlet.harness.plan import SIMULATED, Plan, PlanError
 from gauntlet.harness.records.lines import LineWriter
 from gauntlet.harness.records.rundir import RunDirectory, RunDirectoryError
 from gauntlet.harness.records.runs import find_runs
@@ -211,6 +211,18 @@ def test_a_long_run_keeps_to_its_prefix_of_an_external_cluster(tmp_path):
         result = run_once(Settings(plan), tmp_path / "runs")
         assert [each.verdict for each in result.record.epochs] == ["valid", "valid"]
         used.assert_unharmed()
+
+
+@pytest.mark.parametrize("changes", [{"until": 5}, {"only": "f1"}])
+def test_epochs_that_a_run_cannot_have_are_an_error(changes, tmp_path):
+    with pytest.raises(PlanError, match="--epoch cannot divide"):
+        prepare(Plan(duration=20, epoch=5).changed(changes), tmp_path)
+
+
+def test_a_target_with_a_dial_of_its_own_is_reached_only_by_it(tmp_path):
+    target, own = prepare(Plan(), tmp_path).target, object()
+    target.__class__ = type("Tunnelled", (type(target),), {"dial": property(lambda _: own)})
+    assert target.wire is own
 
 
 @pytest.mark.parametrize(

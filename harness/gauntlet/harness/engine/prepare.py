@@ -85,6 +85,11 @@ def prepare(plan: Plan, where: Path | Target, observer: Observer | None = None) 
     first, faults = choose(plan_of(plan, 1, epochs), target)
     if plan.phases and sum(each.seconds for each in faults.phases) > first.duration:
         epochs = 1  # an epoch ends with everything healed
+    if epochs == 1 and 0 < plan.epoch < plan.duration:
+        raise PlanError(
+            "--epoch cannot divide this run. A run has no epochs with --until or --only, with a --plan that"
+            " is longer than one, or with a workload that needs a new cluster where none can be started"
+        )
     plan = replace(plan, left_out=first.left_out)
     ids = [fault.id for fault in faults.faults]
     if plan.only and not set(plan.only.split(",")) <= set(ids):

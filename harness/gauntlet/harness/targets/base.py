@@ -392,8 +392,9 @@ class Target(ABC):
 
     @property
     def wire(self) -> Dial:
-        """Like `dial`, but with our wire at every address, wherever the members speak gRPC."""
-        return self._dial_by(wire=True)
+        """Like `dial`, but with our wire at every address, wherever the members speak gRPC. A subclass
+        with a `dial` of its own keeps that."""
+        return self._dial_by(wire=True) if type(self).dial is Target.dial else self.dial
 
     def _dial_by(self, wire: bool) -> Dial:
         from gauntlet.harness.transport.channel import GrpcChannel, wire_channel  # loads grpcio

@@ -85,7 +85,8 @@ class ProxiedTarget(Target):
 
     def _dial_by(self, wire: bool) -> Dial:
         def dial(endpoint: str, tls: Tls | None = None) -> Channel:
-            return self._behind._dial_by(wire)(endpoint, tls or self._tls.get(endpoint))
+            behind = self._behind.wire if wire else self._behind.dial
+            return behind(endpoint, tls or self._tls.get(endpoint))
 
         return dial
 
