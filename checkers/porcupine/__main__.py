@@ -38,8 +38,8 @@ EXIT_CODES = {Verdict.VALID: 0, Verdict.INVALID: 1, Verdict.UNKNOWN: 2}
 FAILED = 3
 FORMAT = 1  # of --json
 MEANING = {
-    Verdict.VALID: "an order explains every answer",
-    Verdict.INVALID: "no order explains the answers",
+    Verdict.VALID: "an order explains every response",
+    Verdict.INVALID: "no order explains the responses",
     Verdict.UNKNOWN: "not decided",
 }
 

@@ -25,7 +25,7 @@ def summary(result: Result) -> dict[str, Any]:
             what |= {"operations": len(part.shrunk.operations), "confirmed": part.shrunk.confirmed}
             text += (
                 f"; a history of {len(part.shrunk.operations)} operations still fails"
-                f" (re-judged: {part.shrunk.confirmed})"
+                f" (rechecked: {part.shrunk.confirmed})"
             )
     else:
         proven = sum(len(part.order) for part in result.parts)

@@ -115,7 +115,7 @@ def validate(operations: Sequence[Operation]) -> None:
         try:
             hash(operation.call), hash(operation.response)
         except TypeError as error:
-            what = f"{_where(operation)} was answered {operation.response!r}"
+            what = f"{_where(operation)} returned {operation.response!r}"
             raise HistoryError(f"{what}: {error}; give tuples for lists, and frozensets for sets") from error
         if returned is not None and returned < operation.call_time_ns:
             raise HistoryError(f"{_where(operation)} returned before it was called")

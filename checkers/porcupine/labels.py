@@ -277,8 +277,8 @@ def _stale_or_lost(
             if other.is_ok and other is not newer and returned(other) >= reader.call_time_ns
         ]
         if any(facts.model.claims(other, newer) for other in since):
-            return Finding(STALE_READ, f"{story}, and was answered from a revision before it.", named)
-        text = f"{story}. Nobody was answered from a revision that includes it again."
+            return Finding(STALE_READ, f"{story}, and was served from a revision before it.", named)
+        text = f"{story}. No later response came from a revision that includes it."
         return Finding(LOST_WRITE, text, named)
     if still_there:
         witness = next(each for each in witnesses if returned(each) >= reader.call_time_ns)
@@ -293,7 +293,7 @@ def _stale_or_lost(
         return Finding(STALE_READ, text, [*named, seen_before[0]])
     if _replaced_later(facts, newer, reader):
         return Finding(STALE_READ, f"{story}.", named)
-    return Finding(LOST_WRITE, f"{story}, and nobody ever saw what it wrote.", named)
+    return Finding(LOST_WRITE, f"{story}, and no client ever saw what it wrote.", named)
 
 
 def _missed_again(facts: _Facts, newer: Operation, reader: Operation) -> bool:

@@ -127,7 +127,7 @@ class Loaded:
     def recheck(self, certificate: Iterable[Record]) -> tuple[Verdict, str]:
         """(the verdict that the certificate proves, how). CertificateError if it proves nothing."""
         if self.missing_evidence:
-            raise CertificateError(f"it proves nothing: {self.missing_evidence}")
+            raise CertificateError(f"it is inconclusive: {self.missing_evidence}")
         return recheck_lines(iter(certificate), self.history, self.searched())
 
 

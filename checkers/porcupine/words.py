@@ -20,12 +20,12 @@ UNITS = (("ns", 1), ("µs", 10**3), ("ms", 10**6), ("s", 10**9))
 def in_words(result: Result) -> str:
     """A few lines. Times count from the first call of the history."""
     if result.verdict is Verdict.VALID:
-        return f"VALID: an order explains every answer of {result.stats.operations:,} operations"
+        return f"VALID: an order explains every response of {result.stats.operations:,} operations"
     if result.verdict is Verdict.UNKNOWN:
         return f"UNKNOWN: not decided: {result.reason}"
     part = next((part for part in result.failed if part.explanation is not None), None)
     if part is None:
-        return "INVALID: no order explains the answers"
+        return "INVALID: no order explains the responses"
     told = explain(part.operations, part.model, part.found, part.shrunk, part.key, describe_briefly)
     where = f" in {part.key!r}" if part.key is not None else ""
     return "\n".join(

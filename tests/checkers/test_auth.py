@@ -174,4 +174,4 @@ def test_a_promise_that_a_known_bug_broke_is_not_kept() -> None:
     found = check_auth(run)
     assert found.verdict is Verdict.VALID
     assert found.details["guarantees"]["denied"]["state"] == "broken by a known bug"
-    assert found.summary.endswith("known bugs met: etcd#1, which broke: denied")
+    assert found.summary.endswith("known bugs found: etcd#1, which broke: denied")

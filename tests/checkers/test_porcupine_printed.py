@@ -52,7 +52,7 @@ def test_an_operation_that_nobody_answered() -> None:
 
 def test_valid_and_unknown() -> None:
     valid = check(list(stale(1))[:2], Register())
-    assert str(valid) == "VALID: an order explains every answer of 2 operations"
+    assert str(valid) == "VALID: an order explains every response of 2 operations"
     writes = [Operation(number, ("write", number), 0, 100) for number in range(8)]
     reads = [Operation(10 + number, ("read",), 10, 200, response=number) for number in range(8)]
     unknown = check([*writes, *reads], Register(), budget=Budget(configurations=1), kernel="python")

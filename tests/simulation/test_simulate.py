@@ -138,7 +138,7 @@ def test_a_failure_of_the_harness_fails_the_mark() -> None:
 def test_runs_that_prove_nothing_are_no_pass() -> None:
     found = Findings()
     found.add(Outcome(with_seed(SIMULATED, 7), reasons=("too few answers",)))
-    with pytest.raises(AssertionError, match="1 of 1 runs prove nothing\n  seed 7: too few answers"):
+    with pytest.raises(AssertionError, match="1 of 1 runs are inconclusive\n  seed 7: too few answers"):
         found.check()
 
 

@@ -205,7 +205,7 @@ class Rights:
 
 @checker(
     NAME,
-    "Nobody is answered without the right to ask, and nobody refused who has it.",
+    "Requests are served only with permission, and are not denied with it.",
     denied="no request succeeds without permission or a login; that includes both branches of a txn, "
     "watches, and listing or revoking a lease's keys",
     granted="a permitted request is not denied",
@@ -237,7 +237,7 @@ def check_auth(run: Run, tally: Tally) -> CheckResult:
         elif operation.is_ok and isinstance(call, c.Other) and call.rpc.startswith("Auth/"):
             _told(operation, call, rights, tally)
             for what in _never_added(call, operation.response, rights) if run.alone else ():
-                text = f"{describe(operation)} lists {what!r}, which nobody had added"
+                text = f"{describe(operation)} lists {what!r}, which was never added"
                 _fail(tally, "told", Code.NEVER_ADDED_LISTED, text, operation)
     details = {
         "users": len({user for user, _ in rights.roles}),
@@ -245,7 +245,7 @@ def check_auth(run: Run, tally: Tally) -> CheckResult:
         "calls_of_users": len(judged),
         "refused": sum(map(_was_refused, judged)),
     }
-    nothing = None if tally.checked else "nobody but root was logged in: there is nothing to check"
+    nothing = None if tally.checked else "only root was logged in: there is nothing to check"
     return tally.result(NAME, f"{len(judged)} calls of users", details, run.faults, nothing)
 
 
@@ -271,7 +271,7 @@ def _judge(operation: Operation, leases: _Leases, rights: Rights, tally: Tally) 
         lagging = _by_one_member(call)
         missing = [each for each in required if not rights.possible(user, each, begun, back, lagging)]
         if missing:
-            text = f"{describe(operation)} of user {user} was answered without {_words(missing)}"
+            text = f"{describe(operation)} of user {user} was served without {_words(missing)}"
             kept = all(rights.possible(user, each, begun, back, lagging, kept=True) for each in missing)
             label = Code.SERVED_BY_REPLACED_PERMISSION if kept else Code.SERVED_WITHOUT_PERMISSION
             if isinstance(call, c.TimeToLive) and not kept:
@@ -307,7 +307,7 @@ def _judge_watch(watcher: Watcher, rights: Rights, tally: Tally) -> None:
     tally.saw("denied")
     needed = Needed(READ, _plain(order(watcher.request.key), order(watcher.request.range_end)))
     if not rights.possible(str(watcher.user), needed, watcher.call_ns, told.at_ns, lagging=True):
-        text = f"{watcher} of user {watcher.user} was told {told.events[0]} without {_words([needed])}."
+        text = f"{watcher} of user {watcher.user} received {told.events[0]} without {_words([needed])}."
         first = Needed(READ, _plain(needed.span[0], b""))
         label = (
             Code.OPEN_WATCH_WITHOUT_PERMISSION
@@ -333,7 +333,7 @@ def _strangers(run: Run, rights: Rights, tally: Tally) -> None:
         if operation.is_ok or _was_refused(operation) or _was_refused(operation, NO_USER):
             tally.saw("denied")
         if operation.is_ok:
-            text = f"{describe(operation)} was answered without a login, although authentication was on"
+            text = f"{describe(operation)} was served without a login, although authentication was on"
             _fail(tally, "denied", Code.SERVED_WITHOUT_LOGIN, text, operation)
 
 
@@ -431,12 +431,12 @@ def _told(operation: Operation, call: c.Other, rights: Rights, tally: Tally) -> 
     for what, item, shown in told:
         tally.saw("told")
         if shown and not item.possible(begun, back):
-            text = f"{describe(operation)} told of {what}, which was gone"
+            text = f"{describe(operation)} listed {what}, which had been removed"
             kept = item.possible(begun, back, kept=True)
             label = Code.REPLACED_PERMISSION_LISTED if kept else Code.REVOKED_PERMISSION_LISTED
             _fail(tally, "told", label, text, operation)
         elif not shown and item.certain(begun, back):
-            text = f"{describe(operation)} did not tell of {what}"
+            text = f"{describe(operation)} did not list {what}"
             _fail(tally, "told", Code.PERMISSION_NOT_LISTED, text, operation)
 
 

@@ -88,7 +88,7 @@ def of_class(name: str, kind: type[Check]) -> Checker:
             raise TypeError(f'promises is a text; write ("{kind.promises}",)')
         tally.names = kind.promises
         if cast(Callable[..., object], kind().judge)(run, tally) is not None:
-            raise TypeError("judge returned something; what is wrong is told by tally.accuse")
+            raise TypeError("judge returned something; report violations with tally.accuse")
         if strange := tally.checked.keys() - set(kind.promises):
             raise ValueError(f"{strange.pop()!r} is none of its promises")
         result = tally.result(name, f"looked {sum(tally.checked.values())} times", {}, run.faults)

@@ -113,7 +113,7 @@ def check_cluster(run: Run, tally: Tally) -> CheckResult:
     if run.election_ms is not None:
         _leaders(run, run.election_ms, tally)
     asked = sum(tally.checked.values())
-    nothing = None if asked else "nobody asked members about themselves"
+    nothing = None if asked else "no client requested cluster information"
     return tally.result(NAME, f"{asked} responses of members", {}, run.faults, nothing)
 
 
@@ -319,8 +319,8 @@ def _learners(run: Run, tally: Tally) -> None:
             tally.saw("learners")
             if promoted.get(number, _returned(operation) + 1) > _returned(operation):
                 text = (
-                    f"{_who(before)} was told that {number:x} is a learner, {_who(operation)} that it is a "
-                    "voter; nobody had promoted it"
+                    f"{_who(before)} saw {number:x} as a learner, and {_who(operation)} as a "
+                    "voter; it was never promoted"
                 )
                 updates = [
                     each
@@ -397,11 +397,11 @@ def _members(run: Run, tally: Tally) -> None:
         for number, presence in there.items():
             tally.saw("members")
             if number in listed and not presence.possible(begun, back):
-                text = f"{_who(operation)} was told of {number:x}, which had been removed"
+                text = f"{_who(operation)} listed {number:x}, which had been removed"
                 label = _read_again(Code.REMOVED_MEMBER_LISTED, refused, operation, restarts)
                 _fail(tally, "members", label, text, operation)
             elif number not in listed and presence.certain(begun, back):
-                text = f"{_who(operation)} was not told of {number:x}, which was there"
+                text = f"{_who(operation)} did not list {number:x}, which was a member"
                 label = _read_again(Code.MEMBER_NOT_LISTED, refused, operation, restarts)
                 _fail(tally, "members", label, text, operation)
 
@@ -447,7 +447,7 @@ def _refused_updates(
                 by = next((each for each in refused[told] if URLS_TAKEN in _error(each)), refused[told][0])
                 text = (
                     f"{_who(by)} refused to give {number:x} the peer URLs {', '.join(sorted(urls))}; "
-                    f"{_who(operation)} told that it has them"
+                    f"{_who(operation)} reported that it has them"
                 )
                 # A member that has read one refused update again finds URLs taken that others do not.
                 causes = chain(*refused.values()) if URLS_TAKEN in _error(by) else ()
@@ -481,9 +481,7 @@ def _has_its_change(operation: Operation, call: Other, response: Any, tally: Tal
         done = change == "List" or member is not None
     tally.saw("members")
     if not done:
-        text = (
-            f"{_who(operation)} was answered {change.lower()} of {number:x} with a list in which it is undone"
-        )
+        text = f"{_who(operation)} returned a list that lacks its own {change.lower()} of {number:x}"
         _fail(tally, "members", Code.MEMBER_CHANGE_NOT_IN_RESPONSE, text, operation)
 
 
@@ -501,7 +499,7 @@ def _leaders(run: Run, election_ms: int, tally: Tally) -> None:
             text = (
                 f"From {seconds(times[0])} to {seconds(times[-1])} {member} said {len(times)} times that it "
                 f"leads, in term {term}, and each time another member did too: in the end {successor}, in "
-                f"term {its_term}. An election time-out is at most {election_ms} ms."
+                f"term {its_term}. An election timeout is at most {election_ms} ms."
             )
             suffered = (
                 {"fault": each.get("name"), "member": member}
@@ -585,7 +583,7 @@ def _alarms(run: Run, tally: Tally) -> None:
     for operation, request, alarms in told:
         for member, kind in sorted(alarms - asked_for):
             if kind == "CORRUPT" and not broken:
-                text = f"{_who(operation)} was told that {member:x} calls its store corrupt"
+                text = f"{_who(operation)} saw that {member:x} reports its store as corrupt"
                 _fail(tally, "hashes", _called_corrupt(run, operation), text, operation)
         begun, back = operation.call_time_ns, _returned(operation)
         wanted = _alarm(request)
@@ -596,7 +594,7 @@ def _alarms(run: Run, tally: Tally) -> None:
             )
             tally.saw("alarms", due)
             if due and alarm not in alarms:
-                text = f"{_who(operation)} was not told that {alarm[0]:x} has the alarm {alarm[1]}"
+                text = f"{_who(operation)} did not list the alarm {alarm[1]} of {alarm[0]:x}"
                 _fail(tally, "alarms", Code.ALARM_NOT_LISTED, text, operation)
     if run.direct:  # else somebody else may lower them
         for operation, request, alarms in told:
@@ -626,7 +624,7 @@ def _without_space(
         depth = _takes_space(operation.response) if operation.is_ok else None
         if depth is not None:
             text = (
-                f"{operation_words(operation)} was carried out by {_who(operation)}, although the alarm "
+                f"{operation_words(operation)} was applied by {_who(operation)}, although the alarm "
                 f"NOSPACE was on since {seconds(full[place - 1][0])} at the latest"
             )
             label = Code.INNER_TXN_PUT_KEY_WITHOUT_SPACE if depth > 1 else Code.WRITE_WITHOUT_SPACE
@@ -661,7 +659,7 @@ def _snapshots(run: Run, tally: Tally) -> None:
             left = max(0, left - size)  # the digest does not count
             said = message.get("remaining_bytes", 0)
             if said != left:
-                text = f"{_who(operation)} was told that {said} bytes were to come, and got {left}"
+                text = f"{_who(operation)} received {left} bytes where {said} were announced"
                 _fail(tally, "snapshots", Code.SNAPSHOT_WRONG_LENGTH, text, operation)
                 break
         recorded = messages[-1].get("sha256_before") if messages else None
@@ -704,8 +702,8 @@ def _service(run: Run, tally: Tally) -> None:
         carried_out = [number for each in operations if (number := meanwhile(each))]
         if len(carried_out) >= TIMES and sum(carried_out) >= MEANWHILE:
             text = (
-                f"{_who(operations[0])} gave no answer to {kind}, nor the {len(operations) - 1} times after "
-                "that, while it carried out what others asked"
+                f"{_who(operations[0])} did not respond to {kind}, nor the {len(operations) - 1} times after "
+                "that, while it served other requests"
             )
             finding = Finding.of("service", Code.NEVER_ANSWERED, f"{text}.", *operations[:TIMES])
             finding.brief = f"{_who(operations[0])} responded to none of {len(operations)} {kind} requests"
@@ -722,7 +720,7 @@ def _gateway(kinds: Mapping[tuple[Any, str], Sequence[Operation]], tally: Tally)
         unknown = [each for each in by_json if error_of(each).get("code") == "UNIMPLEMENTED"]
         tally.saw("service", len(by_json))
         if unknown and any(each.is_ok and not each.tags.get("gateway") for each in operations):
-            text = f"{_who(unknown[0])} knew no {kind}, which the same member answers by gRPC"
+            text = f"{_who(unknown[0])} knew no {kind}, which the same member serves over gRPC"
             _fail(tally, "service", Code.NOT_OFFERED_BY_GATEWAY, text, unknown[0])
 
 

@@ -151,7 +151,7 @@ def _went_back(report: Report, earlier: Op, later: Op) -> None:
     one, other = earlier.operation, later.operation
     report.add(
         Code.STALE_READ,
-        lambda: f"{say(one)} had returned; {say(other)}, called after that, was answered from an older sum.",
+        lambda: f"{say(one)} had returned; {say(other)}, called after that, returned an older sum.",
         one,
         other,
     )

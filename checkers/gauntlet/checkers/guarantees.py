@@ -231,7 +231,7 @@ class Tally:
     def _excused(self) -> str:
         broken = [each for each in self.names if self.state(each) == KNOWN]
         which = f", which broke: {', '.join(broken)}" if broken else ""
-        return f"; known bugs met: {', '.join(self.known_bugs)}{which}" if self.known_bugs else ""
+        return f"; known bugs found: {', '.join(self.known_bugs)}{which}" if self.known_bugs else ""
 
     def _details(self, guarantee: str) -> dict[str, Any]:
         return {

@@ -169,7 +169,7 @@ def judge_objects(
     if unsuitable:
         return CheckResult(name, Verdict.UNKNOWN, unsuitable, details)
     if not any(op.ok for ops in found.values() for op in ops):
-        why = f"no operation of a {name} was answered"
+        why = f"no operation of a {name} succeeded"
         return CheckResult(name, Verdict.UNKNOWN, why, details, exercised=False)
     if details["reason"] and not (run.history and watched_store(run)):
         return CheckResult(name, Verdict.UNKNOWN, f"not decided: {details['reason']}", details)

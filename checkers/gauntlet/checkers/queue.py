@@ -169,7 +169,7 @@ def _taken(report: Report, history: _History, element: Hashable, each: _Element)
         else:
             report.add(
                 Code.ELEMENT_NEVER_ENQUEUED,
-                lambda: f"{say(taken)} gave {element!r}, which nobody enqueued.",
+                lambda: f"{say(taken)} gave {element!r}, which was never enqueued.",
                 taken,
             )
         return

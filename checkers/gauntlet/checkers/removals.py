@@ -144,16 +144,16 @@ class _Sweep:
     def _never_added(self, op: Op, elements: Iterable[Hashable]) -> None:
         for element in elements:
             label = Code.READ_FROM_FUTURE if element in self.ever else Code.ELEMENT_NEVER_ADDED
-            self._add(label, f"shows {element!r}, which nobody had called an add of", None, op.operation)
+            self._add(label, f"shows {element!r}, which no client had tried to add", None, op.operation)
 
     def _missed(self, op: Op, element: Hashable) -> None:
         before = self.there.holder[element]
         label = Code.LOST_WRITE if before.name == ADD else Code.STALE_READ
-        why = f"does not show {element!r}, and nobody had called a remove of it since"
+        why = f"does not show {element!r}, and no client had tried to remove it since"
         self._add(label, why, before.operation, op.operation)
 
     def _came_back(self, op: Op, element: Hashable) -> None:
-        why = f"shows {element!r}, and nobody had called an add of it since"
+        why = f"shows {element!r}, and no client had tried to add it since"
         self._add(Code.REMOVED_ELEMENT_SEEN, why, self.gone.holder[element].operation, op.operation)
 
     def _add(self, label: str, why: str, before: Operation | None, after: Operation) -> None:

@@ -47,7 +47,7 @@ NAMES = ("add", "read", "remove", "contains")
 Elements = frozenset[Hashable]
 
 
-@checker(NAME, "No element that was added is lost, and none shows that nobody added.", STRICT)
+@checker(NAME, "No element that was added is lost, and none appears that was never added.", STRICT)
 def check_sets(run: Run, tally: Tally) -> CheckResult:
     """Every set of the run. ValueError for an answer that is no collection."""
     return judge_objects(NAME, run, tally, NAMES, check_set, lambda ops: Set())
@@ -146,7 +146,7 @@ def _unfounded(history: _History, report: Report, read: _Read, element: Hashable
     else:
         report.add(
             Code.ELEMENT_NEVER_ADDED,
-            lambda: f"{say(operation)} shows {element!r}, which nobody added.",
+            lambda: f"{say(operation)} shows {element!r}, which was never added.",
             operation,
         )
 

@@ -76,7 +76,7 @@ def lost_responses(run: Run, clients: Collection[Hashable], prompt: Promptness, 
     if len({each.call_time_ns // SETTLED for each in lost}) >= LOSSES:
         text = (
             f"{len(lost)} requests got no response, outside faults and elections, while their member promptly"
-            " answered later ones."
+            " responded to later ones."
         )
         tally.fail(Finding.of("responds", Code.RESPONSES_LOST, text, *lost[:LOSSES], brief=text[:-1]))
 

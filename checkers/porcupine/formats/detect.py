@@ -95,7 +95,7 @@ def translate(exchanges: list[Exchange], format: str, model: str) -> History:
         raise ValueError(f"{FORMATS[format]} has no operations for the model {model}")
     writes = (each.invocation.function in ("put", "append") for each in exchanges)
     if format == KV and not model.startswith("kv") and any(writes):
-        raise ValueError(f"{FORMATS[KV]} is judged by the models kv and kv-whole, not by {model}")
+        raise ValueError(f"{FORMATS[KV]} is checked by the models kv and kv-whole, not by {model}")
     return jepsen.history_of(exchanges, model)
 
 

@@ -18,7 +18,7 @@ class Kv(Model[str]):
     """One key: the state is its value."""
 
     name = "kv"
-    about = "A map with put, append and get; each key is judged by itself."
+    about = "A map with put, append and get; each key is checked by itself."
 
     def init(self) -> str:
         return ""
@@ -178,7 +178,7 @@ class KvWhole(Model[tuple[tuple[str, str], ...]]):
     """The whole map as one state: slower, and needed only where operations would touch several keys."""
 
     name = "kv-whole"
-    about = "The same map judged as a whole: slower, and only needed where operations touch several keys."
+    about = "The same map checked as a whole: slower, and only needed where operations touch several keys."
 
     def __init__(self, learned: Mapping[Hashable, KvSeen] | None = None) -> None:
         self.learned = learned or {}  # by key: what its own operations teach

@@ -38,7 +38,7 @@ def _parse(kind: type[Response], data: bytes) -> Response:
         return kind.FromString(data)
     except DecodeError as error:
         # An answer came, so the operation may well have happened.
-        raise RpcError(Code.INTERNAL, f"the answer is not a {kind.__name__}: {error}") from error
+        raise RpcError(Code.INTERNAL, f"the response is not a {kind.__name__}: {error}") from error
 
 
 def _look_at(reading: asyncio.Future[bytes | None]) -> None:
@@ -84,7 +84,7 @@ class Stream(Generic[Request, Response]):
             self._reading.add_done_callback(_look_at)
         done, _ = await asyncio.wait({self._reading}, timeout=timeout)
         if not done:
-            raise TimeoutError(f"no answer on {self._path} within {timeout} s")
+            raise TimeoutError(f"no response on {self._path} within {timeout} s")
         reading, self._reading = self._reading, None
         return reading.result()
 

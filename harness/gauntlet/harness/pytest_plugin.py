@@ -70,7 +70,7 @@ OPTIONS = {
     "duration": ("TIME", "of the load, such as 90s or 2m, in tests that do not say it; 10s when not given"),
     "rate": ("N", "steps a second at most in tests that do not say it; less suits a small or busy machine"),
     "suite": ("NAME", "of gauntlet.workloads.suites: smoke (2 minutes, the default), standard (20) or long"),
-    "seed": ("N", "seed of every run; drawn when not given"),
+    "seed": ("N", "seed of every run; random by default"),
     "toxiproxy": ("SERVER", "auto, real, embedded or http://HOST:PORT"),
     "prefix": ("PREFIX", "of all keys that are used on an endpoints: cluster; /gauntlet when not given"),
     "write_budget": ("MIB", "that one run may write to an endpoints: cluster; 64 when not given"),

@@ -120,7 +120,7 @@ class RunResult:
         """Why this is no pass: the first line in a sentence; then what is behind it, and where to go on."""
         undecided = self.record.undecided
         if undecided:
-            told = [f"{printable(undecided.reason)}, so this run proves nothing", *self.last_words]
+            told = [f"{printable(undecided.reason)}, so this run is inconclusive", *self.last_words]
             told += [f"try {advice}" for advice in undecided.advice]
         else:
             told = [self.explanation] if self.explanation else self.reasons

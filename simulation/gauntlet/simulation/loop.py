@@ -218,7 +218,7 @@ class Loop(asyncio.AbstractEventLoop):
     def _report_if_unheard(self, failed: weakref.ref[asyncio.Task[Any]]) -> None:
         """asyncio tells of a failure when the task is freed, and so never while somebody keeps it."""
         if (task := failed()) is not None and task._log_traceback:
-            self._on_error("a task failed, and nobody asked", task.exception())
+            self._on_error("a task failed, and was never awaited", task.exception())
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
         if not self.dead:

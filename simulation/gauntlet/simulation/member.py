@@ -118,7 +118,7 @@ class SimulatedMember(Member):
                     await asyncio.sleep(0.01)
         if process.running:
             if self.must_stop_in_time and not process.paused and process.slowed == slowed:
-                process.errors.append(f"it did not end within {grace:g} s of being told to")
+                process.errors.append(f"it did not exit within {grace:g} s of the signal")
             process.kill()
         return 0
 

@@ -169,7 +169,7 @@ class SimulatedTarget(Target):
             if member.ended is not None and name in self.members:
                 what = f"died: {member.ended}"
             elif process.errors:
-                what = f"met an error that it did not handle: {process.errors[0]}"
+                what = f"had an unhandled error: {process.errors[0]}"
             else:
                 continue
             raise MemberDied(f"{name} {what}", "\n".join(member.log_tail()))

@@ -181,7 +181,7 @@ def test_no_answer_in_time_is_an_error_and_the_end_of_the_connection(serve: Any,
     async def go() -> None:
         async with serve(never) as server:
             pool = HttpClientPool(url(server.port))
-            with pytest.raises(HttpClientError, match="no answer within"):
+            with pytest.raises(HttpClientError, match="no response within"):
                 await pool.fetch("GET", "/", timeout=0.1)
             await until(lambda: bool(gone))
             pool.close()

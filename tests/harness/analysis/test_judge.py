@@ -171,7 +171,13 @@ def test_failures_during_faults_are_forgiven(write_run: WriteRun, operation: Ope
 
 
 def test_a_run_whose_faults_were_all_refused_is_no_pass(write_run: WriteRun, operation: Operation) -> None:
-    fault = {"id": "f1", "name": "kill", "start_ns": 0, "end_ns": 0, "evidence": {"refused": "nobody leads"}}
+    fault = {
+        "id": "f1",
+        "name": "kill",
+        "start_ns": 0,
+        "end_ns": 0,
+        "evidence": {"refused": "there is no leader"},
+    }
     results = judge(RunDirectory.open(write_run(good_history(operation), faults=[fault])))
     assert results["verdict"] == "unknown"
     assert results["undecided"]["reason"] == "every fault was refused: kill (nobody leads)"

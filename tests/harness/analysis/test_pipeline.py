@@ -50,7 +50,7 @@ def test_known_bugs_apply_to_every_check(broken):
     for check, run in failing:
         result = apply(check, replace(run, known=lambda finding, operations: "the bug"))
         assert result.verdict is not Verdict.INVALID
-        assert "known bugs met: the bug" in result.summary
+        assert "known bugs found: the bug" in result.summary
         assert result.known_bugs["the bug"]["code"]
 
 

@@ -110,7 +110,7 @@ def test_a_toxiproxy_nobody_reaches(capsys: pytest.CaptureFixture[str], tmp_path
     url = f"http://127.0.0.1:{free_port()}"
     assert cli.call(["run", "--toxiproxy", url, "--out", "out"]) == 3
     error = capsys.readouterr().err
-    assert error == f"gauntlet: no answer from toxiproxy to GET {url}/version: Connection refused\n"
+    assert error == f"gauntlet: no response from toxiproxy to GET {url}/version: Connection refused\n"
     assert error.count("\n") == 1
     assert not (tmp_path / "out").exists()
 

@@ -65,7 +65,7 @@ def test_each_bug_fails_the_case_of_its_family(stage, tmp_path):
     control, *found = results(stage, arena, "create_and_get", "objects_with_*", "lists_of_*_letter_case")
     assert control.status is Status.PASS
     assert [(each.status, each.detail.split(":")[0]) for each in found] == [
-        (Status.FAIL, "keys in the answer")
+        (Status.FAIL, "keys in the response")
     ] * 9
 
 

@@ -168,7 +168,7 @@ def test_what_the_moment_does_not_allow_is_refused_with_the_reason(
     (record,) = lines.lines
     assert record["start_ns"] == record["end_ns"]
     assert record["evidence"]["applied"] is False
-    assert record["evidence"]["refused"] == "nobody leads"
+    assert record["evidence"]["refused"] == "there is no leader"
 
 
 def test_a_failing_server_fails_the_run_and_the_rest_is_healed(

@@ -337,7 +337,7 @@ def test_nothing_is_fetched_and_nothing_breaks_out(tmp_path: Path) -> None:
     ("verdict", "says"),
     [
         ("valid", "No guarantee was violated."),
-        ("unknown", "No pass: the run proves nothing either way. In short."),
+        ("unknown", "No pass: the run is inconclusive. In short."),
         (None, "This run has not been checked yet."),
     ],
 )

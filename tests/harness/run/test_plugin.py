@@ -37,7 +37,7 @@ def test_a_valid_run_passes(pytester: pytest.Pytester, fakes: list[Any]) -> None
     ("target", "verdict", "words"),
     [
         ("fake:stale", "INVALID", "stale answer: "),
-        ("fake:refuses", "UNKNOWN", "no operation succeeded, so this run proves nothing"),
+        ("fake:refuses", "UNKNOWN", "no operation succeeded, so this run is inconclusive"),
     ],
 )
 @pytest.mark.parametrize("body", ["gauntlet_run.check()", "gauntlet_cluster.run().assert_valid()"])

@@ -89,7 +89,7 @@ def test_upstreams_that_are_no_addresses_are_not_sent(nowhere: Toxiproxy, addres
 
 
 def test_nobody_there(nowhere: Toxiproxy) -> None:
-    with pytest.raises(ToxiproxyUnreachable, match="no answer from toxiproxy"):
+    with pytest.raises(ToxiproxyUnreachable, match="no response from toxiproxy"):
         nowhere.version()
 
 

@@ -196,7 +196,7 @@ class Process:
                 if code in ("OK", "INVALID_ARGUMENT", "FAILED_PRECONDITION"):
                     return
                 pause.wait(0.05)
-            raise AssertionError(f"{self.name} does not answer:\n{self.log.read_text()[-3000:]}")
+            raise AssertionError(f"{self.name} does not respond:\n{self.log.read_text()[-3000:]}")
         finally:
             client.close()
 

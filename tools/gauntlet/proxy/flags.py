@@ -32,9 +32,9 @@ _GRPC_PROXY = f"""
   namespace string
     A prefix for all keys, locks and elections. Clients do not see it.
   experimental-serializable-ordering bool false
-    Never answers a serializable read from a revision older than one already answered.
+    Never serves a serializable read from a revision older than one already served.
   experimental-leasing-prefix string
-    Answers linearizable reads of the keys that this proxy owns, and records owners under this prefix.
+    Serves linearizable reads of the keys that this proxy owns, and records owners under this prefix.
 
 Connections to members
   endpoints-auto-sync-interval duration 0s
@@ -42,7 +42,7 @@ Connections to members
   dial-keepalive-time duration 0s
     After how long a silence the member is pinged, 10s at least; 0s is never.
   dial-keepalive-timeout duration 20s
-    How long the member may take to answer that ping.
+    How long the member may take to respond to that ping.
   permit-without-stream bool false
     Also pings while no call is open. A member may then hang up, and is dialed again for the next call.
   max-send-bytes int 1572864

@@ -23,7 +23,7 @@ class Metrics:
             return Gauge(_PREFIX + name, words, registry=registry)
 
         self.cache_keys = gauge("cache_keys_total", "Reads in the cache.")
-        self.cache_hits = gauge("cache_hits_total", "Serializable reads answered from the cache.")
+        self.cache_hits = gauge("cache_hits_total", "Serializable reads served from the cache.")
         self.cache_misses = gauge("cache_misses_total", "Serializable reads passed to a member.")
         self.watchers_coalescing = gauge(
             "watchers_coalescing_total", "Watches that sharing saves the member."

@@ -131,7 +131,7 @@ class Client:
             except BaseException as error:  # cancellation too: the member must not keep the stream
                 watch.stream.cancel()
                 if isinstance(error, TimeoutError):
-                    raise RpcError(Code.DEADLINE_EXCEEDED, f"{endpoint} does not answer") from None
+                    raise RpcError(Code.DEADLINE_EXCEEDED, f"{endpoint} does not respond") from None
                 raise
             return watch
 

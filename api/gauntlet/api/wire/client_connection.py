@@ -71,7 +71,7 @@ HTTP_CODES = {
 }
 
 NO_CONNECTION = RpcError(Code.UNAVAILABLE, "there is no connection", definite=True)
-COMPRESSED = RpcError(Code.INTERNAL, "a compressed answer that nobody asked for")
+COMPRESSED = RpcError(Code.INTERNAL, "an unrequested compressed response")
 
 Answered = Callable[[bytes | RpcError], None]
 T = TypeVar("T")
@@ -223,7 +223,7 @@ class _Call:
     def _end_with(self, trailers: dict[bytes, bytes]) -> None:
         given = trailers.get(b"grpc-status", b"")
         if given == b"0":
-            self.end(RpcError(Code.INTERNAL, "an answer that is cut short") if self._partial else None)
+            self.end(RpcError(Code.INTERNAL, "a truncated response") if self._partial else None)
             return
         text = unquote_to_bytes(trailers.get(b"grpc-message", b"")).decode("utf-8", "replace")
         if not given.isdigit():
@@ -268,7 +268,7 @@ class UnaryCall(_Call):
                 return
             if len(data) >= 5 + length:
                 if self._answer is not None or len(data) > 5 + length:
-                    self.reset(RpcError(Code.INTERNAL, "the server answered a unary call twice"))
+                    self.reset(RpcError(Code.INTERNAL, "the server responded to a unary call twice"))
                     return
                 self._answer = data[5:]
                 return
@@ -285,7 +285,7 @@ class UnaryCall(_Call):
             return
         super().end(failure)
         if failure is None and self._answer is None:
-            failure = RpcError(Code.INTERNAL, "the server ended the call without an answer")
+            failure = RpcError(Code.INTERNAL, "the server ended the call without a response")
         self._done(failure or self._answer or b"")
 
 

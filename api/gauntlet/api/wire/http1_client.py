@@ -74,7 +74,7 @@ class _Collector:
     def on_data(self, data: bytes) -> None:
         self._size += len(data)
         if self._size > self._limit:
-            self.on_error(HttpClientError(f"the answer is larger than {self._limit} bytes"))
+            self.on_error(HttpClientError(f"the response is larger than {self._limit} bytes"))
         else:
             self._parts.append(data)
 
@@ -260,7 +260,7 @@ class HttpClientConnection(asyncio.Protocol):
                 return await collector.done
         except TimeoutError as error:
             self.abort()
-            raise HttpClientError(f"no answer within {timeout:g} s") from error
+            raise HttpClientError(f"no response within {timeout:g} s") from error
         except BaseException:
             self.abort()
             raise
@@ -302,11 +302,11 @@ class HttpClientConnection(asyncio.Protocol):
             self._transport.abort()
             raise error.__context__ or error from None
         except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
-            self._fail(HttpClientError(f"the answer is not HTTP/1.1: {error}"))
+            self._fail(HttpClientError(f"the response is not HTTP/1.1: {error}"))
             self._transport.abort()
             return
         if self._status == 0 and self._head_bytes > MAX_HEAD:
-            self._fail(HttpClientError("the head of the answer is too large"))
+            self._fail(HttpClientError("the head of the response is too large"))
             self._transport.abort()
 
     def eof_received(self) -> bool:

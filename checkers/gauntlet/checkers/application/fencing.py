@@ -106,7 +106,7 @@ class _Write:
     def excuse(self) -> str:
         """Why the application may be correct anyway; empty if it is not."""
         if self._granted_out_of_turn():
-            return "The store had told it that it held the lock."
+            return "The store had granted it the lock."
         if self.own is not None and self.own.cut_short:
             return f"The store had taken the lock away before its lease was due. {FIX}"
         if self.holder is None and (self.own is None or self._released(self.own)):

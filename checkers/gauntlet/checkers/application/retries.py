@@ -17,7 +17,7 @@ from gauntlet.checkers.guarantees import Finding
 from porcupine.history import Operation
 
 FIX: Final = (
-    "That is harmless if the write is idempotent and nobody else writes its keys. Usual fix: write in a"
+    "That is harmless if the write is idempotent and no other client writes its keys. Usual fix: write in a"
     " transaction that compares the key's mod revision, and read the key after a timeout."
 )
 

@@ -73,7 +73,7 @@ def recheck(given: Iterable[Mapping[str, Any]], run: Run, names: Iterable[str]) 
     wanted = list(dict.fromkeys(names))
     for name, verdict, section in _sections(given):
         if name not in wanted:
-            raise CertificateError(f"it tells of a check {name!r} that is not one of: {', '.join(wanted)}")
+            raise CertificateError(f"it names a check {name!r} that is not one of: {', '.join(wanted)}")
         wanted.remove(name)
         try:
             proven.append(Rechecked(name, verdict, _judge(name, verdict, section, run)))
@@ -82,7 +82,7 @@ def recheck(given: Iterable[Mapping[str, Any]], run: Run, names: Iterable[str]) 
         except (KeyError, TypeError) as error:
             raise CertificateError(f"{name}: the certificate is malformed: {error!r}") from error
     if wanted:
-        raise CertificateError(f"it tells nothing of the check {wanted[0]}")
+        raise CertificateError(f"it lacks the check {wanted[0]}")
     return proven
 
 
@@ -139,12 +139,12 @@ def _judge(name: str, verdict: Verdict, section: Sequence[Line], run: Run) -> st
 def _again(name: str, verdict: Verdict, head: Line, run: Run) -> str:
     result = by_name(name)(run)
     if result.verdict is not verdict:
-        raise CertificateError(f"judged again, it is {result.verdict.value}, not {verdict.value}")
+        raise CertificateError(f"checked again, it is {result.verdict.value}, not {verdict.value}")
     if verdict is Verdict.VALID:
-        return "every rule held when they were judged again"
+        return "every rule held when they were checked again"
     told = _told(result)
     label = _LABELS.get(str(head.get("label")), head.get("label"))
     same = head["code"] == told["code"] if head.get("code") else label == told["label"]  # old ones have none
     if not same or head.get("operations") != told["operations"]:
-        raise CertificateError(f"judged again, the broken rule is {told['label']} of {told['operations']}")
+        raise CertificateError(f"checked again, the broken rule is {told['label']} of {told['operations']}")
     return f"{told['label']} of {len(told['operations'])} operations was found again"

@@ -209,7 +209,7 @@ def _miscounted(seen: Sequence[_Seen], writes: Sequence[_Write]) -> Clash | None
         if grew < len(puts) or not 0 < grew <= last - first:
             text = f"the version grew by {grew} from revision {first} to {last}"
             if grew < len(puts):
-                text += f", where {len(puts)} puts were answered"
+                text += f", where {len(puts)} puts were acknowledged"
             return Clash([earlier.operation, *puts, later.operation], text)
     return None
 

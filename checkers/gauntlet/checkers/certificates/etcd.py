@@ -40,7 +40,7 @@ def recheck(head: Fields, lines: Sequence[Fields], run: Run) -> str:
             whose = f" (operation {flaw.operation.id})" if flaw.operation is not None else ""
             raise CertificateError(f"the order explains nothing: {flaw.reason}{whose}")
         if not order or check_store(run).verdict is Verdict.INVALID:  # by calls that no order covers
-            raise CertificateError("the history, judged again, is not valid")
+            raise CertificateError("the history, checked again, is not valid")
         return f"the verifier accepts the order of {len(order)} operations"
     by, named = head.get("by"), _named(lines, "operations", operations)
     if by == "clash":
@@ -52,8 +52,8 @@ def recheck(head: Fields, lines: Sequence[Fields], run: Run) -> str:
     if by != "whole":
         raise CertificateError(f"{by!r} of these {len(named)} operations is no contradiction")
     if check_store(run).verdict is not Verdict.INVALID:
-        raise CertificateError("the history, judged again, is not invalid")
-    return "the whole history was judged again"
+        raise CertificateError("the history, checked again, is not invalid")
+    return "the whole history was checked again"
 
 
 def _still_fails(operations: Sequence[Operation], chosen: set[int]) -> bool:

@@ -108,7 +108,7 @@ def _run(order: Sequence[Operation], store: _Store) -> Flaw | None:
             continue
         expected = store.run(call, answer)
         if not _same(expected, answer):
-            return Flaw(place, operation, "another answer was due", expected, answer)
+            return Flaw(place, operation, "another response was expected", expected, answer)
     return None
 
 

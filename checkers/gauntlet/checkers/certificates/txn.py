@@ -71,7 +71,7 @@ def recheck(head: Line, lines: Sequence[Line], run: Run) -> str:
     how = _check_order(head, lines, txns, model_of(run))
     again = check_transactions(run)  # an order says nothing of revisions
     if again.verdict is Verdict.INVALID or not again.exercised:
-        raise CertificateError(f"judged again, it is {again.verdict.value}")
+        raise CertificateError(f"checked again, it is {again.verdict.value}")
     return how
 
 
@@ -85,7 +85,7 @@ def _check_order(head: Line, lines: Iterable[Line], txns: Txns, model: str) -> s
         why = refusal(txns, _named(numbers, txns), bound)
         if why is not None:
             raise CertificateError(why)
-        return f"carried out one after the other, {len(numbers)} transactions read what they had read"
+        return f"executed serially, {len(numbers)} transactions read what they had read"
     reading = readings(txns)[BY_VALUE]
     _check_dependencies(_named(numbers, txns), reading.graph, MASKS[bound])
     wrong = {name for each in reading.findings for name in each.kept} & forbidden(model)

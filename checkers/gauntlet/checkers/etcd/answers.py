@@ -119,7 +119,7 @@ class Answers:
         place = bisect_left(self._compacted, operation.call_time_ns, key=lambda each: each[0])
         if place and self._compacted[place - 1][1] > revision:
             _, at, by = self._compacted[place - 1]
-            why = f"{_who(operation)} was answered after {_who(by)} had compacted the store at {at}"
+            why = f"{_who(operation)} was served after {_who(by)} had compacted the store at {at}"
             self._fail("refusals", Code.READ_OF_COMPACTED_REVISION, why, by, operation)
 
     def _place(self, operation: Operation, call: c.Request, answer: Any) -> bool:
@@ -175,7 +175,7 @@ class Answers:
         if revision in self.owners:
             self._own(operation, revision)
             return
-        why = f"{_who(operation)} was answered at revision {revision}, but that revision did this: {got}"
+        why = f"{_who(operation)} returned at revision {revision}, but that revision did this: {got}"
         self._fail("writes", Code.ACKNOWLEDGED_WRITE_MISSING, why, operation, due=(due, got))
 
     def _own(self, operation: Operation, revision: int) -> None:
@@ -186,7 +186,7 @@ class Answers:
 
     def _wrong(self, guarantee: str, operation: Operation, found: Difference) -> None:
         revision = getattr(operation.response, "revision", None)
-        why = f"{_who(operation)} was answered {found.got}; at revision {revision} it is {found.expected}"
+        why = f"{_who(operation)} returned {found.got}; at revision {revision} it is {found.expected}"
         call: Any = operation.call
         written = self.store.changed(call.key, revision or 0) if isinstance(call, c.Range) else None
         writer = self.owners.get(written or 0)  # of what a read of one key should have shown
@@ -205,12 +205,12 @@ class Answers:
         proof = () if isinstance(by, str) else (by,)
         if newest > revision:
             late = f"{gap(operation.call_time_ns - at)} {who} had shown revision {newest}"
-            why = f"{_who(operation)} was answered from revision {revision}, {late}"
+            why = f"{_who(operation)} was served from revision {revision}, {late}"
             missed = self._missed(operation, revision, newest)
             since = operation.call_time_ns - (missed[-1].return_time_ns or 0) if missed else 0
             named = (*(missed or proof), operation)
             member = operation.tags.get("member") or "the store"
-            brief = "" if proof else f"{member} answered from revision {revision}, {late}"
+            brief = "" if proof else f"{member} responded from revision {revision}, {late}"
             self._fail(
                 "real_time", Code.STALE_RESPONSE, why, *named, revision=revision, late_ns=since, brief=brief
             )
@@ -246,19 +246,17 @@ class Answers:
         self.tally.saw("refusals")
         if refused == c.FUTURE_REVISION and isinstance(call, c.Range) and not call.serializable:
             if call.revision <= low:
-                why = f"{_who(operation)} was told that revision {call.revision} is still to come"
+                why = f"{_who(operation)} was rejected because revision {call.revision} is in the future"
                 self._fail("refusals", Code.FALSE_FUTURE_REVISION, why, operation)
         elif refused == c.COMPACTED and isinstance(call, c.Range) and call.revision > 0:
             if not any(at <= returned and revision > call.revision for at, revision in self._compactions):
-                why = (
-                    f"{_who(operation)} was told that revision {call.revision} is compacted; nobody did that"
-                )
+                why = f"{_who(operation)} found revision {call.revision} compacted; no client requested that"
                 self._fail("refusals", Code.FALSE_COMPACTED, why, operation)
         elif refused == c.KEY_NOT_FOUND and isinstance(call, (c.Put, c.Txn)):
             high = self._last(call, self.shown.after(returned))
             watched = self.store.first <= low and high <= self.store.last
             if watched and not any(self._keeps_nothing(call, each) for each in range(low, high + 1)):
-                why = f"{_who(operation)} was told that the key is not there; it was, all the time"
+                why = f"{_who(operation)} did not find the key, which existed throughout"
                 self._fail("refusals", Code.FALSE_KEY_NOT_FOUND, why, operation)
 
     def _keeps_nothing(self, call: c.Request, revision: int) -> bool:
@@ -388,7 +386,7 @@ class Owners:
         for revision, changes in outvoted:
             doers = self._doers(revision, changes)
             if doers and all(map(_refused, doers)):
-                self._unowned(revision, changes, doers, f"as some watchers were told, revision {revision}")
+                self._unowned(revision, changes, doers, f"according to some watchers, revision {revision}")
                 return
 
     def _unowned(
@@ -404,7 +402,7 @@ class Owners:
         elif doers:
             label, why = Code.WRITE_APPLIED_TWICE, f"{_who(doers[0])} was asked once, and again {did}"
         else:
-            label, why = Code.UNREQUESTED_WRITE, f"{did}, and nobody had asked for it"
+            label, why = Code.UNREQUESTED_WRITE, f"{did}, and no client had requested it"
         operations = refused[:1] or doers[:1] or self._written_before(revision, changes)
         shown = self.answers.first_shown(revision)
         at_ns = max([shown, *(each.return_time_ns or each.call_time_ns for each in operations)])

@@ -54,7 +54,7 @@ class _Provable(Tally):
         ):
             super().fail(finding, *operations)
         else:
-            why = "nobody knows which writes without an answer happened, and so whether this is right"
+            why = "this depends on writes whose outcome is unknown"
             self.doubt(finding.guarantee, f"{why}: {finding.text}")
 
 
@@ -104,7 +104,7 @@ def check_etcd(run: Run, tally: Tally) -> CheckResult:
             text = f"{jumped}, further than all requests together can have taken it."
             tally.fail(Finding("once", Code.REVISION_WITHOUT_WRITE, text, revision=high))
     for gap in inference.nobodys:
-        nobody = f"nobody can have done what took revision {gap}"
+        nobody = f"no request can have created revision {gap}"
         if inference.certainly_nobodys(gap):
             tally.fail(Finding("once", Code.REVISION_WITHOUT_WRITE, f"{nobody}.", revision=gap))
         for guarantee in ("reads", "writes", "once"):

@@ -300,9 +300,9 @@ def words(operation: Operation) -> str:
             what = type(call).__name__.lower()
     member = operation.tags.get("member")
     where = f" on {member}" if member else ""
-    said = f", answered {_said(answer)}" if answer is not None else f", {operation.outcome.value}"
+    said = f", returned {_said(answer)}" if answer is not None else f", {operation.outcome.value}"
     returned = operation.return_time_ns
-    until = "no answer" if returned is None else seconds(returned)
+    until = "no response" if returned is None else seconds(returned)
     return (
         f"the {what} by client {operation.client}{where} ({seconds(operation.call_time_ns)} to {until}{said})"
     )

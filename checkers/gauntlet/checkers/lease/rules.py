@@ -280,7 +280,7 @@ def _overslept(line: Timeline, tally: Tally) -> None:
 def _too_early(line: Timeline, renewal: Renewal, gone: Observation, label: str, tally: Tally) -> None:
     text = (
         f"Lease {line.lease.id:x} was gone by {words(gone.operation)}, although "
-        f"{words(renewal.operation)} gave it {renewal.ttl} s and nobody revoked it."
+        f"{words(renewal.operation)} gave it {renewal.ttl} s and no client revoked it."
     )
     tally.accuse("lives", label, text, renewal.operation, gone.operation)
 
@@ -357,7 +357,7 @@ def _as_granted(line: Timeline, operation: Operation, told: int | None, tally: T
         return True
     grant = next(each for each in line.grants if each.sure)
     text = (
-        f"Lease {line.lease.id:x}: {words(operation)} tells of {told} s, but {words(grant.operation)} "
+        f"Lease {line.lease.id:x}: {words(operation)} reports {told} s, but {words(grant.operation)} "
         f"gave it {grant.ttl} s."
     )
     tally.accuse("ttl", Code.WRONG_GRANTED_TTL, text, grant.operation, operation)
@@ -384,7 +384,7 @@ def _answer(line: Timeline, operation: Operation, tally: Tally) -> None:
             tally.accuse("ttl", label, text, kept.operation, operation)
     for key in answer.keys or () if ours else ():
         if key not in line.lease.keys:
-            text = f"{about} lists the key {key!r}, which nobody attached to it."
+            text = f"{about} lists the key {key!r}, which was never attached to it."
             tally.accuse("ttl", Code.KEY_NEVER_ATTACHED, text, operation)
     if not line.undisturbed(back) or not grants:
         if granted and granted + EXTENSION < answer.ttl < NO_EXPIRY and not line.bounds.leaps:
@@ -476,7 +476,7 @@ class Keys:
             return
         proof = kept.operation if kept is not None else later.operation if later is not None else operation
         text = (
-            f"The key {key!r} was gone for {words(operation)}, although nobody had deleted or "
+            f"The key {key!r} was gone for {words(operation)}, although no client had deleted or "
             f"overwritten it since {words(put.operation)} and lease {put.lease:x} lived, by {words(proof)}."
         )
         label = line.too_soon(Code.KEY_GONE_BEFORE_LEASE, call, back)
@@ -541,7 +541,7 @@ def strangers(operations: Sequence[Operation], tally: Tally, guarantee: str = "g
         for number in _shown(operation.call, operation.response):
             tally.saw(guarantee)
             if min(granted.get(number, NEVER), granted.get(0, NEVER)) > (operation.return_time_ns or 0):
-                text = f"{words(operation)} shows lease {number:x}, which nobody had been granted."
+                text = f"{words(operation)} shows lease {number:x}, which was never granted."
                 tally.accuse(guarantee, Code.LEASE_NEVER_GRANTED, text, operation)
 
 

@@ -253,7 +253,7 @@ class Holders:
         if not (hold.key == key if hold.lease else hold.key.startswith(key)):
             return f"its key should be {text_of(key)!r}"
         if hold.token is not None and hold.revision is not None and hold.token > hold.revision:
-            return f"its key was created after the revision of the answer, {hold.revision}"
+            return f"its key was created after the revision of the response, {hold.revision}"
         return None
 
     def _not_there(self, hold: Hold) -> str | None:
@@ -350,7 +350,7 @@ class Holders:
             self.tally.fail(found)
         else:
             text = (
-                f"{both}: a lease may have run out. As documented: etcd promises no exclusion to a holder "
+                f"{both}: a lease may have run out. As documented: etcd guarantees no exclusion to a holder "
                 "whose lease has ended; only writes guarded by its key's create revision are safe."
             )
             self.tally.remark(
@@ -446,7 +446,7 @@ class Holders:
         self.tally.saw("kept")
         text = (
             f"{words(operation)} was refused, although {words(hold.operation)} held, its lease was alive "
-            "and nobody had removed its key."
+            "and no client had removed its key."
         )
         fail(self.tally, "kept", Code.HOLDER_LOST_KEY, text, hold.operation, operation)
 

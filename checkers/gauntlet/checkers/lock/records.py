@@ -185,11 +185,11 @@ def words(operation: Operation) -> str:
     elif isinstance(answer, Seen):
         said = f", showed {answer.kv.key.decode('utf-8', 'replace')!r} created at {answer.kv.create_revision}"
     elif operation.is_ok and getattr(answer, "revision", None) is not None:
-        said = f", answered at revision {answer.revision}"
+        said = f", returned at revision {answer.revision}"
     else:
         said = f", {operation.outcome.value}"
     member = operation.tags.get("member")
     where = f" on {member}" if member else ""
     begin, end = operation.call_time_ns, operation.return_time_ns
-    until = "no answer" if end is None else f"{end / 1e9:.3f} s"
+    until = "no response" if end is None else f"{end / 1e9:.3f} s"
     return f"{kind} {name} by client {operation.client}{where} ({begin / 1e9:.3f} s to {until}{said})"

@@ -82,14 +82,14 @@ CAUSES: Final[Mapping[str, Cause]] = {
     "database space exceeded": (
         f"{_PUTS}|Lease/LeaseGrant|Lock/|Election/",
         Conditions.full,
-        "the store was far below its quota and nobody had raised the alarm",
+        "the store was far below its quota and no client had raised the alarm",
     ),
-    "corrupt cluster": ("", Conditions.corrupt, "nobody had raised the alarm"),
-    "server stopped": ("", lambda x, f: x.disturbed(f.called, f.back), "nobody had stopped a member"),
+    "corrupt cluster": ("", Conditions.corrupt, "no client had raised the alarm"),
+    "server stopped": ("", lambda x, f: x.disturbed(f.called, f.back), "no member had been stopped"),
     "rpc not supported for learner": (
         "",
         lambda x, f: x.requested("Cluster/MemberAdd", f.back, isLearner=True),
-        "nobody had added a learner",
+        "no learner had been added",
     ),
     "permission denied": ("", Conditions.denied, f"{_AUTH_OFF} or the user was root"),
     "invalid auth token": ("", Conditions.auth, _AUTH_OFF),

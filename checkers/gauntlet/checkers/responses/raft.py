@@ -136,11 +136,11 @@ def roles(conditions: Conditions) -> Wrong:
         if status.get("isLearner") and not conditions.learner(
             status.get("header", {}).get("member_id", 0), back
         ):
-            yield Code.WRONG_STATUS, operation, "isLearner, but nobody had added it as a learner"
+            yield Code.WRONG_STATUS, operation, "isLearner, but it was never added as a learner"
     for operation, member in conditions.listed:
         if member.get("isLearner") and not conditions.learner(number := member.get("ID", 0), NEVER):
             yield (
                 Code.WRONG_STATUS,
                 operation,
-                f"isLearner for {number:x}, which nobody had added as a learner",
+                f"isLearner for {number:x}, which was never added as a learner",
             )

@@ -73,7 +73,7 @@ def check_txn(run: Run, tally: Tally) -> CheckResult:
     with gc_paused():
         txns = read_txns(filter(is_txn, run.objects))
     if not any(txn.ok for txn in txns.real):
-        why = "no transaction was answered: there is nothing to check"
+        why = "no transaction succeeded: there is nothing to check"
         return CheckResult(NAME, Verdict.UNKNOWN, why, exercised=False)
     try:
         with gc_paused():
@@ -101,7 +101,7 @@ def _prove_order(
     """What no rule contradicts is valid only with an order, where the model promises one."""
     if isinstance(order, Order):
         count = len(order.txns)
-        text = f"an order of {count} transactions, carried out one after the other by the verifier"
+        text = f"an order of {count} transactions, executed serially by the verifier"
         result.details["certificate"] = {"kind": "order", "operations": count, "text": text}
     elif asked not in SERIALIZABLE:
         text = f"nothing that {asked} forbids can be inferred; it allows cycles, so there is no order to show"
@@ -133,7 +133,7 @@ def _prove_anomaly(result: CheckResult, worst: Anomaly, passes: dict[str, Pass],
     part = part_of(worst, which, txns)
     text = f"{worst.name} of {len(worst.txns)} transactions"
     if part:
-        text += f"; a history of {len(part)} transactions still shows it (judged again by itself)"
+        text += f"; a history of {len(part)} transactions still shows it (checked again by itself)"
     if part and result.explanation is not None:
         result.explanation["shrunk"] = [txn.operation.id for txn in part]
     result.details["certificate"] = {"kind": "contradiction", "operations": len(part) or None, "text": text}
@@ -192,7 +192,7 @@ def _result(
         ),
         key=lambda anomaly: (_rank(anomaly), len(anomaly.txns), _finding(anomaly).at_ns),
     )
-    not_kept = ", ".join(weakest(broken)) or "etcd's promise of revisions"
+    not_kept = ", ".join(weakest(broken)) or "etcd's guarantee of revisions"
     summary = f"{', '.join(sorted(bad))}: not {not_kept}" + (f"; {disagreement}" if disagreement else "")
     return CheckResult(NAME, Verdict.INVALID, summary, details, _explanation(first, disagreement)), first
 

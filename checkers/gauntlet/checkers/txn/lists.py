@@ -180,7 +180,7 @@ class Lists(Analysis):
                 )
                 self.findings.add(Anomaly(G1A, text, [failed[element], read.txn]))
             else:
-                text = f"{full(read.txn)} read {element} in {read.key}, which nobody appended."
+                text = f"{full(read.txn)} read {element} in {read.key}, which was never appended."
                 self.findings.add(Anomaly(GARBAGE_READ, text, [read.txn]))
 
     def add_edges(self, graph: Graph) -> None:

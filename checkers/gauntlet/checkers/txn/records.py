@@ -128,11 +128,11 @@ def _txn(index: int, operation: Operation) -> Txn:
     micro = _micros(operation, _field(response, "txn"))
     if len(micro) != len(asked):
         raise ValueError(
-            f"transaction {operation.id} asked {len(asked)} micro-operations, was answered {len(micro)}"
+            f"transaction {operation.id} asked {len(asked)} micro-operations, and got {len(micro)}"
         )
     for want, got in zip(asked, micro, strict=True):
         if got[:2] != want[:2] or (got[0] != READ and got[2] != want[2]):
-            raise ValueError(f"transaction {operation.id} asked {list(want)} and was answered {list(got)}")
+            raise ValueError(f"transaction {operation.id} asked {list(want)} and got {list(got)}")
     revision, mods = _optional(response, "revision"), _optional(response, "mod_revisions")
     if revision is not None and not isinstance(revision, int):
         raise ValueError(f"transaction {operation.id} has the revision {revision!r}, not an integer")

@@ -92,7 +92,7 @@ class Registers(Analysis):
                 text = f"{full(txn)} read {key} = {value}, but {full(failed)} had failed."
                 self.findings.add(Anomaly(G1A, text, [failed, txn]))
             else:
-                text = f"{full(txn)} read {key} = {value}, which nobody wrote."
+                text = f"{full(txn)} read {key} = {value}, which was never written."
                 self.findings.add(Anomaly(GARBAGE_READ, text, [txn]))
         elif value in self.writers.intermediate.get(key, ()):
             text = f"{full(txn)} read {key} = {value}, but {full(writer)} wrote the key again after that."

@@ -45,7 +45,7 @@ def tell(label: str, cycle: Cycle, txns: Sequence[Txn], sources: Sequence[Source
 
 def _why(step: Step, before: Txn, after: Txn, sources: Sequence[Source]) -> str:
     if step.kind == PROCESS:
-        return f"client {before.operation.client} was answered {name(before)} before it called {name(after)}"
+        return f"client {before.operation.client} completed {name(before)} before it called {name(after)}"
     if step.kind == TIME:
         returned, called = before.operation.return_time_ns, after.operation.call_time_ns
         assert returned is not None

@@ -81,7 +81,7 @@ def judge_watchers(
 
 @checker(
     NAME,
-    "Watchers are told every event once, in order, and resume without a gap.",
+    "Watchers receive every event once, in order, and resume without a gap.",
     filter="events are of the keys and kinds that were asked for",
     ordered=Guarantee("events come in the order of their revisions", "events are ordered by revision"),
     unique=Guarantee("each event comes once", "an event will never appear on a watch twice"),
@@ -105,7 +105,7 @@ def judge_watchers(
     compacted="a watcher is cut off by a compaction only when it needs what is gone, and then it is",
     ended="nothing comes after the end",
     content="each event says what happened",
-    agreement="where no history tells what happened: watchers were told the same",
+    agreement="where the history does not show what happened: watchers received the same events",
 )
 def check_watch(run: Run, tally: Tally) -> CheckResult:
     """The run's watchers against its history, as far as that has a linearization."""

@@ -152,7 +152,7 @@ class _Comparison:
         if reach is None:
             return
         if not self.circumstances.history:
-            why = "without a history nobody knows of events that no watcher saw"
+            why = "without a history, events that no watcher saw are unknown"
             for guarantee in ("reliable", "resumable", "content"):
                 self.tally.doubt(guarantee, why)
         elif not log.complete or reach[1] > log.last:
@@ -231,7 +231,7 @@ class _Comparison:
             how = f"; it was sent other changes of that revision {told(rest)}"
         elif passing is not None and passing.kind == "progress":
             guarantee = "bookmarkable"
-            how = f"; {told(passing)} it was told that it had everything up to revision {passing.revision}"
+            how = f"; {told(passing)} it was notified of progress up to revision {passing.revision}"
             if not gone_on:  # it may have been on its way
                 label = (
                     Code.PROGRESS_OVERTOOK_FIRST_EVENTS

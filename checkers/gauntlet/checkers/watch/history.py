@@ -53,7 +53,7 @@ def told_by(run: Run) -> Told:
             if revision not in guessed
         ]
     else:
-        told.why = f"what revisions did is not known from the answers (the check etcd is {verdict.value})"
+        told.why = f"what revisions did is not known from the responses (the check etcd is {verdict.value})"
     return told
 
 

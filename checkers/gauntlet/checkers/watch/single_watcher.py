@@ -131,8 +131,8 @@ class SingleWatcher:
                 self._fail("ended", Code.RESPONSE_AFTER_CANCEL, text, (ended, None), (delivery, None))
             if unfinished is not None and delivery.kind in ("progress", "created", "canceled"):
                 text = (
-                    f"{self.watcher} got a {delivery.kind} {told(delivery)} while the answer of which it had "
-                    f"got fragments {told(unfinished)} was not complete."
+                    f"{self.watcher} got a {delivery.kind} {told(delivery)} before the rest of the "
+                    f"response whose first fragments came {told(unfinished)}."
                 )
                 self._fail("atomic", Code.BROKEN_FRAGMENTS, text, (unfinished, None), (delivery, None))
             unfinished = None
@@ -209,7 +209,7 @@ class SingleWatcher:
             self._fail("unique", label, text, (first, event), (delivery, event))
         elif revision <= marked and self.mark is not None:
             text = (
-                f"{self.watcher} was told {told(self.mark)} that it had all events up to revision "
+                f"{self.watcher} was notified {told(self.mark)} that it had all events up to revision "
                 f"{self.mark.revision}, and was then sent {event} {told(delivery)}."
             )
             label = (
@@ -288,7 +288,7 @@ class SingleWatcher:
         """Only a compaction up to the event excuses a missing previous value."""
         compactions = self.circumstances.compactions
         if compactions is None:
-            self.tally.doubt("prev_kv", "values are missing, and nobody knows what was compacted")
+            self.tally.doubt("prev_kv", "values are missing, and the compaction revision is unknown")
             return
         self.tally.saw("prev_kv")
         if not any(c.revision >= event.mod_revision and c.call_ns <= delivery.at_ns for c in compactions):
@@ -356,14 +356,14 @@ class SingleWatcher:
         self.tally.saw("bookmarkable")
         if self.mark is not None and delivery.revision < self.mark.revision:
             text = (
-                f"{self.watcher} was told {told(self.mark)} of progress up to revision {self.mark.revision}, "
-                f"and {told(delivery)} only up to {delivery.revision}."
+                f"{self.watcher} was notified {told(self.mark)} of progress up to revision "
+                f"{self.mark.revision}, and {told(delivery)} only up to {delivery.revision}."
             )
             self._fail("bookmarkable", Code.PROGRESS_WENT_BACK, text, (self.mark, None), (delivery, None))
         elif delivery.revision < self.last and self.last_in is not None:
             text = (
                 f"{self.watcher} had been sent an event of revision {self.last} {told(self.last_in)} and was "
-                f"told {told(delivery)} of progress up to {delivery.revision} only."
+                f"notified {told(delivery)} of progress up to {delivery.revision} only."
             )
             self._fail("bookmarkable", Code.PROGRESS_WENT_BACK, text, (self.last_in, None), (delivery, None))
         if self.mark is None or delivery.revision > self.mark.revision:
@@ -389,7 +389,7 @@ class SingleWatcher:
             return
         text = (
             f"{self.watcher} was cut off {told(delivery)} as compacted at revision {compacted}, but "
-            "nobody had asked for a compaction so far."
+            "no client had requested such a compaction."
         )
         self._fail("compacted", Code.UNREQUESTED_COMPACTION, text, (delivery, None))
 
@@ -409,9 +409,9 @@ def _gap(before: Event, event: Event, prev: KeyValue | None) -> str | None:
         if before.value is not None and event.create_revision == before.create_revision and new > old + 1:
             return f"the version went from {old} to {new}"
         if before.value is not None and new == 1 and event.is_create:
-            return "the key was made anew without having been deleted"
+            return "the key was recreated without having been deleted"
         if before.value is not None and (event.create_revision or 0) > before.mod_revision and new > 1:
-            return "the key was made anew in the meantime"
+            return "the key was recreated in the meantime"
         return None
     if prev is not None and before.mod_revision < prev.mod_revision < event.mod_revision:
         return f"the value before was of revision {prev.mod_revision}"

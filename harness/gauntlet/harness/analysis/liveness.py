@@ -82,7 +82,7 @@ def _check_trial(trial: Trial, tally: Tally) -> None:
         tally.doubt("serves", f"{brief}, but no healthy control rules out a slow machine")
         return
     text = (
-        f"With no fault active and no other load, {brief}. Meanwhile every member answered local reads within"
+        f"With no fault active and no other load, {brief}. Meanwhile every member served local reads within"
         f" {trial.control_seconds * 1000:.0f} ms, and the leader did not change."
     )
     text += " It was served once the cluster was written to." * trial.helped

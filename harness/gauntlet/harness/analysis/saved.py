@@ -233,7 +233,7 @@ def _of_one_client(path: Path, source: Source, model: str) -> Saved:
         report = path.resolve().parent.parent
         if sum((client / path.name).exists() for client in report.glob("client-*")) > 1:
             raise SavedError(
-                f"{path} is what one client of a report asked, and others wrote too. Judge the whole of it:"
+                f"{path} is what one client of a report asked, and others wrote too. Check the whole report:"
                 f" gauntlet check {report}"
             )
         run = Run(operations.read(source.lines()))
@@ -374,7 +374,7 @@ def verify(saved: Saved, lines: Iterable[str]) -> tuple[Verdict, list[str]]:
         verdict, how = saved.loaded.recheck(records)
         return verdict, [how]
     if saved.loaded and (reason := saved.loaded.missing_evidence):
-        raise CertificateError(f"it proves nothing: {reason}")
+        raise CertificateError(f"it is inconclusive: {reason}")
     names = (*saved.checks, "stats") if saved.model == AS_RUN else saved.checks
     found = certificates.recheck(records, saved.run, names)
     return worst(each.verdict for each in found), [

@@ -56,7 +56,7 @@ def why_undecided(
     if first == "faults" and not cluster.members.faults_broke_off:
         return Undecided(reason, ["other faults; the report says what was seen of each"])
     if first == "members" and cluster.members.died:
-        return Undecided(reason, ["its log tells more than another run"])
+        return Undecided(reason, ["read its log before you run again"])
     advice = [
         f"a longer run: --duration {_round(plan.duration * 2)}",
         f"fewer operations a second: --rate {_round(plan.rate / 2)}",

@@ -95,7 +95,7 @@ def how_to_read(results: Results) -> list[str]:
     if any(TargetSpec.parse(target).kind is Kind.REFERENCE for target in results.targets):
         said.append(
             "Like etcd with its default flags, the reference node writes and syncs its log before it"
-            " answers, and keeps its store in a database. It has the store in memory besides."
+            " responds, and keeps its store in a database. It has the store in memory besides."
         )
     return [
         *(f"Not measured: {failure}" for failure in results.about["failures"]),

@@ -265,4 +265,4 @@ async def _first_write(channels: list[Http2Channel], request: bytes) -> None:
         for task in under_way:
             task.cancel()
         await asyncio.gather(*under_way, return_exceptions=True)
-    raise TargetError(f"nobody takes a write {LONGEST:.0f} s after the leader's end")
+    raise TargetError(f"no member accepts a write {LONGEST:.0f} s after the leader was killed")

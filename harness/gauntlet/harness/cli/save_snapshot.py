@@ -32,7 +32,7 @@ async def _fetch(path: Path, endpoint: str, credentials: Credentials) -> str:
         try:
             await client.ready(_CALL_SECONDS)
         except TimeoutError:
-            raise ConnectionError(f"no member answers at {endpoint}") from None
+            raise ConnectionError(f"no member responds at {endpoint}") from None
         if credentials.user:
             await client.authenticate(credentials.user, credentials.password)
         async with await client.snapshot() as responses:

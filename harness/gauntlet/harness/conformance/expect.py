@@ -61,11 +61,11 @@ def expect_unset(message: Message, *fields: str) -> None:
 
 def expect_keys(answer: Any, *keys: bytes) -> None:
     """The keys of a range answer, in this order."""
-    expect("keys in the answer", [kv.key for kv in answer.kvs], list(keys))
+    expect("keys in the response", [kv.key for kv in answer.kvs], list(keys))
 
 
 def expect_values(answer: Any, *values: bytes) -> None:
-    expect("values in the answer", [kv.value for kv in answer.kvs], list(values))
+    expect("values in the response", [kv.value for kv in answer.kvs], list(values))
 
 
 def expect_in(what: str, got: object, choices: Iterable[object]) -> None:

@@ -154,7 +154,7 @@ async def _run_once(case: Case, arena: Arena, nonce: str, compared: bool, last: 
         await arena.after(case.needs, place)
         return Result(case, Status.NOT_POSSIBLE, str(refusal))
     except RpcError as error:
-        detail = f"the target does not answer: {error}"
+        detail = f"the target does not respond: {error}"
     crash = arena.crash(case.needs)
     await arena.after(case.needs, place)
     seconds = time.monotonic() - started
@@ -197,12 +197,12 @@ async def _attempt(case: Case, talk: Talk) -> str:
     except RpcError as error:
         talk.note_lack(error)  # a stream may have ended before anything was sent on it
         last = f" (to {talk.record[-1].path} {talk.record[-1].request})" if talk.record else ""
-        return f"expected an answer, got {words(error)}{last}"
+        return f"expected a response, got {words(error)}{last}"
     except TimeoutError:
         last = f"; last: {talk.record[-1].path}" if talk.record else ""
         return f"expected an end within {case.timeout:g} s, got none{last}"
     except (OSError, ValueError, LookupError, AttributeError) as error:
-        return f"expected a usable answer, got {type(error).__name__}: {error}"
+        return f"expected a usable response, got {type(error).__name__}: {error}"
     finally:
         await talk.close()
     return ""
@@ -253,7 +253,7 @@ def difference(left: Exchange | None, right: Exchange | None, names: Sequence[st
         return f"{names[0]} was asked {left.path} {left.request}, {names[1]} {right.path} {right.request}"
     if left.answer != right.answer:
         asked = f"{left.path} {left.request}".strip()
-        return f"{asked}: {names[0]} answered {left.answer}; {names[1]} answered {right.answer}"
+        return f"{asked}: {names[0]} returned {left.answer}; {names[1]} returned {right.answer}"
     return ""
 
 

@@ -147,7 +147,7 @@ class Talk:
         """The answer; RpcError when there is none. Any, because its type follows from the request's value."""
         path = path or path_of(request)
         # Entered when it is asked, not when it is answered: calls side by side keep the order of the case.
-        exchange = Exchange(via, path, self.names.message(request), "no answer")
+        exchange = Exchange(via, path, self.names.message(request), "no response")
         self.record.append(exchange)
         if isinstance(request, _CHANGES):
             await self.before_a_change_of_members(via)
@@ -357,7 +357,7 @@ class Channel:
             self.talk.met_compaction |= bool(getattr(answer, "compact_revision", 0))
             return answer
         except TimeoutError as error:
-            raise Mismatch(f"answer on {self.path}", "one", f"none within {timeout:g} s") from error
+            raise Mismatch(f"response on {self.path}", "one", f"none within {timeout:g} s") from error
 
     async def error(self, timeout: float = _WAIT) -> RpcError:
         """The stream must end with an error: this one."""
@@ -389,7 +389,7 @@ class Watcher:
         self.created = await self.answer()
         if not self.created.created:
             raise Mismatch(
-                "first answer", "one that says created", self.channel.talk.names.outcome(self.created)
+                "first response", "one that says created", self.channel.talk.names.outcome(self.created)
             )
         self.id = self.created.watch_id
         return self.created
@@ -413,7 +413,7 @@ class Watcher:
             answer = await self._next(timeout)
             if answer.canceled:
                 text = self.channel.talk.names.outcome(answer)
-                raise Mismatch("next answer of the watch", "an event", text)
+                raise Mismatch("next response of the watch", "an event", text)
         watcher, event = self._events.pop(0)
         self.channel._note("", f"watcher {watcher}: {self.channel.talk.names.message(event)}")
         return watcher, event
@@ -449,7 +449,7 @@ class Watcher:
             except Mismatch as last:
                 if loop.time() > deadline:
                     raise Mismatch(
-                        "progress of the stream", "an answer", f"none within {_WAIT:g} s"
+                        "progress of the stream", "a response", f"none within {_WAIT:g} s"
                     ) from last
 
     async def quiet(self) -> None:
@@ -461,7 +461,7 @@ class Watcher:
     async def _next(self, timeout: float) -> Any:
         answer = await self.channel.receive_quietly(timeout)
         if answer is None:
-            raise Mismatch("watch stream", "an answer", "the end of the stream")
+            raise Mismatch("watch stream", "a response", "the end of the stream")
         self._events += [(answer.watch_id, event) for event in answer.events]
         return answer
 

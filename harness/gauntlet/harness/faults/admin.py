@@ -170,7 +170,7 @@ class NoSpace(AdminFault):
         try:
             member_id = await self.admin.id_of(self.members[0])
         except RpcError as error:
-            raise Refused(f"{self.who} does not answer: {error}") from error
+            raise Refused(f"{self.who} does not respond: {error}") from error
         # Another member would pass the request on, and one that stands still may do so much later: then the
         # alarm would go on after it was healed.
         leader = await self._leader()
@@ -186,7 +186,7 @@ class NoSpace(AdminFault):
         try:
             await self.admin.client(self.members[0]).put(KEY, self.id)
         except RpcError as error:
-            self.proof.append(f"a put was answered: {error.message}")
+            self.proof.append(f"a put failed with: {error.message}")
             return "space" in error.message
         return False
 
@@ -279,12 +279,12 @@ class SwitchAuth(AdminFault):
     async def start(self) -> None:
         await super().start()
         try:
-            self._was_on = await self.admin.until_done(self._is_on, "no member answers", ASK_SECONDS)
+            self._was_on = await self.admin.until_done(self._is_on, "no member responds", ASK_SECONDS)
         except NotServing as error:
             raise Refused(str(error)) from error
         try:
             await self.admin.until_done(self._off if self._was_on else self._on, "it was not switched")
-            on = await self.admin.until_done(self._is_on, "no member answers", ASK_SECONDS)
+            on = await self.admin.until_done(self._is_on, "no member responds", ASK_SECONDS)
         except NotServing as error:
             self.proof.append(str(error))
             return

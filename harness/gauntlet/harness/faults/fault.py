@@ -250,7 +250,11 @@ class Fault(ABC):
         deadline = asyncio.get_running_loop().time() + within
         while (leader := self.context.leader()) is None or leader == other_than:
             if asyncio.get_running_loop().time() >= deadline:
-                raise Refused("nobody leads, or a newcomer does" if self.target.spares else "nobody leads")
+                raise Refused(
+                    "there is no leader, or a new member leads"
+                    if self.target.spares
+                    else "there is no leader"
+                )
             await asyncio.sleep(0.1)
         return leader
 

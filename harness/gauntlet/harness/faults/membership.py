@@ -130,7 +130,7 @@ class Newcomer(_Change):
         if listed is None or not self._started or self.member.turned_away:
             return False
         if not listed.name:
-            raise NotYet("it has not told the others its name")
+            raise NotYet("it has not published its name")
         if not listed.isLearner:  # a learner takes no login
             await self._admin.client(self.member.name).range(b"\0")
         return not listed.isLearner

@@ -584,7 +584,7 @@ class StaleLeader(LinkFault):
         return [(link, None) for link in self.around(self.members)]
 
     async def took_effect(self) -> bool:
-        self.proof = [f"{self._successor or 'nobody'} was seen to take over while it stood still"]
+        self.proof = [f"{self._successor or 'no member'} was seen to take over while it was paused"]
         return self._successor is not None
 
     async def heal(self) -> None:

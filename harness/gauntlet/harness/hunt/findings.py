@@ -129,7 +129,7 @@ class Findings:
 
     def describe_undecided(self) -> list[str]:
         """How many runs prove nothing, and why the first few do not."""
-        head = f"{len(self.undecided)} of {self.runs} runs prove nothing"
+        head = f"{len(self.undecided)} of {self.runs} runs are inconclusive"
         return [head, *(f"  {each}" for each in self.undecided[:NAMED])] if self.undecided else []
 
     def describe(self) -> list[str]:

@@ -220,7 +220,7 @@ def counts(findings: Findings) -> str:
     if doubted := sum(not each.sure for each in findings):
         said.append(f"{doubted} unconfirmed")
     if findings.undecided:
-        said.append(f"{len(findings.undecided)} runs prove nothing")
+        said.append(f"{len(findings.undecided)} runs are inconclusive")
     if findings.failed:
         said.append(f"{findings.failed.total()} failed")
     return ", ".join(said)

@@ -20,7 +20,7 @@ NOT_PROOFS = ("stats", "members", "hashes", "faults", "logs")  # checks of the r
 MEANING = {
     "valid": "No guarantee was violated.",
     "invalid": "The cluster violated a guarantee.",
-    "unknown": "No pass: the run proves nothing either way.",
+    "unknown": "No pass: the run is inconclusive.",
 }
 
 

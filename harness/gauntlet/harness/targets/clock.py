@@ -154,7 +154,7 @@ async def _until_outside(pid: int, vdso: _Vdso, rewritten: bool) -> None:
     os.kill(pid, signal.SIGSTOP)
     while not stands(pid) or _within(pid, vdso, rewritten):
         if time.monotonic() > deadline:
-            raise TargetError(f"process {pid} does not stand still")
+            raise TargetError(f"process {pid} is not paused")
         if stands(pid):
             os.kill(pid, signal.SIGCONT)
             await asyncio.sleep(0.001)

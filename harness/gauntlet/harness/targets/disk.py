@@ -95,7 +95,7 @@ class Disk:
         record.unlink(missing_ok=True)
         await child.begun()
         child.signal(signal.SIGSTOP)
-        await _until(lambda: stands(child.pid), f"process {child.pid} does not stand still")
+        await _until(lambda: stands(child.pid), f"process {child.pid} is not paused")
         kill = f"inject=fsync,fdatasync:signal=KILL:when={syncs + 1}+"
         files = self._files()
         await self._attach(child.pid, files, *trace.OPTIONS, "-e", kill, "-o", str(record))

@@ -237,7 +237,7 @@ def check_together(programs: Iterable[Program]) -> None:
     first, last = releases[0], releases[-1]
     if (first[0], first[1] + 1) < last:
         raise TargetSpecError(
-            f"{there[first].name} and {there[last].name} cannot be in one cluster: etcd promises that only"
+            f"{there[first].name} and {there[last].name} cannot be in one cluster: etcd guarantees that only"
             " for releases that follow each other"
         )
 

@@ -108,7 +108,7 @@ class SwitchboardClient:
         try:
             line = await asyncio.wait_for(self._reader.readline(), timeout)
         except TimeoutError as error:
-            raise SwitchboardError(f"the switchboard did not answer within {timeout:.0f} s") from error
+            raise SwitchboardError(f"the switchboard did not respond within {timeout:.0f} s") from error
         except ConnectionError as error:
             raise SwitchboardError(f"the switchboard is gone: {error}") from error
         if not line:

@@ -50,7 +50,7 @@ class ToxiproxyRefused(ToxiproxyError):
     """The server said no."""
 
     def __init__(self, status: int, message: str) -> None:
-        super().__init__(f"toxiproxy answered {status}: {message}")
+        super().__init__(f"toxiproxy returned {status}: {message}")
         self.status = status
         self.message = message
 
@@ -119,7 +119,7 @@ class _TimedRequests:
             response = self._session.request(method, url, timeout=self._timeout, **options)
         except self._failed as error:
             why = _said_by_the_system(error) or f"nothing came within {self._timeout:g} s"
-            raise ToxiproxyUnreachable(f"no answer from toxiproxy to {method} {url}: {why}") from error
+            raise ToxiproxyUnreachable(f"no response from toxiproxy to {method} {url}: {why}") from error
         if response.status_code >= 300:
             raise ToxiproxyRefused(response.status_code, _message(response))
         return response
@@ -404,9 +404,9 @@ def _object(response: requests.Response) -> dict[str, Any]:
     try:
         body = response.json()
     except ValueError as error:
-        raise ToxiproxyError(f"{response.url} did not answer JSON; is it a toxiproxy?") from error
+        raise ToxiproxyError(f"{response.url} did not return JSON; is it a toxiproxy?") from error
     if not isinstance(body, dict):
-        raise ToxiproxyError(f"{response.url} did not answer an object; is it a toxiproxy?")
+        raise ToxiproxyError(f"{response.url} did not return an object; is it a toxiproxy?")
     return body
 
 

@@ -90,7 +90,7 @@ class GatewayChannel:
         except ConnectionRefusedError as error:
             raise RpcError(Code.UNAVAILABLE, str(error), definite=True) from error
         except TimeoutError as error:
-            raise RpcError(Code.DEADLINE_EXCEEDED, "no answer in time") from error
+            raise RpcError(Code.DEADLINE_EXCEEDED, "no response in time") from error
         except (OSError, ValueError) as error:
             raise RpcError(Code.UNAVAILABLE, f"the connection broke: {error}") from error
         if answer.status != 200:
@@ -208,7 +208,7 @@ def _load(text: str) -> dict[str, Any]:
     except ValueError:
         found = None
     if not isinstance(found, dict):
-        raise RpcError(Code.INTERNAL, f"the answer is no JSON object: {text[:100]!r}")
+        raise RpcError(Code.INTERNAL, f"the response is not a JSON object: {text[:100]!r}")
     return found
 
 
@@ -217,7 +217,7 @@ def _parse(text: str, kind: type[Message]) -> Message:
     try:
         json_format.Parse(text, message, ignore_unknown_fields=True)
     except json_format.ParseError as error:
-        raise RpcError(Code.INTERNAL, f"the answer is not a {kind.__name__}: {error}") from error
+        raise RpcError(Code.INTERNAL, f"the response is not a {kind.__name__}: {error}") from error
     return message
 
 

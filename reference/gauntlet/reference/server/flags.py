@@ -71,7 +71,7 @@ CONNECTION_ROWS: Final = """
   grpc-keepalive-interval duration 2h0m0s
     After how long a silence a client is pinged; 0s is never.
   grpc-keepalive-timeout duration 20s
-    How long a client may take to answer that ping.
+    How long a client may take to respond to that ping.
 """
 
 # Groups as in etcd's own help; of a flag its name, its kind and its default, and below what it does.

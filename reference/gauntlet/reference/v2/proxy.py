@@ -203,7 +203,7 @@ class _Answer:
                 async with asyncio.timeout(silence):
                     await self._heard.wait()
             except TimeoutError:
-                raise HttpClientError(f"no answer for {silence:g} s") from None
+                raise HttpClientError(f"no response for {silence:g} s") from None
 
     def on_head(self, status: int, headers: dict[str, str]) -> None:
         passed = {

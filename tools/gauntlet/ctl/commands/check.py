@@ -24,7 +24,7 @@ from gauntlet.ctl.inputs import cancelled_by_signals
 from gauntlet.ctl.invocation import Invocation
 from gauntlet.ctl.root import ROOT
 
-CHECK = ROOT.group("check", "Put a write load on the cluster and judge how it copes.")
+CHECK = ROOT.group("check", "Put a write load on the cluster and measure its performance.")
 
 
 class Load(NamedTuple):

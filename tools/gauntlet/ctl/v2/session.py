@@ -99,7 +99,7 @@ class Session:
                 if response.status < 500:
                     return response
                 problems.append(
-                    f"{url} answers {response.status}: {response.body.decode(errors='replace').strip()}"
+                    f"{url} returns {response.status}: {response.body.decode(errors='replace').strip()}"
                 )
             except HttpClientError as problem:
                 problems.append(str(problem))

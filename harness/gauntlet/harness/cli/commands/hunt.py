@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     callback=at_least_one,
     help="Runs at a time. [two a core; simulated: one]",
 )
-@option("--first", metavar="N", type=int, help="The first seed; drawn when not given.")
+@option("--first", metavar="N", type=int, help="The first seed; random by default.")
 @option("--fail-fast", is_flag=True, help="Stop at the first new finding.")
 @option("--dask", metavar="ADDRESS", help="Spread the runs over a dask cluster: its scheduler's address.")
 @option(

@@ -67,7 +67,7 @@ def run_options(function: F) -> F:
     """What `run` and `up` take beside the fields of a plan."""
     options = (
         seed_option(
-            group=FAULTS, help="The same seed gives the same operations and faults. Drawn when not given."
+            group=FAULTS, help="The same seed gives the same operations and faults. Random by default."
         ),
         output(
             "--out",

@@ -96,7 +96,7 @@ def simulate(
     for line in found.describe():
         print(line)
     if known := [f"{each.symptom} ({each.times})" for each in found if not each.counts]:
-        print(f"known bugs met: {', '.join(known)}")
+        print(f"known bugs found: {', '.join(known)}")
     for finding in found.counting:
         if directory := keep(finding.example.plan, out).directory:
             print(f"kept in {directory}")
@@ -105,7 +105,7 @@ def simulate(
     if found.counting:
         print(f"INVALID: {counted(len(found.counting), 'finding')}")
         return FOUND
-    print("UNKNOWN: most runs prove nothing" if found.proves_little else "VALID: nothing found")
+    print("UNKNOWN: most runs are inconclusive" if found.proves_little else "VALID: nothing found")
     return UNDECIDED if found.proves_little else 0
 
 

@@ -54,7 +54,7 @@ def _verdict(result: RunResult) -> str:
     if how := result.record.failed_command:
         return f"FAILED: {how}"
     if undecided := result.record.undecided:
-        rest = "; no violation was found" if result.record.epochs else ", so this run proves nothing"
+        rest = "; no violation was found" if result.record.epochs else ", so this run is inconclusive"
         return f"UNKNOWN: {undecided.reason}{rest}"
     if result.verdict is Verdict.INVALID:
         return f"INVALID: {(result.explanation.splitlines() or result.reasons)[0]}"

@@ -32,7 +32,7 @@ def serving(listen: str, **options: Any) -> Iterator[Any]:
             raise HarnessError(error.strerror or str(error)) from error
         if not _is_loopback(host):
             plain = "" if options.get("tls") else ", and passwords are not encrypted on the way"
-            print(f"warning: whoever reaches {server.url} reaches the cluster{plain}", file=sys.stderr)
+            print(f"warning: anyone who can reach {server.url} can reach the cluster{plain}", file=sys.stderr)
         yield server
 
 

@@ -122,7 +122,7 @@ def txn_denied(title: str, build: Any, allowed: bool = False) -> None:
         await alice(t, WRITE)
         got = await t.outcome(build(t), via="/alice")
         if allowed:
-            expect_that("answer", not isinstance(got, RpcError), "no error", got)
+            expect_that("response", not isinstance(got, RpcError), "no error", got)
         else:
             expect_error("TxnRequest", got, errors.PERMISSION_DENIED)
 

@@ -268,7 +268,7 @@ async def a_learner_is_added_and_removed_through_a_follower(t: Talk) -> None:
         if got != errors.UNHEALTHY:
             break
         await asyncio.sleep(0.1)
-    expect_that("answer", not isinstance(got, RpcError), "no error", got)
+    expect_that("response", not isinstance(got, RpcError), "no error", got)
     remove = pb.MemberRemoveRequest(ID=got.member.ID)
     await t.call(remove, via=other)
     expect("members", len(await members(t)), 3)

@@ -172,7 +172,7 @@ async def bytes_that_are_no_message_are_refused(t: Talk) -> None:
 async def unknown_fields_are_ignored(t: Talk) -> None:
     request = t.range("k").SerializeToString() + b"\xf8\x7f\x01"
     got = await raw(t, "/etcdserverpb.KV/Range", request)
-    expect_that("answer", isinstance(got, bytes), "an answer", got)
+    expect_that("response", isinstance(got, bytes), "a response", got)
 
 
 @case("errors")
@@ -180,7 +180,7 @@ async def the_last_of_repeated_scalars_wins(t: Talk) -> None:
     await t.put("a", "1")
     request = pb.RangeRequest(key=b"x").SerializeToString() + t.range("a").SerializeToString()
     got = await raw(t, "/etcdserverpb.KV/Range", request)
-    expect_that("answer", isinstance(got, bytes), "an answer", got)
+    expect_that("response", isinstance(got, bytes), "a response", got)
     assert isinstance(got, bytes)
     expect("count", pb.RangeResponse.FromString(got).count, 1)
 

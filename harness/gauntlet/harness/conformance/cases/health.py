@@ -21,7 +21,7 @@ def page(title: str, path: str, status: int, body: str, since: str = "3.4", meth
         expect("body", answer.text, body)
 
     run.__name__ = title
-    run.__doc__ = f"{method} {path} answers {status} and {body!r}."
+    run.__doc__ = f"{method} {path} returns {status} and {body!r}."
     case("health", since=since)(run)
 
 

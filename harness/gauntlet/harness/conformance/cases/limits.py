@@ -35,7 +35,7 @@ async def a_txn_too_large_is_refused(t: Talk) -> None:
 @case("limits")
 async def a_message_too_large_for_grpc_is_refused(t: Talk) -> None:
     got = await t.outcome(pb.PutRequest(key=t.k("a"), value=bytes(3_000_000)))
-    expect_that("answer", isinstance(got, RpcError), "an error", got)
+    expect_that("response", isinstance(got, RpcError), "an error", got)
     expect("code", got.code, Code.RESOURCE_EXHAUSTED)
     start = "grpc: received message larger than max"
     expect_that("message", got.message.startswith(start), f"{start!r}...", got.message)
@@ -103,7 +103,7 @@ async def streams_beyond_the_limit_wait(t: Talk) -> None:
     watchers = [await t.watch("a") for _ in range(5)]
     waiting = asyncio.create_task(t.call(pb.StatusRequest()))
     done, _ = await asyncio.wait({waiting}, timeout=0.3)
-    expect("answered beyond the limit", len(done), 0)
+    expect("served beyond the limit", len(done), 0)
     await watchers[0].close()
     await waiting
 

@@ -151,7 +151,7 @@ async def a_contender_whose_lease_is_revoked_gets_an_error(t: Talk) -> None:
     await t.call(pb.LeaseRevokeRequest(ID=other))
     await t.call(v3lockpb.UnlockRequest(key=held.key))
     got = await waiting
-    expect_that("answer", isinstance(got, errors.RpcError), "an error", got)
+    expect_that("response", isinstance(got, errors.RpcError), "an error", got)
 
 
 @case("lock", nodes=3)

@@ -148,7 +148,7 @@ async def no_alarm_at_first(t: Talk) -> None:
 async def an_alarm_is_raised_listed_and_disarmed(t: Talk) -> None:
     member = (await t.call(pb.StatusRequest())).header.member_id
     answer = await t.call(pb.AlarmRequest(action=ACTIVATE, memberID=member, alarm=NOSPACE))
-    expect("alarms in the answer", [(a.memberID, a.alarm) for a in answer.alarms], [(member, NOSPACE)])
+    expect("alarms in the response", [(a.memberID, a.alarm) for a in answer.alarms], [(member, NOSPACE)])
     expect("alarms", await raised(t), [(member, NOSPACE)])
     answer = await t.call(pb.AlarmRequest(action=DEACTIVATE, memberID=member, alarm=NOSPACE))
     expect("alarms disarmed", [(a.memberID, a.alarm) for a in answer.alarms], [(member, NOSPACE)])

@@ -111,7 +111,7 @@ class Blocked:
         if not done:
             task.cancel()
             await asyncio.wait({task})
-            return "no answer although it is its turn"
+            return "no response although it is its turn"
         try:
             answer = task.result()
         except RpcError as error:

@@ -299,7 +299,7 @@ def fight(duel: Duel, steps: int, chosen_seed: int, kinds: Collection[str] = STE
 def _restarts(duel: Duel) -> str:
     """A member that did not answer at the start of a sequence is nothing to be silent about."""
     return "".join(
-        f"\n{side.name} was started anew {len(side.restarts)} times, first because of {side.restarts[0]}"
+        f"\n{side.name} was restarted {len(side.restarts)} times, first because of {side.restarts[0]}"
         for side in duel.sides
         if side.restarts
     )

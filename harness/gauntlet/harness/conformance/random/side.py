@@ -173,7 +173,7 @@ class Side:
         except RpcError as error:
             return self.names.outcome(error)
         except (OSError, EOFError) as error:  # TimeoutError is an OSError
-            return f"no answer: {error}"
+            return f"no response: {error}"
 
     async def _dispatch(self, step: AnyStep) -> str:
         match step:
@@ -262,7 +262,7 @@ class Side:
         prefix = step.name + b"/"
         there = await self.ask(pb.RangeRequest(key=prefix, range_end=step.name + b"0", count_only=True))
         if there is None or not there.count:
-            return "nobody leads"
+            return "there is no leader"
         client = self.clients[step.connection]
         request = v3electionpb.LeaderRequest(name=step.name)
         async with await open_stream(client, OBSERVE, request, timeout=WAIT) as stream:

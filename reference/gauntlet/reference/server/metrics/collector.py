@@ -78,10 +78,10 @@ class MemberCollector:
         yield counter(name + "leader_changes_seen_total", "Leader changes seen.", node.leadership.changes)
         yield gauge(name + "proposals_committed_total", "The commit index.", node.commit_index)
         yield gauge(name + "proposals_applied_total", "The applied index.", machine.applied_index)
-        yield gauge(name + "proposals_pending", "Proposals waiting for their answer.", len(node.proposals))
+        yield gauge(name + "proposals_pending", "Proposals waiting for their result.", len(node.proposals))
         yield counter(name + "proposals_failed_total", "Proposals that timed out.", node.proposals.failed)
         yield counter(name + "slow_apply_total", "Applies slower than the limit.", tally.slow_applies)
-        yield counter(name + "slow_read_indexes_total", "Late or missing answers.", node.reads.slow)
+        yield counter(name + "slow_read_indexes_total", "Late or missing responses.", node.reads.slow)
         yield counter(name + "read_indexes_failed_total", "Reads a new leader ended.", node.reads.failed)
         yield gauge(name + "snapshot_apply_in_progress_total", "A snapshot.", float(node.installing))
         failures = {(why,): float(count) for why, count in tally.promotions.items() if why}
@@ -199,7 +199,7 @@ class MemberCollector:
         for suffix, words, times in (
             ("watch_stream_duration_seconds", "Sending events.", tally.watch_sends),
             ("watch_stream_duration_per_event_seconds", "The same by event.", tally.watch_sends_per_event),
-            ("control_stream_duration_seconds", "Answers to requests.", tally.watch_controls),
+            ("control_stream_duration_seconds", "Responses to requests.", tally.watch_controls),
             ("progress_duration_seconds", "Sending progress notes.", tally.watch_progress),
         ):
             yield histogram(name + suffix, words, times)
