@@ -39,10 +39,11 @@ EARLY = 300  # seconds
 
 
 class Cost(NamedTuple):
-    """`cpu`: seconds of the harness and all that it started."""
+    """`cpu`: seconds of the harness and all that it started. `children`: the latter's share of them."""
 
     disk: int
     cpu: float
+    children: float
     seconds: float
     results: dict[str, Any]
 
@@ -60,12 +61,13 @@ def run(arguments: str, environment: Mapping[str, str] | None = None) -> Cost:
         out, began = Path(scratch, "run"), time.monotonic()
         command = [*RUN, *arguments.split(), "--out", str(out)]
         child = subprocess.Popen(command, stdout=subprocess.DEVNULL, env=environment, cwd=scratch)
-        _, status, usage = os.wait4(child.pid, 0)
-        child.returncode = os.waitstatus_to_exitcode(status)
-        if child.returncode:
+        os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)  # until it is reaped, its times can be read
+        user, system, *of_children = psutil.Process(child.pid).cpu_times()[:4]
+        cpu = user + system + sum(of_children)
+        if child.wait():
             raise SystemExit(f"exit code {child.returncode}: gauntlet run {arguments}")
         results = json.loads((out / "results.json").read_text(encoding="utf-8"))
-        return Cost(size_of(out), usage.ru_utime + usage.ru_stime, time.monotonic() - began, results)
+        return Cost(size_of(out), cpu, sum(of_children) / cpu, time.monotonic() - began, results)
 
 
 def grown(seconds: float, seed: int, workload: str) -> tuple[Cost, Cost]:
@@ -121,7 +123,8 @@ def heavy(rounds: int, seconds: float = 10.0) -> bool:
             before, now = run(same, {**os.environ, "PYTHONPATH": roots}), run(f"{same} --workload heavy")
             was, calls = (each.results["stats"]["operations"] for each in (before, now))
             print(
-                f"seed {seed}: {calls / seconds:,.0f} calls a second, and {was / seconds:,.0f} at {RELEASE}"
+                f"seed {seed}: {calls / seconds:,.0f} calls a second, and {was / seconds:,.0f} at {RELEASE};"
+                f" the members had {now.children:.0%} of the run's CPU time"
             )
             loaded.append(calls / was)
             whole.append(calls / now.seconds / (was / before.seconds))

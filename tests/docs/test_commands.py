@@ -168,7 +168,7 @@ class Newcomer:
         command = re.sub(r"(?<=127\.0\.0\.1:)\d+", self._port, command)
         for _ in range(4):
             status, output = self._run(command)
-            if status == exit_code or "proves nothing" not in output or "INVALID" in output:
+            if status == exit_code or "inconclusive" not in output or "INVALID" in output:
                 break
         assert status == exit_code, f"{command!r} ended with {status}"
         return output

@@ -55,7 +55,7 @@ def hunt(
     The seed chooses what no option sets: workload, faults, size and the members' flags. Shrinking follows the
     search, and takes at most half as long again. The default target is reference.
 
-    Exit codes: 0 nothing new, 1 a finding that is no known bug, 2 most runs prove nothing, 3 the harness
+    Exit codes: 0 nothing new, 1 a finding that is no known bug, 2 most runs are inconclusive, 3 the harness
     failed or was interrupted.
     """
 

@@ -107,7 +107,7 @@ def run(**values: Any) -> int:
     {endpoints} in its arguments. It runs alone unless you give --workload, and until it exits unless you give
     --duration.
 
-    Exit codes: 0 valid, 1 invalid, 2 unknown (the run proves nothing), 3 the harness failed, was interrupted
+    Exit codes: 0 valid, 1 invalid, 2 unknown (the run is inconclusive), 3 the harness failed, was interrupted
     or was called wrongly, 4 only COMMAND failed.
     """
     return run_with(**values)
