@@ -35,6 +35,11 @@ def test_the_reference_under_all_faults(tmp_path: Path) -> None:
     check_whole(dataclasses.replace(SHORT, toxiproxy="embedded"), tmp_path)
 
 
+def test_a_run_with_tls(tmp_path: Path) -> None:
+    plan = Plan(tls=True, nodes=1, workload="kv", faults="none", clients=3, duration=2.0, rate=100.0, seed=1)
+    conclusive_run(plan, tmp_path).check()
+
+
 AS_IN_3_11_2 = """
 from asyncio.selector_events import _SelectorTransport
 def add_reader(self, *arguments):

@@ -32,6 +32,7 @@ from typing import Any, cast
 
 import httptools
 from gauntlet.api.wire.body import Body
+from gauntlet.api.wire.closing import close_once
 from gauntlet.api.wire.http1_content import Chunks, ContentError, Length
 from gauntlet.api.wire.http1_response import Date, Responder, plain_error
 from gauntlet.api.wire.http_types import (
@@ -451,7 +452,7 @@ class HttpServerProtocol(asyncio.Protocol):
         self._timer = None
         if self._state is State.HEAD:
             self._state = State.CLOSED
-            self.transport.close()
+            close_once(self.transport)
 
     def _await_answer(self) -> None:
         """For as long as a client may be waited for that cannot be heard."""

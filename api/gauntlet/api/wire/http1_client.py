@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from typing import Protocol, cast
 
 import httptools
+from gauntlet.api.wire.closing import close_once
 from gauntlet.api.wire.origin import Origin
 
 MAX_BODY = 64 << 20
@@ -272,7 +273,7 @@ class HttpClientConnection(asyncio.Protocol):
 
     def close(self) -> None:
         if not self.closed:
-            self._transport.close()
+            close_once(self._transport)
 
     def abort(self) -> None:
         if not self.closed:

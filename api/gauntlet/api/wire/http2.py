@@ -12,6 +12,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, cast
 
+from gauntlet.api.wire.closing import close_once
 from gauntlet.api.wire.connection import Connection
 from gauntlet.api.wire.frames import ErrorCode
 from gauntlet.api.wire.http_types import peer_name
@@ -104,7 +105,7 @@ class Http2Protocol(asyncio.Protocol):
         if not self.lost:
             self.connection.fail(ErrorCode.NO_ERROR)
             self.flush()
-            self.transport.close()
+            close_once(self.transport)
 
     @property
     def idle(self) -> bool:

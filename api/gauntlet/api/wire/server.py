@@ -17,6 +17,7 @@ from ssl import SSLContext
 from typing import Any, cast
 from urllib.parse import urlsplit
 
+from gauntlet.api.wire.closing import close_once
 from gauntlet.api.wire.connection import Connection
 from gauntlet.api.wire.deadlines import Deadlines
 from gauntlet.api.wire.either import EitherListener
@@ -154,7 +155,7 @@ class Server:
                 pass
         self._paths.clear()
         for sniffer in list(self._sniffers):
-            sniffer.transport.close()
+            close_once(sniffer.transport)
         for connection in list(self._connections):
             connection.shut_down()
         await self._wait_empty(grace)
@@ -280,7 +281,7 @@ class _Http1(HttpServerProtocol):
         self._server.gone(self)
 
     def close(self) -> None:
-        self.transport.close()
+        close_once(self.transport)
 
 
 class _Sniffer(asyncio.Protocol):
@@ -312,7 +313,7 @@ class _Sniffer(asyncio.Protocol):
             return
         self._disarm()
         if speech is Speech.NEITHER:
-            self.transport.close()
+            close_once(self.transport)
         else:
             self._server.adopt(self, speech is Speech.HTTP2, self._data)
 

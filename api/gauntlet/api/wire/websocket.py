@@ -17,6 +17,7 @@ import asyncio
 from collections.abc import Iterator
 from typing import Protocol
 
+from gauntlet.api.wire.closing import close_once
 from gauntlet.api.wire.turns import Turns
 from wsproto.connection import Connection, ConnectionType
 from wsproto.events import BytesMessage, CloseConnection, Event, Ping, TextMessage
@@ -65,7 +66,7 @@ class WebSocket:
         """Closes the connection; the client is not asked."""
         if not self._over:
             self._over = True
-            self._transport.close()
+            close_once(self._transport)
 
     def pause(self) -> None:
         """Nothing more is read until `resume`."""
@@ -138,7 +139,7 @@ class WebSocket:
 
     def _say_goodbye(self, code: int) -> None:
         self._write(CloseConnection(code))
-        self._transport.close()
+        close_once(self._transport)
         self._end()
 
     def _write(self, event: Event) -> None:
