@@ -107,6 +107,12 @@ def test_a_broken_line_is_named(change: dict[str, Any], reason: str) -> None:
     assert reason in str(caught.value)
 
 
+def test_a_call_that_is_there_twice_is_refused():
+    (line,) = in_order([call("KV/Put", 0, {"key": "a"}, answer(2))])
+    with pytest.raises(HistoryError, match="the id 0 is also that of line 1"):
+        read([line, line])
+
+
 def test_a_line_loses_nothing_that_python_can_write() -> None:
     told = [2**70 + 1, "half of a pair: \udc80", float("inf")]
     lines = [
