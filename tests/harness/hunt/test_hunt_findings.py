@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -10,7 +11,9 @@ import pytest
 from gauntlet.checkers import CheckResult
 from gauntlet.checkers import Finding as Violation
 from gauntlet.checkers.codes import Code
+from gauntlet.harness.cli.terminal.hunt_result import HuntResult
 from gauntlet.harness.hunt.attempt import Outcome
+from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.hunt.findings import Findings
 from gauntlet.harness.hunt.search import Search
 from gauntlet.harness.hunt.symptoms import KNOWN, Symptom, symptoms
@@ -133,6 +136,25 @@ def test_runs_that_failed_say_nothing_of_the_cluster() -> None:
     findings.add(run(STALE))
     with pytest.raises(AssertionError, match="gauntlet run"):
         findings.check()
+
+
+def test_a_hunt_whose_runs_mostly_failed_is_no_pass_and_shows_them(tmp_path):
+    findings, valid = Findings(), Outcome(Plan(seed=0), Verdict.VALID)
+    failed = [Outcome(Plan(seed=n), failed=f"internal error: oops (traceback in /tmp/{n})") for n in (1, 2)]
+    asked = {"given": {"target": "reference", "first": 0}, "seconds": 1, "settings": []}
+    with closing(HuntDirectory.create(tmp_path, asked)) as directory:
+        for outcome in (valid, *failed):
+            findings.add(outcome)
+            directory.note(outcome)
+        page = directory.write_index(findings)
+    assert page.read_text().count("internal error: oops") == 2
+    search = Search(Workers(1), print)
+    search.findings = findings
+    result = HuntResult(search, directory, page, [], False)
+    lines = [*result.lines()]
+    assert lines[0] == f"failed 2 times: {failed[0].failed}"
+    assert lines[-1].startswith("UNKNOWN: 3 runs")
+    assert result.exit_code == 2
 
 
 def test_requests_are_avoided_once_all_their_bugs_are_found() -> None:

@@ -12,6 +12,8 @@ from gauntlet.harness.records.rundir import RunDirectory
 
 LOGS = "members"  # of a run directory
 
+TRACEBACK = " (traceback in "
+
 
 def in_a_line(error: Exception, directory: Path | None = None) -> str:
     """What an error says, with the telling line of the log that belongs to it. An error that nobody expected
@@ -20,7 +22,7 @@ def in_a_line(error: Exception, directory: Path | None = None) -> str:
     if not _expected(error):
         place = _in_an_extension(error)
         whose = f"error at {place}" if place else "internal error"
-        return f"{whose}: {type(error).__name__}: {error} (traceback in {_keep(error, directory)})"
+        return f"{whose}: {type(error).__name__}: {error}{TRACEBACK}{_keep(error, directory)})"
     said = error.telling if isinstance(error, HarnessError) else ""
     if not said:
         return str(error)

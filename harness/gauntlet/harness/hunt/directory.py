@@ -31,15 +31,15 @@ from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.instrumented.coverage import Profile
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.formats import HUNT_FORMAT
-from gauntlet.harness.records.rundir import LineWriter, write_lines
-from gauntlet.harness.records.runs import RunSummary
+from gauntlet.harness.records.rundir import FAILED, LineWriter, write_lines
+from gauntlet.harness.records.runs import HUNT_FILE, RunSummary
 from gauntlet.harness.report.html import table, text
 from gauntlet.harness.report.index import link, write_index
 from gauntlet.harness.report.markdown import page_of
 from porcupine.files import only_utf8, plain_or_gzip, read_document, read_lines
 from porcupine.search import Verdict
 
-HUNT: Final = "hunt.json"
+HUNT: Final = HUNT_FILE
 FINDING: Final = "finding.json"
 
 
@@ -193,6 +193,7 @@ class HuntDirectory:
     def write_index(self, findings: Findings, patch: Sequence[str] = ()) -> Path:
         """The page of the whole hunt. patch: what is said of its coverage."""
         runs = [_counted(each, each.summary) for each in self.outcomes if each.summary is not None]
+        runs += [_failed(each, self.path) for each in self.outcomes if each.failed and not each.summary]
         rows = [
             (
                 f'<a href="{link(self.path, self._write_page(each))}">{text(each.title)}</a>',
@@ -269,6 +270,12 @@ class HuntDirectory:
         if outcome.directory is None:
             return outcome
         return replace(outcome, directory=self._runs / outcome.directory.name)
+
+
+def _failed(outcome: Outcome, hunt: Path) -> RunSummary:
+    plan = outcome.plan
+    path = outcome.directory or hunt / f"seed {plan.seed}"
+    return RunSummary(path, FAILED, outcome.failed, "", plan.target, plan.workload, plan.faults, plan.seed)
 
 
 def _counted(outcome: Outcome, summary: RunSummary) -> RunSummary:

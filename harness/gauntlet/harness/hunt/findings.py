@@ -17,6 +17,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
 from gauntlet.harness.analysis.member_logs import NAME as LOGS
+from gauntlet.harness.engine.blame import TRACEBACK
 from gauntlet.harness.errors import printable
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.symptoms import Symptom
@@ -26,6 +27,7 @@ from porcupine.search import Verdict
 FREQUENT = 3  # runs of a finding, after which it is known what comes with it
 ENOUGH = 10  # runs that requests have spoiled, while one of their bugs did not show
 NAMED = 5
+REPEAT = "  repeat with  "
 FAILING = 4  # runs without any that could be carried out, after which one gives up
 
 
@@ -107,8 +109,8 @@ class Findings:
 
     @property
     def proves_little(self) -> bool:
-        """Whether most runs were undecided."""
-        return 2 * len(self.undecided) > self.runs
+        """Whether most runs were undecided, or failed."""
+        return 2 * (len(self.undecided) + self.failed.total()) > self.runs
 
     @property
     def spoilers(self) -> tuple[str, ...]:
@@ -133,17 +135,17 @@ class Findings:
         return [head, *(f"  {each}" for each in self.undecided[:NAMED])] if self.undecided else []
 
     def describe(self) -> list[str]:
-        """Two lines for each finding or failure: an example, and the command that repeats it."""
-        lines = []
+        """Two lines for each of the `examples`."""
+        return [line for what, command in self.examples() for line in (what, f"{REPEAT}{command}")]
+
+    def examples(self) -> Iterator[tuple[str, str]]:
+        """For each finding or failure: an example, and the command that repeats it."""
         for finding in self.counting:
             more = f" (and {finding.times - 1} more)" if finding.times > 1 else ""
-            lines += [f"{finding.example}{more}", f"  repeat with  {finding.example.plan.command()}"]
+            yield f"{finding.example}{more}", finding.example.plan.command()
         for reason, outcome in self.first_failed.items():
-            lines += [
-                f"the harness failed in {self.failed[reason]} of {self.runs} runs, first with {outcome}",
-                f"  repeat with  {outcome.plan.command()}",
-            ]
-        return lines
+            what = f"the harness failed in {self.failed[reason]} of {self.runs} runs, first with {outcome}"
+            yield what, outcome.plan.command()
 
     def new(self, strict: bool = False) -> list[Finding]:
         """Those that count: no known bugs, unless it is strict."""
@@ -154,8 +156,10 @@ class Findings:
         self.runs += 1
         self.seconds += outcome.seconds
         if outcome.failed:
-            self.failed[outcome.failed] += 1
-            self.first_failed.setdefault(outcome.failed, outcome)
+            error = outcome.failed.partition(TRACEBACK)[0]  # each run has a file of its own
+            alike = (each for each in self.failed if each.partition(TRACEBACK)[0] == error)
+            self.failed[reason := next(alike, outcome.failed)] += 1
+            self.first_failed.setdefault(reason, outcome)
             return []
         if outcome.verdict is not Verdict.VALID and not outcome.symptoms:
             self.undecided.append(outcome)

@@ -11,6 +11,7 @@ from tempfile import TemporaryDirectory
 from gauntlet.harness.analysis.pipeline import judge
 from gauntlet.harness.engine.observer import Observer
 from gauntlet.harness.engine.prepare import prepare
+from gauntlet.harness.errors import counted
 from gauntlet.harness.hunt.attempt import Outcome, attempt, outcome_of
 from gauntlet.harness.hunt.draw import found_programs, with_seed
 from gauntlet.harness.hunt.findings import Findings
@@ -67,9 +68,8 @@ async def _campaign(
 
         def progress() -> None:
             took = time.monotonic() - began
-            speed = f"{findings.seconds / took:.0f} times as fast as the clock"
-            pace = f"{findings.runs / took:.1f} a second, {speed}"
-            say(f"{findings.runs} seeds, {pace}; {len(findings.counting)} findings")
+            pace = f"{findings.runs / took:.1f} a second, {findings.seconds / took:.0f} times real time"
+            say(f"{counted(findings.runs, 'seed')}, {pace}; {counted(len(findings.counting), 'finding')}")
 
         def more() -> bool:
             return not findings.hopeless and (keep_going or not findings.counting)

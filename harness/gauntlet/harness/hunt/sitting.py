@@ -181,7 +181,8 @@ async def _go(
                     await search.examine(left)
 
     def progress() -> None:
-        say(f"{directory.seconds:5.0f} s of {until:.0f}: {counts(findings)}")
+        stage = f"of {until:.0f}" if directory.seconds <= until else "(finishing)"
+        say(f"{directory.seconds:5.0f} s {stage}: {counts(findings)}")
 
     telling = asyncio.create_task(every(EVERY, progress))
     with answered_by(lambda: loop.call_soon_threadsafe(stop.ask)):
@@ -220,7 +221,7 @@ def counts(findings: Findings) -> str:
     if doubted := sum(not each.sure for each in findings):
         said.append(f"{doubted} unconfirmed")
     if findings.undecided:
-        said.append(f"{len(findings.undecided)} runs are inconclusive")
+        said.append(f"{len(findings.undecided)} inconclusive")
     if findings.failed:
         said.append(f"{findings.failed.total()} failed")
     return ", ".join(said)
