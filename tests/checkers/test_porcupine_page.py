@@ -113,7 +113,7 @@ def test_a_model_that_forgets_to_return_is_told_at_which_operation() -> None:
 
 
 def test_an_answer_that_cannot_be_hashed_is_named() -> None:
-    with pytest.raises(HistoryError, match=r"\('read',\).* was answered \[7, 13\].*give tuples"):
+    with pytest.raises(HistoryError, match=r"\('read',\).* returned \[7, 13\].*give tuples"):
         check(history([7, 13]), Bank())
 
 

@@ -85,7 +85,7 @@ AWAKE: Final = 500_000_000  # ns for which an answer shows that its member ran
     hashes="members compacted alike have the same hash at the same revision, and none calls its store "
     "corrupt",
     terms="the term of a member never goes back",
-    revisions="nor does the revision in its headers; events may be one ahead, as in etcd",
+    revisions="the revision in a member's headers never goes back; events may be one ahead, as in etcd",
     identity="all responses come from one cluster, and each member keeps its own ID",
     learners="a learner becomes a voter only by MemberPromote, and only if it has started",
     compaction="a hash names a compaction no older than the last that its member acknowledged",

@@ -101,7 +101,7 @@ def _value(value: bytes | None) -> str:
 
 def _answered(said: _Said, key: bytes) -> str:
     value = said.shown[key]
-    return f"{said.who} returned " + ("that there is no such key" if value is None else _value(value))
+    return f"{said.who} answered " + ("that there is no such key" if value is None else _value(value))
 
 
 def _when(earlier: _Said, later: _Said, word: str = "after") -> str:
@@ -153,9 +153,9 @@ def _older(said: Sequence[_Said], _history: Iterable[Operation]) -> Iterator[str
             if earlier.revision is None or later.revision is None or not earlier.before(later):
                 continue
             if earlier.revision > later.revision:
-                did = "gave a write" if later.written else "responded from"
+                did = "gave a write" if later.written else "answered from"
                 when = _when(earlier, later)
-                had = f"{when} {earlier.who} had responded at revision {earlier.revision}"
+                had = f"{when} {earlier.who} had answered at revision {earlier.revision}"
                 yield f"{later.who} {did} revision {later.revision}, {had}"
 
 

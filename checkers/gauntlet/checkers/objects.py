@@ -173,7 +173,7 @@ def judge_objects(
         return CheckResult(name, Verdict.UNKNOWN, why, details, exercised=False)
     if details["reason"] and not (run.history and watched_store(run)):
         return CheckResult(name, Verdict.UNKNOWN, f"not decided: {details['reason']}", details)
-    summary = f"{details['operations']} operations on {len(found)} keys contradict nothing"
+    summary = f"{details['operations']} operations on {len(found)} keys are consistent"
     summary += " but by known bugs" * bool(tally.known_bugs)
     open_keys = sum(1 for report in reports.values() if not (report.exact or report.violations))
     if open_keys and run.history and watched_store(run):

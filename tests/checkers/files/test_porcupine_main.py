@@ -47,7 +47,7 @@ def test_verdicts_and_words(tmp_path: Path, capsys: pytest.CaptureFixture[str]) 
     [
         (["{good}", "--model", "nonsense"], "unknown model 'nonsense'; there are: bank, cas-register"),
         (["{good}", "--model", "kv", "--format", "xml"], "unknown format 'xml'; there are: auto, jsonl"),
-        (["{good}", "--model", "register"], "judged by the models kv"),
+        (["{good}", "--model", "register"], "checked by the models kv"),
         (["{good}", "--model", "kv", "--kernel", "third"], "unknown kernel 'third'"),
         (["{good}", "--model"], "--model"),
         (["{good}", "--certificate", "{good}"], "would overwrite the history"),

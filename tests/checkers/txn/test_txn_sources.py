@@ -185,7 +185,7 @@ def test_a_value_that_lies_is_refuted_by_both() -> None:
     [
         ({"call": ["txn", [["x", "k", 1]]]}, "no micro-operation"),
         ({"call": ["txn"]}, "not a list of micro-operations"),
-        ({"call": ["txn", [["r", "other", None]]]}, "was answered"),
+        ({"call": ["txn", [["r", "other", None]]]}, "and got"),
         ({"call": ["txn", []]}, "asked 0 micro-operations"),
     ],
 )

@@ -66,7 +66,7 @@ def test_half_an_expiry_is_seen() -> None:
 def test_a_history_without_an_order_proves_nothing_of_its_watches() -> None:
     result = by_name("watch")(run_with(EVENTS, call("KV/Put", 0.8, {"key": "c", "value": "3"}, answer(5))))
     assert result.verdict is Verdict.UNKNOWN
-    assert "not known from the answers" in result.summary
+    assert "not known from the responses" in result.summary
 
 
 def test_nothing_recorded_is_said_and_is_no_pass() -> None:

@@ -180,7 +180,7 @@ def test_a_run_whose_faults_were_all_refused_is_no_pass(write_run: WriteRun, ope
     }
     results = judge(RunDirectory.open(write_run(good_history(operation), faults=[fault])))
     assert results["verdict"] == "unknown"
-    assert results["undecided"]["reason"] == "every fault was refused: kill (nobody leads)"
+    assert results["undecided"]["reason"] == "every fault was refused: kill (there is no leader)"
 
 
 def test_an_interrupted_run_is_no_pass(write_run: WriteRun, operation: Operation) -> None:

@@ -312,7 +312,7 @@ def test_what_else_can_be_measured(options: str, tmp_path: Path, monkeypatch: py
         ((500, 600, 900), "b is slower than a: 0.60 times its speed"),
         ((1200, 1300, 990), "No measurable difference between b and a"),
         ((1010, 1020, 1030), "No measurable difference between b and a"),
-        ((2000,), "Too few rounds to compare b with a: that takes 3"),
+        ((2000,), "Too few rounds to compare b with a: at least 3 are needed"),
     ],
 )
 def test_output_opens_with_the_conclusion(theirs, said):

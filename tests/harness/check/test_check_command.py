@@ -154,7 +154,7 @@ def test_unknown_is_2_and_names_what_blew_up(tmp_path: Path, capsys: Capture) ->
         (["{kv}", "--model", "kv", "--jobs", "0"], "jobs"),
         (["{kv}", "--model", "kv", "--kernel", "third"], "unknown kernel 'third'"),
         (["{kv}", "--model", "kv", "--html", "{missing}/page"], "cannot write"),
-        (["{kv}", "--model", "register"], "judged by the models kv and kv-whole"),
+        (["{kv}", "--model", "register"], "checked by the models kv and kv-whole"),
         (["{kv}", "--model", "etcd"], "which the model etcd cannot check; try kv, kv-whole"),
         (["{txns}", "--model", "txn", "--jobs", "2"], "--jobs is for the models of porcupine; txn is none"),
         (["{ours}", "--model", "register"], "holds the history of a run"),
@@ -363,3 +363,12 @@ def test_a_slow_clock_makes_the_election_time_out_longer(run_directory: Callable
     path = run_directory(run_lines())
     (path / "faults.jsonl").write_text('{"name": "clock", "params": {"rate": 0.1}}\n')
     assert read_run(RunDirectory.open(path)).election_ms == 10_000
+
+
+def test_the_verdict_is_first_for_a_script_and_last_on_a_terminal(tmp_path, capsys, monkeypatch):
+    (file := tmp_path / "kv").write_text("\n".join(KV))
+    assert cli.call(["check", str(file)]) == 0
+    verdict = capsys.readouterr().out.splitlines()[0]
+    monkeypatch.setattr("sys.stdout.isatty", lambda: True)
+    assert cli.call(["check", str(file)]) == 0
+    assert capsys.readouterr().out.splitlines()[-1] == verdict == "VALID: every response is correct"

@@ -87,7 +87,7 @@ def test_a_comparison_names_the_exchange_that_differs(stage: Any) -> None:
     result = compare(case, one, other, ["good", "bad"])
     assert result.status is Status.DIFFERENT
     assert "/etcdserverpb.KV/Range RangeRequest{" in result.detail
-    assert "good answered RangeResponse{" in result.detail
+    assert "good returned RangeResponse{" in result.detail
     assert result.detail.count("more: True") == 1
 
 

@@ -168,7 +168,7 @@ def test_json_zeroes_and_number_strings_do_not_matter() -> None:
 def test_difference_in_words() -> None:
     left = Exchange("", "/p", "R{}", "A{x: 1}")
     assert difference(left, Exchange("", "/p", "R{}", "A{x: 1}"), ["l", "r"]) == ""
-    assert "l answered A{x: 1}; r answered A{}" in difference(
+    assert "l returned A{x: 1}; r returned A{}" in difference(
         left, Exchange("", "/p", "R{}", "A{}"), ["l", "r"]
     )
     assert "r has no exchange" in difference(left, None, ["l", "r"])

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+import click
 import pytest
 from gauntlet.harness.cli import call
 from gauntlet.harness.records.runs import find_runs
@@ -65,6 +66,24 @@ def test_the_table(folder: Path, capsys: Capture) -> None:
     ]
     assert told[11].startswith("9 runs in ")
     assert str(folder / "index.html") in told[12]
+
+
+def test_the_table_fits_a_terminal(folder, capsys, monkeypatch):
+    monkeypatch.setattr("sys.stdout.isatty", lambda: True)
+    monkeypatch.setenv("COLUMNS", "80")
+    assert call(["runs", str(folder)]) == 0
+    table = click.unstyle(capsys.readouterr().out).partition("\n\n")[0].splitlines()
+    assert table[0].split()[2:] == ["verdict", "workload", "target", "faults", "seed"]
+    assert max(map(len, table)) <= 80
+
+
+def test_a_hunt_is_a_row_that_leads_to_its_page(tmp_path, capsys):
+    (tmp_path / "hunt-1").mkdir()
+    for name in ("hunt.json", "index.html"):
+        (tmp_path / "hunt-1" / name).touch()
+    assert call(["runs", str(tmp_path)]) == 0
+    assert "broken" not in capsys.readouterr().out
+    assert 'href="hunt-1/index.html"' in (tmp_path / "index.html").read_text()
 
 
 def test_the_page_leads_to_every_report(folder: Path) -> None:

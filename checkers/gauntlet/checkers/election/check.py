@@ -267,7 +267,7 @@ def _revision(operation: Operation) -> int:
     observe="an observer is never shown an older leader again",
     proclaim="only the leader proclaims",
     resign="a leader that has resigned leads no more",
-    exclusion="two do not hold while the leases of both live",
+    exclusion="there are never two holders whose leases are both alive",
     kept="the key stays while its lease lives, so that a write guarded by it succeeds",
     fencing="guarded writes come in the order of the holders; none lands after its release",
 )

@@ -210,7 +210,7 @@ class Answers:
             since = operation.call_time_ns - (missed[-1].return_time_ns or 0) if missed else 0
             named = (*(missed or proof), operation)
             member = operation.tags.get("member") or "the store"
-            brief = "" if proof else f"{member} responded from revision {revision}, {late}"
+            brief = "" if proof else f"{member} answered from revision {revision}, {late}"
             self._fail(
                 "real_time", Code.STALE_RESPONSE, why, *named, revision=revision, late_ns=since, brief=brief
             )

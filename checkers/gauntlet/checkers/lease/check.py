@@ -135,7 +135,7 @@ def _leap(clock: Mapping[str, Any]) -> tuple[int, int, int]:
     ends=Guarantee("it expires soon after its time", "will be expired by the wall clock time to live (TTL)"),
     final="a lease that has ended stays gone",
     unique="an ID in use is not granted again",
-    ttl="the time to live, granted and left, and the keys listed, are as they can be",
+    ttl="the granted TTL, the remaining TTL and the listed keys are consistent with the history",
     keys_go="its keys are deleted with it",
     keys_stay="its keys are not deleted before it ends",
     listed="the list of leases and the keys of a lease are exact, as far as the member has applied the log",

@@ -40,7 +40,7 @@ def judge_locks(calls: Sequence[Operation], context: Context, tally: Tally | Non
     "A lock is granted in the order of the requests, to one living lease at a time.",
     granted="a holder has a key of its own",
     order="no older key is left when a lock is granted",
-    exclusion="two do not hold while the leases of both live",
+    exclusion="there are never two holders whose leases are both alive",
     kept="the key stays while its lease lives, so that a write guarded by it succeeds",
     fencing="guarded writes come in the order of the holders; none lands after its release",
 )

@@ -102,7 +102,7 @@ def judge_watchers(
     ),
     is_create="an event says whether it created its key",
     prev_kv="an event has the previous value, if that was asked for",
-    compacted="a watcher is cut off by a compaction only when it needs what is gone, and then it is",
+    compacted="a watcher is cut off by a compaction exactly when it needs compacted events",
     ended="nothing comes after the end",
     content="each event says what happened",
     agreement="where the history does not show what happened: watchers received the same events",

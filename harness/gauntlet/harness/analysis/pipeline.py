@@ -161,7 +161,7 @@ def judge(
         stats=checked["stats"].details,
         faults=checked["faults"].details,
         state=state,
-        command=str(stored["command"]) if EPOCH_OF in stored else plan.command(),
+        command=str(stored.get("command") or plan.command()) if EPOCH_OF in stored else plan.command(),
         run_dir=str(directory.path),
         certificate=directory.certificate_file.name,
         versions={**stored.get("versions", {}), "judge": gauntlet_version(), "kernel": kernel},

@@ -39,7 +39,7 @@ class Ratio(NamedTuple):
 def conclusion(target: str, first: str, ratios: Sequence[Ratio]) -> str:
     counts, total = Counter(each.word for each in ratios), len(ratios)
     if max(each.rounds for each in ratios) < LEAST_ROUNDS:
-        return f"Too few rounds to compare {target} with {first}: that takes {LEAST_ROUNDS}"
+        return f"Too few rounds to compare {target} with {first}: at least {LEAST_ROUNDS} are needed"
     if counts[SAME] == total:
         return f"No measurable difference between {target} and {first}"
     most, other = (FASTER, SLOWER) if counts[FASTER] >= counts[SLOWER] else (SLOWER, FASTER)

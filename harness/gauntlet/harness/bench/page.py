@@ -52,7 +52,7 @@ def as_html(results: Results) -> str:
     ]
     for nodes, cells in groupby(results.cells, lambda cell: cell.nodes):
         every = _table(Table(nodes, False, rows(results, list(cells))), (*COLUMNS, *MORE))
-        body.append(f"<details><summary>All that was measured, {members(nodes)}</summary>{every}</details>")
+        body.append(f"<details><summary>All measurements, {members(nodes)}</summary>{every}</details>")
     footer = f"Repeat with <code>{html.escape(results.about['command'])}</code>"
     return document(
         "bench", title(results), "benchmark", f"{_opening(results)}<section>{''.join(body)}</section>", footer

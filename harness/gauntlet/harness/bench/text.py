@@ -77,9 +77,10 @@ def how_to_read(results: Results) -> list[str]:
         f" are those of the worst round. Speed is relative to {first} within a round: 2 is twice the"
         " throughput, or half the time (at a fixed rate: half the p99). The range of the rounds follows it. A"
         " difference counts if it is 5% or more, and all of at least three rounds show it.",
-        '"In flight": so many callers, each waiting for its response. "At N a second": requests are sent on'
-        ' schedule, and latency counts from when they were due. "Keeps up with" is the highest such rate at'
-        " which 95% were served in time; the row shows the rate nearest to half of the best target's.",
+        '"In flight": the number of callers, each waiting for its response. "At N a second": requests are'
+        ' sent on schedule, and latency counts from when they were due. "Keeps up with" is the highest such'
+        " rate at which 95% were served in time; the row shows the rate nearest to half of the best"
+        " target's.",
         "The loads of a round share one store, which is not compacted: a target that writes faster carries"
         " more revisions into the later loads.",
         "CPU is the processor time of all members for one request. On a shared machine it is more reliable"

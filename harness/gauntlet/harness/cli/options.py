@@ -35,7 +35,7 @@ _HELP = {
         "nodes": ("--nodes N", "Members of the cluster."),
         "flags": ("--flag FLAG", "A flag for members (--flag=--snapshot-count=100), or m2:FLAG for one."),
         "env": ("--env NAME=VALUE", "An environment variable for members, or m2:NAME=VALUE for one."),
-        "tls": ("--tls", "Members and clients show certificates to each other."),
+        "tls": ("--tls", "Use mutual TLS between members, and with clients."),
         "auth": ("--auth", "Authentication is on, and clients log in as root."),
         "failpoints": ("--failpoints", "Faults can arm failpoints. etcd:VERSION is built with gofail, once."),
         "coverage": ("--coverage", "Report the statements of etcd that were reached. Needs Go."),
@@ -90,7 +90,10 @@ _HELP = {
     FAULTS: {
         "faults": ("--faults NAMES", "Faults and groups from `gauntlet faults`, with commas."),
         "phases": ("--plan FILE", "A TOML file with the faults, instead of --faults; see docs/faults.md."),
-        "left_out": ("--left-out NAMES", "Faults to do without, or none; this machine must do all others."),
+        "left_out": (
+            "--left-out NAMES",
+            "Faults to skip, or none; no other is skipped because of this machine.",
+        ),
         "allow_missing_faults": ("--allow-missing-faults", "Leave out named faults that cannot be injected."),
         "fault_scale": ("--fault-scale X", "Faults, and the pauses between them, last X times as long."),
         "lock_delays": (
@@ -98,7 +101,7 @@ _HELP = {
             "Delay etcd where it takes locks: at a share of the sites (30%), at FILE:LINE,..., or none.",
         ),
         "interleaving": ("--interleaving N", "Another order of simulated etcd's goroutines for this seed."),
-        "only": ("--only IDS", "Of the schedule just these faults, as f1,f4."),
+        "only": ("--only IDS", "Inject only these faults of the schedule, as f1,f4."),
         "toxiproxy": (
             "--toxiproxy SERVER",
             "What carries the links: auto, real, embedded or http://HOST:PORT; with docker: an image.",

@@ -46,7 +46,9 @@ def as_text(outcome: Outcome) -> str:
         if of_it:
             lines += ["", f"{status.value}:"]
             lines += [f"  {result.case.name}: {result.detail}" for result in of_it]
-    lines += ["", f"{len(outcome.results)} cases in {outcome.seconds:.1f} s, seed {outcome.seed}"]
+    bad = sum(result.status.bad for result in outcome.results)
+    verdict = "PASSED:" if outcome.ok else f"FAILED: {bad} of"
+    lines += ["", f"{verdict} {len(outcome.results)} cases in {outcome.seconds:.1f} s, seed {outcome.seed}"]
     return "\n".join(lines)
 
 

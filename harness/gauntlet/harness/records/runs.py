@@ -27,6 +27,7 @@ from gauntlet.harness.records.schema import Results, results_of
 from gauntlet.harness.spec import TargetSpec
 
 BROKEN, NOT_JUDGED = "broken", "not judged"
+HUNT, HUNT_FILE = "hunt", "hunt.json"
 UNSUPPORTED = "unsupported"  # of a format that this release cannot read
 
 
@@ -65,7 +66,7 @@ def find_runs(folder: Path) -> list[RunSummary]:
 
 
 def _directories(folder: Path) -> Iterator[Path]:
-    """Directories of runs; and those right in the folder that hold neither a run nor a cluster."""
+    """Directories of runs; and hunts, and those right in the folder that hold neither a run nor a cluster."""
     if RunDirectory(folder).plan_file.exists():
         yield folder
         return
@@ -73,7 +74,7 @@ def _directories(folder: Path) -> Iterator[Path]:
         if child.is_dir():
             runs = list(_runs_below(child))
             yield from runs
-            if not runs and not _only_clusters(child):
+            if (child / HUNT_FILE).exists() or (not runs and not _only_clusters(child)):
                 yield child
 
 
@@ -95,6 +96,8 @@ def _only_clusters(folder: Path) -> bool:
 def summary(path: Path) -> RunSummary:
     """Of a directory that may be anything."""
     run = RunDirectory(path)
+    if (path / HUNT_FILE).exists():
+        return RunSummary(path, HUNT, "its own index.html has its findings and all its runs")
     if not run.plan_file.exists():
         return RunSummary(path, BROKEN, "no run: it has no plan.json")
     try:

@@ -63,5 +63,5 @@ def cost(check: CheckResult) -> str:
     if isinstance(spent.get("seconds"), int | float):
         said.append(f"{spent['seconds']:.3f} s")
     if spent.get("peak_memory_bytes"):
-        said.append(f"process at most {spent['peak_memory_bytes'] / 1e6:.0f} MB by then")
+        said.append(f"peak memory {spent['peak_memory_bytes'] / 1e6:.0f} MB")
     return ", ".join(said)

@@ -14,7 +14,7 @@ from urllib.parse import quote
 
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.rundir import RunDirectory, RunDirectoryError, write_lines
-from gauntlet.harness.records.runs import RunSummary
+from gauntlet.harness.records.runs import HUNT_FILE, RunSummary
 from gauntlet.harness.report.html import chip, text
 from gauntlet.harness.report.shell import document, fill
 from gauntlet.harness.report.trends import Point, trends
@@ -54,7 +54,8 @@ def write_index(folder: Path, runs: Sequence[RunSummary], findings: str = "") ->
         rest=f"{len(runs) - MOST_ROWS:,} more runs are left out." if len(runs) > MOST_ROWS else "",
     )
     name = folder.absolute().name
-    footer = "" if findings else "Written by <code>gauntlet runs</code>. Run it again to update this page."
+    of_a_hunt = (folder / HUNT_FILE).exists()
+    footer = "" if of_a_hunt else "Written by <code>gauntlet runs</code>. Run it again to update this page."
     try:
         write_lines(page, [document("index", f"Runs in {name}", f"runs in {name}", body, footer)])
     except RunDirectoryError as error:
@@ -63,9 +64,10 @@ def write_index(folder: Path, runs: Sequence[RunSummary], findings: str = "") ->
 
 
 def link(folder: Path, path: Path) -> str:
-    """From a page in the folder: to a file, or to the report of a run's directory, if it has one."""
-    report = RunDirectory(path).report_file
-    return quote(os.path.relpath(report if report.exists() else path, folder))
+    """From a page in the folder: to a file, or to the page of a run's or a hunt's directory, if it has
+    one."""
+    pages = (RunDirectory(path).report_file, path / "index.html")
+    return quote(os.path.relpath(next(filter(Path.exists, pages), path), folder))
 
 
 def _row(folder: Path, run: RunSummary) -> str:

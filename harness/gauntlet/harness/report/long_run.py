@@ -45,11 +45,12 @@ def _banner(run: RunFiles, links: dict[int, str]) -> str:
     more += f"<p>Epochs: {text(epoch_words(results))}."
     if deciding := results.deciding_epoch:
         more += f' <a href="{links[deciding.number]}">Open the report of epoch {deciding.number}</a>.'
+    elections, seconds = results.stats.get("elections", 0), sum(each.seconds for each in results.epochs)
     totals = [
         (f"{results.stats.get('operations', 0):,}", "operations"),
         (f"{results.faults.get('took_effect', 0):,}", "faults took effect"),
-        (f"{results.stats.get('elections', 0):,}", "leader changes"),
-        (f"{sum(each.seconds for each in results.epochs) / 60:,.1f} min", "of load"),
+        (f"{elections:,}", "leader change" if elections == 1 else "leader changes"),
+        (f"{seconds:.0f} s" if seconds < 120 else f"{seconds / 60:,.0f} min", "of load"),
     ]
     return (
         f'<section class="banner {said.verdict}" id="verdict"><p class="verdict">'

@@ -195,7 +195,7 @@ def _in_order(run: RunFiles, named: list[Record]) -> str:
     shown = sorted(event for event in events if start <= event.at_ns <= end)
     if len(shown) <= len(named):
         return ""
-    logs = " and the most telling lines of the logs" if logged else ""
+    logs = " and the most relevant log lines" if logged else ""
     return (
         f'<h3>In the order it happened</h3><p class="note">With faults, leaders{logs}.</p>'
         + f'<ol class="log">{"".join(map(_row, shown))}</ol>'

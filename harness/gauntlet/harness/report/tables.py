@@ -70,7 +70,7 @@ def _promises(checks: Sequence[CheckResult]) -> str:
             state = {"valid": "kept", "invalid": "broken"}.get(found["state"], found["state"])
             said = declared.guarantee(promise).text if declared else ""
             rows.append([*map(text, (f"{name}: {promise}", state, f"{found['checked']:,}", said))])
-    heads = ["Promise", "State", "Times tried", "What it says"]
+    heads = ["Guarantee", "State", "Times checked", "Meaning"]
     return fold("By guarantee", table(heads, rows)) if rows else ""
 
 

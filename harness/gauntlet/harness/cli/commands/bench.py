@@ -58,11 +58,13 @@ def _sizes(name: str, about: str, group: str = "Load") -> Callable[[F], F]:
     metavar="TARGET",
     multiple=True,
     default=_BENCH.targets,
-    help="What to measure, with flags for its members behind it; the others are compared with the first.",
+    help="What to measure, followed by flags for its members; the others are compared with the first.",
     shell_complete=offer(completion.targets),
 )
 @_sizes("--nodes", "Members of the cluster; several sizes with commas, as in all such options.", "Cluster")
-@cluster("--delay", type=Duration(unit=0.001), default=_BENCH.delay, help="Of each link, one way; 5 is 5ms.")
+@cluster(
+    "--delay", type=Duration(unit=0.001), default=_BENCH.delay, help="One-way delay of each link; 5 is 5ms."
+)
 @plan_options("tls", "toxiproxy", group="Cluster")
 @plan_options(*TERMS)
 @_list(
@@ -79,25 +81,36 @@ def _sizes(name: str, about: str, group: str = "Load") -> Callable[[F], F]:
     "--rates",
     metavar="N,...",
     default=_BENCH.rates,
-    help="Requests a second that leave whatever the server does: auto (up to saturation), none, or a list.",
+    help="Fixed request rates, whatever the server does: auto (up to saturation), none, or a list.",
 )
 @_list("--rates-for", metavar="NAME,...", default=_BENCH.rates_for, help="The loads that --rates is for.")
-@load("--connections", metavar="N", default=_BENCH.connections, help="Of all callers together.")
+@load("--connections", metavar="N", default=_BENCH.connections, help="Connections, shared by all callers.")
 @load("--to", metavar="WHOM", default=_BENCH.to, help="Clients ask the leader, or all members (spread).")
-@_sizes("--keys", "Keys there are.")
+@_sizes("--keys", "Number of keys.")
 @_sizes("--value-size", "Bytes of a value. Unless this is given, `kubernetes` has 2,200.")
 @_sizes("--watchers", "Watchers of the key that `watch` writes.")
 @_sizes("--leases", "Leases that `lease` renews.")
-@load("--processes", metavar="N", default=_BENCH.processes, help="That put the load on.")
+@load("--processes", metavar="N", default=_BENCH.processes, help="Processes that generate the load.")
 @load("--seed", metavar="N", default=_BENCH.seed, help="Decides which keys are asked for.")
-@load("--rounds", metavar="N", default=_BENCH.rounds, help="Each has every target in turn, started fresh.")
-@load("--seconds", type=Duration(), default=_BENCH.seconds, help="Of one measurement.")
+@load(
+    "--rounds",
+    metavar="N",
+    default=_BENCH.rounds,
+    help="Rounds; each measures every target on a new cluster.",
+)
+@load("--seconds", type=Duration(), default=_BENCH.seconds, help="Length of one measurement.")
 @output("--save", metavar="FILE", type=a_file, help="Write everything that was measured, as JSON.")
 @output("--show", "again", metavar="FILE", type=a_file, help="Measure nothing, and show what --save wrote.")
 @output("--html", metavar="FILE", type=a_file, help="Write a page with curves.")
 @output("--markdown", metavar="FILE", type=a_file, help="Write a page of documentation.")
 @output("--baseline", metavar="FILE", type=a_file, help="Compare with what --save wrote.")
-@output("--threshold", metavar="SHARE", default="10%", callback=_share, help="How much worse fails.")
+@output(
+    "--threshold",
+    metavar="SHARE",
+    default="10%",
+    callback=_share,
+    help="The regression that fails a comparison with --baseline.",
+)
 @output("--directory", "place", metavar="DIR", type=a_file, default=".", help="For the members' disks.")
 @option("--list", "listed", is_flag=True, help="Print the loads and exit.")
 def bench(
@@ -155,6 +168,7 @@ def bench(
     for path, write in ((html, as_html), (markdown, as_markdown)):
         if path is not None:
             path.write_text(write(results), encoding="utf-8")
+            say(f"wrote {path}")
     print(as_text(results, width_of(sys.stdout)))  # last: whoever reads it may have gone
     code = 0 if before is None else _judge(before, results, threshold)
     if failures := results.about["failures"]:

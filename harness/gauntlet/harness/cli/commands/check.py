@@ -18,6 +18,7 @@ from gauntlet.harness.cli import completion
 from gauntlet.harness.cli.completion import offer
 from gauntlet.harness.cli.help import command, option
 from gauntlet.harness.cli.options import as_json
+from gauntlet.harness.cli.terminal.layout import folded, width_of
 from gauntlet.harness.cli.values import Duration, a_file, at_least_one
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.formats import OUTPUT_FORMAT
@@ -128,13 +129,21 @@ def check(
                 return EXIT_CODE
         results.append(OUTPUT_FORMAT.stamped({"verdict": None, "file": str(file)} | result))
         if lines and not as_json:
-            print("\n".join(map(printable, [f"{file}: {lines[0]}"] if several else lines)), flush=True)
+            print("\n".join(_laid_out([f"{file}: {lines[0]}"] if several else lines)), flush=True)
     if as_json:
         print(json.dumps(results if several else results[0], indent=2, default=str))
     elif several:
         counts = Counter(each["verdict"] or "refused" for each in results)
         print(f"{len(files)} histories: {', '.join(f'{count} {name}' for name, count in counts.items())}")
     return min((int(each["exit_code"]) for each in results), key=WORST_FIRST.index)
+
+
+def _laid_out(lines: list[str]) -> list[str]:
+    """A script reads the verdict from the first line. On a terminal it comes last, after its evidence."""
+    if width := width_of(sys.stdout):
+        gap = lines.index("") if "" in lines else 1
+        lines = [*lines[gap:], *lines[1:gap], lines[0]]
+    return [folded(line, width, indent=" " * 6) for line in lines]
 
 
 def _within_memory(file: Path, asked: _Request) -> Output:
@@ -236,7 +245,7 @@ def _words(history: Saved, judged: Judged, results: dict[str, Any]) -> list[str]
     said = [
         f"{judged.verdict.value.upper()}: {headline}",
         *([*story, ""] if story else []),
-        f"history      {what} in {history.path}, taken for {FORMATS[history.format]} ({history.format})",
+        f"history      {what} in {history.path}, read as {FORMATS[history.format]} ({history.format})",
         *(f"assumed      {each}" for each in results["assumptions"]),
     ]
     for each in judged.checks:
@@ -246,7 +255,7 @@ def _words(history: Saved, judged: Judged, results: dict[str, Any]) -> list[str]
             said.append(f"  evidence   {found['text']}")
         said.append(f"  cost       {cost(each)}")
     said.append(
-        f"in all       read in {history.seconds:.2f} s, checked in {judged.seconds:.2f} s,"
+        f"total        read in {history.seconds:.2f} s, checked in {judged.seconds:.2f} s,"
         f" peak memory {results['peak_memory_bytes'] / 1e6:.0f} MB, {results['kernel']} kernel"
     )
     return said + _undecided(history, judged)

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import itertools
 import tempfile
 from collections.abc import Sequence
+from contextlib import nullcontext
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -12,6 +14,7 @@ from gauntlet.harness.cli import completion
 from gauntlet.harness.cli.completion import offer
 from gauntlet.harness.cli.help import command, option
 from gauntlet.harness.cli.options import TERMS, plan_options, seed_option
+from gauntlet.harness.cli.terminal.layout import say
 from gauntlet.harness.cli.values import a_file, at_least_one
 from gauntlet.harness.confinement.terms import Terms
 from gauntlet.harness.errors import HarnessError, printable, unknown
@@ -73,7 +76,7 @@ def conformance(
     """
     from gauntlet.harness.conformance.page import as_html
     from gauntlet.harness.conformance.report import as_json, as_text
-    from gauntlet.harness.conformance.runner import JOBS, Result, Status, run_suite
+    from gauntlet.harness.conformance.runner import JOBS, Result, run_suite
     from gauntlet.harness.tasks import run_until_interrupted
     from rich.console import Console
     from rich.markup import escape
@@ -86,21 +89,24 @@ def conformance(
         return _compare_at_random(target, against, random, seed, toxiproxy)
     console = Console()
 
+    progress, done = console.status("starting"), itertools.count(1)
+
     def tell(result: Result) -> None:
+        progress.update(f"{next(done)} of {len(cases)} cases")
         if result.status.bad:
             text = f"[red]{result.status.value}[/red] {escape(result.case.name)}: {escape(result.detail)}"
             console.print(printable(text), soft_wrap=True)
-        elif console.is_terminal and result.status is Status.PASS:
-            console.print(f"[green]pass[/green] {escape(result.case.name)}", soft_wrap=True)
 
     suite = partial(run_suite, against=against, seed=seed, toxiproxy=toxiproxy, terms=Terms(**terms))
-    outcome = run_until_interrupted(suite(target, cases, jobs=jobs or JOBS, tell=tell))
+    with progress if console.is_terminal else nullcontext():
+        outcome = run_until_interrupted(suite(target, cases, jobs=jobs or JOBS, tell=tell))
     for path, text in ((json, as_json), (html, as_html)):
         if path is not None:
             try:
                 path.write_text(text(outcome), encoding="utf-8")
             except OSError as error:
                 raise HarnessError(f"{path} cannot be written: {error}") from error
+            say(f"wrote {path}")
     print(*map(printable, as_text(outcome).split("\n")), sep="\n")
     return 0 if outcome.ok else 1
 

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import math
+import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 from gauntlet.harness.cli.help import command, option
 from gauntlet.harness.cli.options import fields_except, output, plan_options, result_as_json
-from gauntlet.harness.cli.terminal.layout import near, say
+from gauntlet.harness.cli.terminal.layout import near, say, width_of
 from gauntlet.harness.cli.values import Duration, a_file, at_least_one
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.spec import TargetSpec
@@ -53,10 +54,10 @@ def hunt(
     """Run one seed after another until the time is up; group and shrink the findings.
 
     The seed chooses what no option sets: workload, faults, size and the members' flags. Shrinking follows the
-    search, and takes at most half as long again. The default target is reference.
+    search, and adds at most half of its time plus 30 s. The default target is reference.
 
-    Exit codes: 0 nothing new, 1 a finding that is no known bug, 2 most runs are inconclusive, 3 the harness
-    failed or was interrupted.
+    Exit codes: 0 nothing new, 1 a finding that is no known bug, 2 most runs are inconclusive or failed, 3 the
+    harness failed or was interrupted.
     """
 
     from gauntlet.harness.cli.terminal import hunt_result
@@ -75,7 +76,7 @@ def hunt(
         reason, _ = findings.failed.most_common(1)[0]
         raise HarnessError(f"no run could be completed: {reason}")
     result = hunt_result.HuntResult(search, directory, page, missed, bool(interrupted or search.broken))
-    print(result.as_json() if as_json else "\n".join(result.lines()))
+    print(result.as_json() if as_json else "\n".join(result.lines(width_of(sys.stdout))))
     goes_on = f"gauntlet hunt --out {near(directory.path)} goes on"
     if interrupted:
         raise HarnessError(f"interrupted; {goes_on}")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sys
 from collections import Counter
 from collections.abc import Sequence
 from datetime import datetime
@@ -12,7 +13,9 @@ from typing import TYPE_CHECKING
 import click
 from gauntlet.harness.cli.help import command
 from gauntlet.harness.cli.options import as_json
+from gauntlet.harness.cli.terminal.layout import folded, width_of
 from gauntlet.harness.cli.values import a_file
+from gauntlet.harness.errors import counted
 from gauntlet.harness.records.formats import OUTPUT_FORMAT, FormatError
 from gauntlet.harness.records.rundir import RUNS
 
@@ -22,6 +25,7 @@ if TYPE_CHECKING:
 COLOURS = {"valid": "green", "invalid": "red", "unknown": "yellow"}
 _HEADS = ("time (UTC)", "verdict", "workload", "target", "faults", "seed", "duration", "operations")
 _RIGHT = ("seed", "duration", "operations")
+_DISPENSABLE = ("duration", "operations", "faults", "seed")  # in this order
 _WIDEST = 28  # characters of a target or a list of faults
 
 
@@ -54,7 +58,9 @@ def runs(folder: Path, as_json: bool) -> int:
 
 def _is_hunt(folder: Path) -> bool:
     """FormatError for one of a later release."""
-    if not (folder / "hunt.json").exists():
+    from gauntlet.harness.records.runs import HUNT_FILE
+
+    if not (folder / HUNT_FILE).exists():
         return False
     from gauntlet.harness.hunt.directory import read_asked
 
@@ -62,33 +68,39 @@ def _is_hunt(folder: Path) -> bool:
 
 
 def _show(folder: Path, found: Sequence[RunSummary], page: Path) -> None:
+    from gauntlet.harness.records.runs import HUNT
+
+    width = width_of(sys.stdout)
     if found:
-        for line in _table(found):
+        for line in _table(found, width):
             click.echo(line)
         click.echo()
     for note, times in Counter(run.about for run in found if run.state == "valid" and run.about).items():
-        click.echo(f"{times} of the valid runs: {note}")
-    counts = Counter(run.state for run in found)
+        click.echo(folded(f"{times} of the valid runs: {note}", width, indent="    "))
+    counts = Counter(run.state for run in found if run.state != HUNT)
     told = ", ".join(f"{count} {state}" for state, count in counts.most_common()) or "none"
-    click.echo(f"{len(found)} run{'' if len(found) == 1 else 's'} in {folder}: {told}")
+    click.echo(f"{counted(counts.total(), 'run')} in {folder}: {told}")
     click.echo(f"all of them, with trends and links: {page}")
 
 
-def _table(found: Sequence[RunSummary]) -> list[str]:
-    """Columns as wide as their widest cell; where a run has nothing to tell stands its directory."""
-    rows = [_HEADS, *map(_cells, found)]
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+def _table(found: Sequence[RunSummary], width: int | None) -> list[str]:
+    """Columns as wide as their widest cell; where a run has nothing to tell stands its directory. A narrow
+    terminal gets fewer columns."""
+    rows = [dict(zip(_HEADS, cells, strict=True)) for cells in (_HEADS, *map(_cells, found))]
+    widths = {head: max(len(row[head]) for row in rows) for head in _HEADS}
+    for head in _DISPENSABLE:
+        if width is not None and sum(widths.values()) + 2 * (len(widths) - 1) > width:
+            del widths[head]
     lines = []
-    for number, row in enumerate(rows):
+    for run, row in zip((None, *found), rows, strict=True):
         cells = [
-            cell.rjust(width) if head in _RIGHT else cell.ljust(width)
-            for cell, width, head in zip(row, widths, _HEADS, strict=True)
+            (str.rjust if head in _RIGHT else str.ljust)(row[head], wide) for head, wide in widths.items()
         ]
-        if number:
-            run = found[number - 1]
+        if run:
+            margin = " " * (len(cells[0]) + len(cells[1]) + 4)
             cells[1] = click.style(cells[1], fg=COLOURS.get(run.state, "magenta"))
             if run.state not in COLOURS:
-                cells[2:] = [f"{run.path.name}: {run.about}"]
+                cells[2:] = [folded(f"{run.path.name}: {run.about}", width, margin, margin).lstrip()]
         lines.append("  ".join(cells).rstrip())
     return lines
 

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import math
 import secrets
+import sys
 from pathlib import Path
 from typing import Any
 
 import click
 from gauntlet.harness.cli.help import command, option
 from gauntlet.harness.cli.options import make_plan, output, plan_options, verbose
+from gauntlet.harness.cli.terminal import layout
 from gauntlet.harness.cli.terminal.layout import near, say
 from gauntlet.harness.cli.values import Duration, a_file
 from gauntlet.harness.errors import HarnessError, counted
@@ -74,6 +76,7 @@ def simulate(
     Exit codes: 0 nothing found, 1 a finding, 2 inconclusive, 3 the harness failed.
     """
     from gauntlet.harness.hunt.draw import with_seed
+    from gauntlet.harness.hunt.findings import REPEAT
     from gauntlet.harness.hunt.simulate import campaign, keep
 
     if seed is not None and seeds is not None:
@@ -91,12 +94,14 @@ def simulate(
     tried = range(begin, begin + (seeds or 100))
     found = campaign(plan, tried, jobs=jobs, keep_going=keep_going, shrink=shrink, say=say)
     print(f"{found.runs} seeds from {begin} on, {found.seconds / 3600:.2f} virtual hours")
+    width = layout.width_of(sys.stdout)
     for line in found.describe_undecided():
-        print(line)
-    for line in found.describe():
-        print(line)
+        print(layout.folded(line, width, indent="    "))
+    for what, repeat in found.examples():
+        print(layout.folded(what, width, indent="    "))
+        print(layout.command(repeat, width, REPEAT, "    "))
     if known := [f"{each.symptom} ({each.times})" for each in found if not each.counts]:
-        print(f"known bugs found: {', '.join(known)}")
+        print(layout.folded(f"known bugs found: {', '.join(known)}", width, indent="    "))
     for finding in found.counting:
         if directory := keep(finding.example.plan, out).directory:
             print(f"kept in {directory}")

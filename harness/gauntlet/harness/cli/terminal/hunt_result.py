@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from gauntlet.checkers.verdict import EXIT_CODES
-from gauntlet.harness.cli.terminal.layout import near
+from gauntlet.harness.cli.terminal.layout import command, folded, near
 from gauntlet.harness.errors import counted
 from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.hunt.findings import Finding
@@ -41,27 +41,27 @@ class HuntResult:
     def exit_code(self) -> int:
         return EXIT_CODES[self.verdict]
 
-    def lines(self) -> Iterator[str]:
+    def lines(self, width: int | None = None) -> Iterator[str]:
         search, directory, findings = self.search, self.directory, self.search.findings
         if directory.coverage.reached:
             yield f"coverage: {directory.coverage.summary()}"
             yield from (f"  {line}" for line in self.patch)
         for reason, times in findings.failed.most_common(3):
-            yield f"failed {counted(times, 'time')}: {reason}"
+            yield folded(f"failed {counted(times, 'time')}: {reason}", width, indent="    ")
         for finding in (each for each in findings if search.strict or not each.symptom.known):
-            yield str(finding)
+            yield folded(str(finding), width, indent="    ")
             yield f"  {near(directory.folder(finding) / REPORT)}"
-            yield f"  {_command(finding)}"
+            yield command(_command(finding), width, "  ", "    ")
             if finding.example.plan.spec.simulated_etcd and finding.example.directory:
                 yield f"  gauntlet replay {shlex.quote(str(near(finding.example.directory)))}"
         known = [f"{each.symptom} ({each.times})" for each in findings if each.symptom.known]
         if known and not search.strict:
-            yield f"known bugs: {', '.join(known)}"
+            yield folded(f"known bugs: {', '.join(known)}", width, indent="    ")
         if late := search.unexamined:
             more = f"gauntlet hunt --out {near(directory.path)} --for 10m"
-            yield f"{counted(len(late), 'finding')} not shrunk: {more}"
+            yield command(more, width, f"{counted(len(late), 'finding')} not shrunk: ", "    ")
         yield f"report: {near(self.page)}"
-        yield f"{self.verdict.upper()}: {counts(findings)} in {directory.seconds:.0f} s"
+        yield folded(f"{self.verdict.upper()}: {counts(findings)} in {directory.seconds:.0f} s", width)
 
     def as_json(self) -> str:
         findings, directory = self.search.findings, self.directory
