@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 Output = tuple[dict[str, Any], list[str]]
 """About one file: the JSON, which has `exit_code`, and the lines for people."""
 WORST_FIRST = (1, EXIT_CODE, 2, 0)
+HISTORY = "history      "  # begins the details, which follow the evidence of a violation
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,8 +142,8 @@ def check(
 def _laid_out(lines: list[str]) -> list[str]:
     """A script reads the verdict from the first line. On a terminal it comes last, after its evidence."""
     if width := width_of(sys.stdout):
-        gap = lines.index("") if "" in lines else 1
-        lines = [*lines[gap:], *lines[1:gap], lines[0]]
+        details = next((at for at, line in enumerate(lines) if line.startswith(HISTORY)), 1)
+        lines = [*lines[details:], *[""] * (details > 1), *lines[1:details], lines[0]]
     return [folded(line, width, indent=" " * 6) for line in lines]
 
 
@@ -245,7 +246,7 @@ def _words(history: Saved, judged: Judged, results: dict[str, Any]) -> list[str]
     said = [
         f"{judged.verdict.value.upper()}: {headline}",
         *([*story, ""] if story else []),
-        f"history      {what} in {history.path}, read as {FORMATS[history.format]} ({history.format})",
+        f"{HISTORY}{what} in {history.path}, read as {FORMATS[history.format]} ({history.format})",
         *(f"assumed      {each}" for each in results["assumptions"]),
     ]
     for each in judged.checks:
