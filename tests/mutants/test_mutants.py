@@ -108,7 +108,7 @@ DURABILITY = (
     "state-before-entries",
 )
 # What the simulator's first finding must say. Locks and elections are built on the store, and show its bugs.
-WRONG_DATA = r"(etcd|lock|election): [^;]*; broken: |members hold different data"
+WRONG_DATA = r"(etcd|lock|election): [^;]*; broken: |hashes: members differ"
 LOST_DATA = rf"CorruptDataError|{WRONG_DATA}"
 REASONS = {
     **{name: rf"{check}: [^;]*; broken: " for check in RULES for name in RULES[check]},
@@ -123,7 +123,8 @@ REASONS = {
     "catch_up_misses_one": "lost watch event",
     "watch_skips_a_compaction": "watch: [^;]*; broken: ",
     "compaction_takes_too_much": rf"lost watch event|{WRONG_DATA}",
-    "compacted_past_is_read": WRONG_DATA,
+    "compacted_past_is_read": rf"{WRONG_DATA}|response contradicts its request",  # HashKV reads the past too
+    "progress_too_early": "watch: [^;]*; broken: |revision went back",  # the notification's header is early
     **dict.fromkeys(("reads_without_quorum", "follower_reads_too_early"), "broken: [^;]*real_time"),
     "commit_without_majority": rf"{WRONG_DATA}|committed",
     "learner_promoted_unready": "promoted a learner that never started",

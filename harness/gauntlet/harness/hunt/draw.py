@@ -31,6 +31,8 @@ from gauntlet.workloads.registry import BUILT_IN, MIXED, find
 
 # In simulated time: few kinds at a time, so that some runs have much of each.
 GROUPS: Final = ("all", "all", "peer,process", "machine", "power,kill", "power")
+# Among so many kinds, those that make two members believe that they lead would hardly ever come.
+RIVALS, RIVALS_SHARE = "stale-leader,stale-candidate", 1 / 8
 
 SIZES: Final = (1, 1, 1, 3, 3, 3, 3, 3, 3, 5)  # of clusters; some faults need five members
 # How often a workload comes, where not once: these reach most of the API, or what no other does.
@@ -106,6 +108,8 @@ def with_seed(plan: Plan, seed: int) -> Plan:
     random = Random(f"{seed}:plan")
     light = [each.name() for each in BUILT_IN if not each.stress]
     workload, faults = random.choice(light), random.choice(GROUPS)
+    if random.random() < RIVALS_SHARE and plan.nodes >= 3:
+        faults = RIVALS
     if plan.spec.etcds:
         plan = replace(plan, lock_delays=plan.lock_delays or drawn_delays(seed))
     return replace(plan, seed=seed, workload=plan.workload or workload, faults=plan.faults or faults)
