@@ -133,6 +133,7 @@ REASONS = {
     "lease_never_ends": "lease outlived its TTL",
     "lease_leaves_keys": "key outlived its lease",
 }
+QUICK = [name for name in MUTANTS if name != "short-log-vote"]  # it takes a minute with default options
 STALE_PATCH = re.compile("TypeError|AttributeError|NameError")
 SEEDS = [11, 12, 13, 14, 15]
 CONTROL_SEEDS = list(range(101, 121))
@@ -288,19 +289,24 @@ def test_every_check_of_members_finds_its_mutants(check: str, name: str, tmp_pat
 
 
 @pytest.mark.parametrize(
-    "name",
+    ("name", "options"),
     [
-        *(pytest.param(name, marks=pytest.mark.slow) for name in MUTANTS),
-        *(pytest.param(name, marks=pytest.mark.campaign) for name in REASONS if name not in MUTANTS),
+        *(pytest.param(name, (), id=name, marks=pytest.mark.slow) for name in QUICK),
+        pytest.param("short-log-vote", ("--faults=stale-candidate",), id="told", marks=pytest.mark.slow),
+        *(
+            pytest.param(name, (), id=name, marks=pytest.mark.campaign)
+            for name in REASONS
+            if name not in QUICK
+        ),
     ],
 )
-def test_the_simulator_finds_a_mutant(name: str, tmp_path: Path) -> None:
-    """With default options, by trying one seed after the other. docs/simulation.md says how long it takes."""
+def test_the_simulator_finds_a_mutant(name: str, options: tuple[str, ...], tmp_path: Path) -> None:
+    """By trying one seed after the other. docs/simulation.md says how many it takes."""
     shipped = ("-m", "gauntlet.harness", "simulate", "--mutant", name)
     command = [
         sys.executable,
         *(shipped if name in plan.MUTANTS else (str(HERE / "simulated.py"), name, "simulate")),
-        *("--first", "1", "--seeds", "200", "--no-shrink", "--out", str(tmp_path)),
+        *("--first", "1", "--seeds", "200", "--no-shrink", "--out", str(tmp_path), *options),
     ]
     done = subprocess.run(command, capture_output=True, text=True, timeout=1800, check=False)
     assert done.returncode == 1, f"{name} was not found\n{done.stdout}\n{done.stderr[-2000:]}"
