@@ -208,7 +208,7 @@ def test_a_broken_disk_excuses_no_defect(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 @pytest.mark.parametrize(
-    ("stop", "said"), [(lambda _: 1 / 0, "division by zero"), (lambda _: asyncio.sleep(99), "did not end")]
+    ("stop", "said"), [(lambda _: 1 / 0, "division by zero"), (lambda _: asyncio.sleep(99), "did not exit")]
 )
 def test_a_member_has_to_end_in_order(stop: Any, said: str, monkeypatch: pytest.MonkeyPatch) -> None:
     async def main() -> None:

@@ -223,7 +223,7 @@ class Tally:
     def _held(self, subject: str) -> str:
         held = [each for each in self.names if self.state(each) == "valid"]
         remarks = self.counts.get("remarks", 0)
-        more = f"; {remarks} notes on behavior that etcd does not guarantee" if remarks else ""
+        more = f"; {remarks} remark{'s' * (remarks > 1)} on behavior that is not guaranteed" * bool(remarks)
         if idle := [each for each in self.names if self.state(each) == "not exercised"]:
             more += f"; not exercised: {', '.join(idle)}"
         return f"kept: {', '.join(held) or 'what was looked at'} ({subject}){more}"

@@ -139,6 +139,9 @@ class Quiet(asyncio.Transport):
     def close(self) -> None:
         self._closed.append(self)
 
+    def is_closing(self):
+        return self in self._closed
+
 
 def test_connections_are_closed_in_the_order_they_came(monkeypatch: pytest.MonkeyPatch) -> None:
     """What a server does follows from what it was sent, not from addresses in its memory."""

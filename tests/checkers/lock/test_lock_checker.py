@@ -129,7 +129,7 @@ def test_an_overlap_after_the_lease_ended_is_a_remark(lines: Any, parse: Any) ->
     (remark,) = result.details["remarks"]
     assert "as documented" in remark["label"]
     assert len(remark["operations"]) == 3
-    assert "1 remarks" in result.summary
+    assert "1 remark " in result.summary
 
 
 def test_an_overlap_of_holders_with_unknown_leases_is_not_decided(lines: Any, parse: Any) -> None:
