@@ -81,6 +81,7 @@ INSTEAD: dict[str, tuple[str, str]] = {
         )
     },
     "tox -e compat": ("", "many minutes, and builds etcd; tox runs its quick tests"),
+    "tox -e clusters": ("", "minutes"),
     "tox -e mutants": ("", "many minutes"),
     "tox -e traces": ("", "needs TLC"),
     "tox -e kills": ("", "many minutes"),

@@ -247,7 +247,7 @@ def test_a_simulated_mutant_ends_with_its_cluster(tmp_path: Path) -> None:
 
 
 @pytest.mark.chaos
-@pytest.mark.parametrize("name", ["stale-reads", "lost-apply"])
+@pytest.mark.parametrize("name", ["stale-reads", pytest.param("lost-apply", marks=pytest.mark.campaign)])
 def test_a_mutant_is_caught(name: str, tmp_path: Path) -> None:
     check_mutant(name, SEEDS[0], tmp_path, tries=4)
 

@@ -151,7 +151,7 @@ def test_a_mark_tries_seeds(gauntlet_campaign: Findings) -> None:
 @pytest.mark.parametrize(
     "seeds",
     [
-        pytest.param(15, marks=[pytest.mark.slow, pytest.mark.gauntlet_seeds(15)]),
+        pytest.param(10, marks=[pytest.mark.slow, pytest.mark.gauntlet_seeds(10)]),
         pytest.param(100, marks=[pytest.mark.campaign, pytest.mark.gauntlet_seeds(100)]),
     ],
 )

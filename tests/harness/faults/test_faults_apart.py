@@ -79,6 +79,7 @@ REAL: dict[str, Case] = {
     "snapshot-recovery": ({"by": "cut"}, {"received a snapshot"}),
     "crash-in-recovery": ({"point": "applyBeforeOpenSnapshot"}, {"ended", "panicked", "received a snapshot"}),
 }
+REAL_IN_CI = ("pause", "stalled-disk", "torn-file", "crash-in-recovery")  # one for each mechanism
 RELEASES: dict[str, Case] = {
     "kill": ({}, {"ended"}),
     "restart": ({}, {"ended", "said goodbye"}),
@@ -437,7 +438,9 @@ class Threads:
 
 @pytest.mark.chaos
 @pytest.mark.skipif(not can_trace(), reason="strace is not here, or may not trace processes")
-@pytest.mark.parametrize("name", REAL)
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=[pytest.mark.campaign] * (name not in REAL_IN_CI)) for name in REAL]
+)
 def test_faults_of_a_real_member(name: str, run: Run, lines: Any, carried_out: Any, tmp_path: Path) -> None:
     told, signs = REAL[name]
     flags = ("--snapshot-count=100", "--snapshot-catchup-entries=500")

@@ -94,7 +94,7 @@ def test_etcd_s_leader_does_not(tmp_path: Path, etcd_target: str) -> None:
     assert [*with_the_leader_s_log_stalled(etcd_target, tmp_path)["known_bugs"]] == ["etcd#13527"]
 
 
-@pytest.mark.parametrize("nodes", [1, 5])
+@pytest.mark.parametrize("nodes", [1, pytest.param(5, marks=pytest.mark.campaign)])
 def test_other_sizes(tmp_path: Path, nodes: int) -> None:
     plan = dataclasses.replace(SHORT, nodes=nodes, faults="client,kill", duration=10.0)
     conclusive_run(plan, tmp_path).check()
