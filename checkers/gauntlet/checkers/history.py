@@ -230,7 +230,9 @@ def decoded(records: Iterable[tuple[int, Fields]]) -> Run:
     found = _Found()
     headers: list[Header] = []
     streams: dict[int, _Stream] = {}
-    lines_of: dict[int, int] = {}  # by id; a call that is there twice would look like two
+    lines_of: dict[
+        tuple[int, int], int
+    ] = {}  # by id and time; a call that is there twice would look like two
     with gc_paused(), ExitStack() as reading:
         reading.callback(_told_before.clear)
         for number, record in records:
@@ -259,8 +261,8 @@ def decoded(records: Iterable[tuple[int, Fields]]) -> Run:
                     if header:
                         headers.append(_header(record, header, record["call_ns"], record["return_ns"]))
                     found.operations.append(_operation(record))
-                    if (first_at := lines_of.setdefault(record["id"], number)) != number:
-                        raise ValueError(f"the id {record['id']} is also that of line {first_at}")
+                    if (first_at := lines_of.setdefault((record["id"], record["call_ns"]), number)) != number:
+                        raise ValueError(f"it repeats the call of line {first_at}")
                     if record.get("error"):
                         found.failures.append(_failure(record, record, record["error"], record["request"]))
             except KeyError as error:

@@ -109,7 +109,7 @@ def test_a_broken_line_is_named(change: dict[str, Any], reason: str) -> None:
 
 def test_a_call_that_is_there_twice_is_refused():
     (line,) = in_order([call("KV/Put", 0, {"key": "a"}, answer(2))])
-    with pytest.raises(HistoryError, match="the id 0 is also that of line 1"):
+    with pytest.raises(HistoryError, match="it repeats the call of line 1"):
         read([line, line])
 
 
