@@ -13,6 +13,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from gauntlet.api.memory import return_free_memory
 from gauntlet.harness.analysis.pipeline import judge
 from gauntlet.harness.confinement.claim import Claim, claimed
 from gauntlet.harness.engine.carry import Carried
@@ -119,6 +120,7 @@ class Soak:
         else:
             await shielded(asyncio.to_thread(judge, directory))
         gc.collect()  # or this history may still be there when the next one is read
+        return_free_memory()  # each thread that has checked an epoch has a heap of its own
         results = results_of(directory)
         assert results is not None
         if results.verdict is Verdict.UNKNOWN and results.undecided:

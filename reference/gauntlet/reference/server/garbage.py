@@ -17,7 +17,8 @@ from __future__ import annotations
 
 import gc
 from collections.abc import Callable
-from contextlib import suppress
+
+from gauntlet.api.memory import return_free_memory
 
 FEW, MANY = 1000, 50_000  # objects
 GROWTH = 10_000  # revisions
@@ -68,11 +69,3 @@ class Collector:
         elif gc.get_count()[0] > FEW and not busy:
             gc.collect(0)
             gc.collect(1)  # forgets the tuples whose tuples the first look has forgotten
-
-
-def return_free_memory() -> None:
-    """Gives the system what glibc's allocator holds unused, such as the log that was read at the start."""
-    with suppress(ImportError, AttributeError):  # a Python without ctypes, or another C library
-        import ctypes
-
-        ctypes.CDLL(None).malloc_trim(0)

@@ -9,6 +9,7 @@ import sys
 from collections.abc import Callable
 from typing import Any, NoReturn
 
+from gauntlet.api.memory import return_free_memory
 from gauntlet.reference.backend import KEY
 from gauntlet.reference.formats.version import NewerFormatError
 from gauntlet.reference.membership import ClusterConfigError
@@ -20,7 +21,7 @@ from gauntlet.reference.server.config import Config
 from gauntlet.reference.server.discovery import ClusterFullError, DiscoveryError, discover
 from gauntlet.reference.server.disk import DataDirError
 from gauntlet.reference.server.flags import UsageError
-from gauntlet.reference.server.garbage import INTERVAL, Collector, return_free_memory
+from gauntlet.reference.server.garbage import INTERVAL, Collector
 from gauntlet.reference.server.host import Host
 from gauntlet.reference.server.join import has_log, look_around
 from gauntlet.reference.server.listeners import Listeners
