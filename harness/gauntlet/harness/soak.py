@@ -34,6 +34,12 @@ from porcupine.search import Verdict
 LASTING: Final = frozenset({*SPOILING, HANGS_AFTER_A_DENIED_WATCH.reference})
 
 
+def _free_memory() -> None:
+    """Between a load and its checks, which cannot reuse each other's heaps: their peaks would add up."""
+    gc.collect()
+    return_free_memory()
+
+
 class NewLogs:
     """Gives each run on a standing cluster what the members have logged since the one before."""
 
@@ -115,12 +121,12 @@ class Soak:
 
     async def _check(self, directory: RunDirectory, number: int) -> Results:
         self.phase(f"checking epoch {number}")
+        _free_memory()
         if self._prepared.plan.spec.simulated:  # where no time passes meanwhile
             judge(directory)
         else:
             await shielded(asyncio.to_thread(judge, directory))
-        gc.collect()  # or this history may still be there when the next one is read
-        return_free_memory()  # each thread that has checked an epoch has a heap of its own
+        _free_memory()
         results = results_of(directory)
         assert results is not None
         if results.verdict is Verdict.UNKNOWN and results.undecided:
