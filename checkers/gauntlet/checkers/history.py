@@ -230,9 +230,7 @@ def decoded(records: Iterable[tuple[int, Fields]]) -> Run:
     found = _Found()
     headers: list[Header] = []
     streams: dict[int, _Stream] = {}
-    lines_of: dict[
-        tuple[int, int], int
-    ] = {}  # by id and time; a call that is there twice would look like two
+    lines_of: dict[tuple[int, int], int] = {}  # by the id and time of a call, to notice one that is repeated
     with gc_paused(), ExitStack() as reading:
         reading.callback(_told_before.clear)
         for number, record in records:

@@ -35,7 +35,7 @@ LASTING: Final = frozenset({*SPOILING, HANGS_AFTER_A_DENIED_WATCH.reference})
 
 
 def _free_memory() -> None:
-    """Between a load and its checks, which cannot reuse each other's heaps: their peaks would add up."""
+    """Or what an epoch's load or checks have left may still be there when the next history is read."""
     gc.collect()
     return_free_memory()
 

@@ -27,7 +27,7 @@ from gauntlet.harness.records.schema import Results, results_of
 from gauntlet.harness.spec import TargetSpec
 
 BROKEN, NOT_JUDGED = "broken", "not judged"
-HUNT, HUNT_FILE = "hunt", "hunt.json"
+A_HUNT, HUNT_FILE = "hunt", "hunt.json"  # the state of such a folder, and what marks it
 UNSUPPORTED = "unsupported"  # of a format that this release cannot read
 
 
@@ -97,7 +97,7 @@ def summary(path: Path) -> RunSummary:
     """Of a directory that may be anything."""
     run = RunDirectory(path)
     if (path / HUNT_FILE).exists():
-        return RunSummary(path, HUNT, "its own index.html has its findings and all its runs")
+        return RunSummary(path, A_HUNT, "its own index.html has its findings and all its runs")
     if not run.plan_file.exists():
         return RunSummary(path, BROKEN, "no run: it has no plan.json")
     try:

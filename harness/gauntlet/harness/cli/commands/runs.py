@@ -68,7 +68,7 @@ def _is_hunt(folder: Path) -> bool:
 
 
 def _show(folder: Path, found: Sequence[RunSummary], page: Path) -> None:
-    from gauntlet.harness.records.runs import HUNT
+    from gauntlet.harness.records.runs import A_HUNT
 
     width = width_of(sys.stdout)
     if found:
@@ -77,7 +77,7 @@ def _show(folder: Path, found: Sequence[RunSummary], page: Path) -> None:
         click.echo()
     for note, times in Counter(run.about for run in found if run.state == "valid" and run.about).items():
         click.echo(folded(f"{times} of the valid runs: {note}", width, indent="    "))
-    counts = Counter(run.state for run in found if run.state != HUNT)
+    counts = Counter(run.state for run in found if run.state != A_HUNT)
     told = ", ".join(f"{count} {state}" for state, count in counts.most_common()) or "none"
     click.echo(f"{counted(counts.total(), 'run')} in {folder}: {told}")
     click.echo(f"all of them, with trends and links: {page}")
