@@ -7,11 +7,12 @@ import os
 import shlex
 import sys
 from collections import Counter
+from collections.abc import Sequence
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from itertools import chain
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 from gauntlet.harness.cli import completion
@@ -30,10 +31,19 @@ if TYPE_CHECKING:
     from porcupine.loading import Options
     from porcupine.search import Verdict
 
-Output = tuple[dict[str, Any], list[str]]
-"""About one file: the JSON, which has `exit_code`, and the lines for people."""
 WORST_FIRST = (1, EXIT_CODE, 2, 0)
-HISTORY = "history      "  # begins the details, which follow the evidence of a violation
+
+
+class _Words(NamedTuple):
+    """What is printed for people. `story`: the lines that show a violation."""
+
+    verdict: str
+    story: Sequence[str] = ()
+    details: Sequence[str] = ()
+
+
+Output = tuple[dict[str, Any], _Words | None]
+"""About one file: the JSON, which has `exit_code`, and the text."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,14 +133,14 @@ def check(
     results = []
     for file in files:
         try:
-            result, lines = _within_memory(file, asked)
+            result, words = _within_memory(file, asked)
         except HarnessError as error:
-            result, lines = {"exit_code": fail(printable(str(error))), "error": str(error)}, []
+            result, words = {"exit_code": fail(printable(str(error))), "error": str(error)}, None
             if not several:
                 return EXIT_CODE
         results.append(OUTPUT_FORMAT.stamped({"verdict": None, "file": str(file)} | result))
-        if lines and not as_json:
-            print("\n".join(_laid_out([f"{file}: {lines[0]}"] if several else lines)), flush=True)
+        if words and not as_json:
+            print("\n".join(_laid_out(_Words(f"{file}: {words.verdict}") if several else words)), flush=True)
     if as_json:
         print(json.dumps(results if several else results[0], indent=2, default=str))
     elif several:
@@ -139,11 +149,11 @@ def check(
     return min((int(each["exit_code"]) for each in results), key=WORST_FIRST.index)
 
 
-def _laid_out(lines: list[str]) -> list[str]:
+def _laid_out(words: _Words) -> list[str]:
     """A script reads the verdict from the first line. On a terminal it comes last, after its evidence."""
-    if width := width_of(sys.stdout):
-        details = next((at for at, line in enumerate(lines) if line.startswith(HISTORY)), 1)
-        lines = [*lines[details:], *[""] * (details > 1), *lines[1:details], lines[0]]
+    (verdict, story, details), width = words, width_of(sys.stdout)
+    gap = [""] * bool(story)
+    lines = [*details, *gap, *story, verdict] if width else [verdict, *story, *gap, *details]
     return [folded(line, width, indent=" " * 6) for line in lines]
 
 
@@ -160,7 +170,7 @@ def _verdict_only(verdict: Verdict, reason: str, *details: str) -> Output:
     from gauntlet.checkers.verdict import EXIT_CODES
 
     result = {"verdict": verdict.value, "exit_code": EXIT_CODES[verdict], "reason": reason}
-    return result, [f"{verdict.value.upper()}: {reason}", *details]
+    return result, _Words(f"{verdict.value.upper()}: {reason}", details=details)
 
 
 def _check_one(file: Path, asked: _Request) -> Output:
@@ -236,7 +246,7 @@ def _results(history: Saved, judged: Judged) -> dict[str, Any]:
     }
 
 
-def _words(history: Saved, judged: Judged, results: dict[str, Any]) -> list[str]:
+def _words(history: Saved, judged: Judged, results: dict[str, Any]) -> _Words:
     from gauntlet.harness.analysis.saved import FORMATS
     from gauntlet.harness.report.about import cost
 
@@ -244,9 +254,7 @@ def _words(history: Saved, judged: Judged, results: dict[str, Any]) -> list[str]
     what = f"{count:,} operations" if count else f"{len(history.run.watches):,} watchers"
     headline, *story = _why(judged)
     said = [
-        f"{judged.verdict.value.upper()}: {headline}",
-        *([*story, ""] if story else []),
-        f"{HISTORY}{what} in {history.path}, read as {FORMATS[history.format]} ({history.format})",
+        f"history      {what} in {history.path}, read as {FORMATS[history.format]} ({history.format})",
         *(f"assumed      {each}" for each in results["assumptions"]),
     ]
     for each in judged.checks:
@@ -259,7 +267,7 @@ def _words(history: Saved, judged: Judged, results: dict[str, Any]) -> list[str]
         f"total        read in {history.seconds:.2f} s, checked in {judged.seconds:.2f} s,"
         f" peak memory {results['peak_memory_bytes'] / 1e6:.0f} MB, {results['kernel']} kernel"
     )
-    return said + _undecided(history, judged)
+    return _Words(f"{judged.verdict.value.upper()}: {headline}", story, said + _undecided(history, judged))
 
 
 def _why(judged: Judged) -> list[str]:
