@@ -15,10 +15,12 @@ from __future__ import annotations
 
 import argparse
 import json
+import math
 import os
 import subprocess
 import sys
 import time
+from collections import Counter
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -28,6 +30,7 @@ from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
 
 import psutil
+from gauntlet.harness.analysis import apart
 from gauntlet.harness.bench.results import Spread
 from gauntlet.workloads.registry import BUILT_IN, MIXED
 
@@ -36,6 +39,7 @@ RUN = [sys.executable, "-m", "gauntlet.harness", "run", "--no-config"]
 ETCD, RELEASE = "etcd:3.7.4", "8aec900"
 MOST_GROWTH = 11
 EARLY = 300  # seconds
+OWN, CHECKS = "the run's process", "the check of an epoch"
 
 
 class Cost(NamedTuple):
@@ -90,23 +94,38 @@ def growth(seconds: float, seed: int, workloads: list[str]) -> bool:
     return level
 
 
+def peaks_of(harness: psutil.Process, out: Path) -> Counter[str]:
+    """The most bytes that each process has held, but for the members. That of a check may end between two
+    samples, so its figure comes from the epoch's results."""
+    peaks = Counter[str]()
+    with suppress(psutil.Error, OSError, IndexError):
+        for process in (harness, *harness.children()):
+            if process.name() not in ("etcd", "strace") and apart.__name__ not in process.cmdline():
+                status = Path(f"/proc/{process.pid}/status").read_text(encoding="utf-8")
+                name = OWN if process is harness else " ".join(process.cmdline()[:3])
+                peaks |= Counter({name: 1024 * int(status.split("VmHWM:")[1].split()[0])})
+    for path in sorted(out.glob("epochs/*/results.json"))[-2:]:
+        with suppress(ValueError):  # it is being written
+            for check in json.loads(path.read_text(encoding="utf-8"))["checks"]:
+                peaks |= Counter({CHECKS: check["details"]["cost"]["peak_memory_bytes"]})
+    return peaks
+
+
 def soak(minutes: float, out: Path) -> bool:
-    """Memory is the sum of the peaks of the harness and its proxies: of all processes but the members."""
-    began, peaks, early, largest = time.monotonic(), dict[str, int](), 0, 0
+    """Memory is the sum of the peaks of the processes, though they do not come at the same time."""
+    began, peaks, early, largest = time.monotonic(), Counter[str](), Counter[str](), 0
     with psutil.Popen(
         [*RUN, f"--target={ETCD}", "--seed=1", f"--duration={minutes}m", f"--out={out}"]
     ) as child:
         while child.poll() is None:
-            with suppress(psutil.Error, OSError, IndexError):
-                for process in (child, *child.children()):
-                    if process.name() not in ("etcd", "strace"):
-                        status = Path(f"/proc/{process.pid}/status").read_text(encoding="utf-8")
-                        name, peak = " ".join(process.cmdline()[:3]), status.split("VmHWM:")[1].split()[0]
-                        peaks[name] = max(peaks.get(name, 0), 1024 * int(peak))
-            early = sum(peaks.values()) if time.monotonic() - began <= EARLY else early
-            largest = max(largest, size_of(out) - sum(map(size_of, out.glob("members/*.data"))))
             time.sleep(5)  # between samples; Linux keeps the peak of memory meanwhile
-    print(f"peak memory: {early / 1e6:.0f} MB after {EARLY} s, {sum(peaks.values()) / 1e6:.0f} MB at the end")
+            peaks |= peaks_of(child, out)
+            early = peaks.copy() if time.monotonic() - began <= EARLY else early
+            largest = max(largest, size_of(out) - sum(map(size_of, out.glob("members/*.data"))))
+    print(f"| peak memory, MB | after {EARLY} s | at the end | ratio |\n|---|---:|---:|---:|")
+    rows = {name: (early[name], peaks[name]) for name in (OWN, CHECKS)}
+    for name, (first, last) in {**rows, "both, and the proxies": (early.total(), peaks.total())}.items():
+        print(f"| {name} | {first / 1e6:.0f} | {last / 1e6:.0f} | {last / (first or math.nan):.2f} |")
     print(f"disk: {size_of(out) / 1e6:.0f} MB at the end, at most {largest / 1e6:.0f} MB without data")
     print(f"it took {(time.monotonic() - began) / 60:.1f} minutes")
     return child.returncode == 0

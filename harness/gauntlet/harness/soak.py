@@ -11,9 +11,9 @@ import gc
 import itertools
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final
 
 from gauntlet.api.memory import return_free_memory
+from gauntlet.harness.analysis.apart import judge_apart, names_a_class
 from gauntlet.harness.analysis.pipeline import judge
 from gauntlet.harness.confinement.claim import Claim, claimed
 from gauntlet.harness.engine.carry import Carried
@@ -23,21 +23,13 @@ from gauntlet.harness.engine.phases import Epoch, Play
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recording import recording
 from gauntlet.harness.instrumented.settings import delayed_sites
-from gauntlet.harness.known_bugs.table import HANGS_AFTER_A_DENIED_WATCH, SPOILING
+from gauntlet.harness.known_bugs.table import LASTING
 from gauntlet.harness.records.rundir import EPOCH_OF, EPOCHS, INTERRUPTED, RunDirectory
 from gauntlet.harness.records.schema import Members, Results, results_of
 from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.data import remove_data
 from gauntlet.harness.tasks import shielded
 from porcupine.search import Verdict
-
-LASTING: Final = frozenset({*SPOILING, HANGS_AFTER_A_DENIED_WATCH.reference})
-
-
-def _free_memory() -> None:
-    """Or what an epoch's load or checks have left may still be there when the next history is read."""
-    gc.collect()
-    return_free_memory()
 
 
 class NewLogs:
@@ -121,17 +113,25 @@ class Soak:
 
     async def _check(self, directory: RunDirectory, number: int) -> Results:
         self.phase(f"checking epoch {number}")
-        _free_memory()
+        gc.collect()
+        return_free_memory()
         if self._prepared.plan.spec.simulated:  # where no time passes meanwhile
             judge(directory)
         else:
-            await shielded(asyncio.to_thread(judge, directory))
-        _free_memory()
+            await shielded(self._judge(directory, number))
         results = results_of(directory)
         assert results is not None
         if results.verdict is Verdict.UNKNOWN and results.undecided:
             self._observer.say(f"epoch {number} is inconclusive: {results.undecided.reason}")
         return results
+
+    async def _judge(self, directory: RunDirectory, number: int) -> None:
+        """What another process fails at is repeated in this one, which then raises the error."""
+        if not names_a_class(directory):
+            if not (code := await judge_apart(directory)):
+                return
+            self._observer.say(f"the check of epoch {number} ended with exit code {code}; checking again")
+        await asyncio.to_thread(judge, directory)
 
     async def _can_go_on(self, results: Results) -> bool:
         """With a new cluster, if need be. Where not, the run says why, unless the epoch does."""

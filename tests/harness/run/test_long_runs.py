@@ -13,7 +13,8 @@ from gauntlet.api.messages import mvccpb
 from gauntlet.checkers import Check
 from gauntlet.checkers.etcd.calls import Put, Range
 from gauntlet.checkers.responses import raft
-from gauntlet.harness import cli
+from gauntlet.harness import cli, soak
+from gauntlet.harness.analysis import pipeline
 from gauntlet.harness.engine import carry, phases, recorder
 from gauntlet.harness.engine.prepare import prepare
 from gauntlet.harness.errors import HarnessError
@@ -211,6 +212,31 @@ def test_a_long_run_keeps_to_its_prefix_of_an_external_cluster(tmp_path):
         result = run_once(Settings(plan), tmp_path / "runs")
         assert [each.verdict for each in result.record.epochs] == ["valid", "valid"]
         used.assert_unharmed()
+
+
+class Content(Check):
+    def judge(self, run, tally):
+        tally.saw("content")
+
+    promises = ("content",)
+
+
+@pytest.mark.chaos
+def test_epochs_are_checked_in_another_process_where_that_can_be_done(tmp_path, monkeypatch):
+    here = []
+    monkeypatch.setattr(soak, "judge", lambda epoch: here.append(epoch.path.name) or pipeline.judge(epoch))
+
+    def checked_here(**changes):
+        here.clear()
+        cluster.run(duration=2, epoch=1, **changes).check()
+        return here
+
+    plan = Plan(workload="register", faults="none", nodes=1, clients=2)
+    with ClusterUnderTest(Settings(plan), tmp_path) as cluster:
+        assert checked_here() == []
+        assert checked_here(checks=[Content]) == ["0001", "0002"]
+        monkeypatch.setattr(sys, "executable", shutil.which("false"))
+        assert checked_here() == ["0001", "0002"]
 
 
 @pytest.mark.parametrize("changes", [{"until": 5}, {"only": "f1"}])

@@ -37,6 +37,8 @@ class KnownBug:
     """Where it needs one of these: a run without them has met another bug."""
     stalled: Shows | None = None
     """What shows it in a run in which a database has stalled, where that is more."""
+    lasts: bool = False
+    """Does it stay with a cluster that looks healthy, so that later runs meet it too?"""
 
     def affects(self, version: str) -> bool:
         found, spans = Version.find(version), (span.split("-") for span in self.versions.split())
@@ -69,14 +71,6 @@ KEEPS_ABANDONED_KEY: Final = KnownBug(
     "with authentication on, a cancelled Lock call leaves its key, which blocks later waiters",
     "3.4-",
     shows.waiter_of_a_user_stayed,
-)
-
-HANGS_AFTER_A_DENIED_WATCH: Final = KnownBug(
-    "hang after a denied watch",
-    "after authentication denied one of its own watches, a member hands over no lock and no election",
-    "3.4-",
-    shows.inner_watch_hangs,
-    faults=("switch-auth",),
 )
 
 KNOWN_BUGS: Final = (
@@ -473,7 +467,14 @@ KNOWN_BUGS: Final = (
         cases=("lock.a_contender_whose_lease_is_revoked_gets_an_error",),
     ),
     KEEPS_ABANDONED_KEY,
-    HANGS_AFTER_A_DENIED_WATCH,
+    KnownBug(
+        "hang after a denied watch",
+        "after authentication denied one of its own watches, a member hands over no lock and no election",
+        "3.4-",
+        shows.inner_watch_hangs,
+        faults=("switch-auth",),
+        lasts=True,
+    ),
     KnownBug(
         "etcd#20426",
         "with ETCD_VERIFY, a leader panics when it sends a snapshot of a database that is ahead of it",
@@ -497,3 +498,4 @@ KNOWN_BUGS: Final = (
 BY_REFERENCE: Final = {bug.reference: bug for bug in KNOWN_BUGS}
 SPOILING: Final = tuple(bug.reference for bug in KNOWN_BUGS if bug.asks is not None)
 """Those that end or spoil a cluster, by requests that can be left out."""
+LASTING: Final = frozenset({*SPOILING, *(bug.reference for bug in KNOWN_BUGS if bug.lasts)})

@@ -1,0 +1,33 @@
+"""Checks a run in a process of its own. A history is millions of small objects, and a process that has held
+many histories in turn keeps more and more of their memory.
+
+    python -m gauntlet.harness.analysis.apart DIRECTORY
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from pathlib import Path
+
+from gauntlet.harness.analysis.pipeline import judge, planned_checks
+from gauntlet.harness.records.rundir import RunDirectory
+from gauntlet.harness.records.schema import faults_of
+from gauntlet.harness.tools.spawn import spawn
+
+
+def names_a_class(directory: RunDirectory) -> bool:
+    """Does checking it need a `module:Class`? Another process may be unable to import that, and would not see
+    what a test has set on it."""
+    of_faults = (name for fault in faults_of(directory) for name in fault.checks)
+    names = (directory.read_plan()["workload"], *planned_checks(directory), *of_faults)
+    return any(":" in name for name in names)
+
+
+async def judge_apart(directory: RunDirectory) -> int:
+    """Like `judge`. Gives the exit code, which is 0 once the results are written, whatever the verdict."""
+    return await spawn([sys.executable, "-P", "-m", __name__, str(directory.path)], Path(os.devnull)).ended
+
+
+if __name__ == "__main__":
+    judge(RunDirectory(Path(sys.argv[1])))
