@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import subprocess
 import time
+import tracemalloc
+from collections import Counter
 from collections.abc import Callable, Coroutine
 from contextlib import closing, suppress
 from pathlib import Path
@@ -16,6 +18,7 @@ import support
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.base import POWER
+from gauntlet.harness.targets.data import cut_short, flip_bit
 from gauntlet.harness.targets.trace import Files
 from gauntlet.harness.targets.unsynced import File
 
@@ -83,11 +86,65 @@ def test_only_what_was_not_synced_is_lost(tmp_path: Path, run: Run, program: str
     run(main())
 
 
-def test_a_write_that_strace_tells_again_as_the_process_dies_is_not_done_twice() -> None:
-    files = Files({Path("/f"): File()}, {3: 0}, {})
-    write = r'write(3<\x2f\x66>, "\x61\x62", 2'
-    files.follow(f"11 {write}) = 2\n12 {write} <unfinished ...>\n13 {write}) = ?\n")
-    assert files.files[Path("/f")].read() == b"ab"
+def files_of_a_process(*paths):
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as process:
+        process.stdin.write(b".")
+        process.stdout.read(1)  # it has started, and opens nothing more
+        return closing(Files.of(process.pid, paths))
+
+
+def hexed(data):
+    return "".join(f"\\x{byte:02x}" for byte in bytes(data))
+
+
+def test_a_write_that_strace_tells_again_as_the_process_dies_is_not_done_twice(tmp_path):
+    (path := tmp_path / "log").touch()
+    write = f'write(3<{hexed(path)}>, "{hexed(b"ab")}", 2'
+    with files_of_a_process(path) as files:
+        files.follow(f"11 {write}) = 2\n12 {write} <unfinished ...>\n13 {write}) = ?\n")
+    assert files.files[path].size == 2
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_a_file_on_disk_loses_what_one_in_memory_does(tmp_path, seed):
+    random, path = Random(seed), tmp_path / "log"
+    path.write_bytes(content := random.randbytes(2**20 - 900) + bytes(random.randrange(3000)))
+    model, name, record = File(content), f"3<{hexed(path)}>", []
+    for step in [*random.choices(("write", "write", "resize", "sync"), k=8), "write"]:
+        at, data = 2**20 + random.randint(-2000, 2000), random.randbytes(700)
+        if step == "write":
+            model.write(at, data)
+            record.append(f'1 pwrite64({name}, "{hexed(data)}", 700, {at}) = 700')
+        elif step == "resize":
+            model.resize(at)
+            record.append(f"1 ftruncate({name}, {at}) = 0")
+        else:
+            model.sync()
+            record.append(f"1 fsync({name}) = 0")
+    with files_of_a_process(path) as files:
+        path.write_bytes(model.read())
+        files.lose_power("\n".join(record), Random(seed))
+    model.lose_power(Random(seed), Counter())
+    assert path.read_bytes() == model.read()
+    assert list(tmp_path.iterdir()) == [path]
+
+
+def test_faults_of_the_disk_do_not_read_whole_files_into_memory(tmp_path):
+    size, random = 16 * 2**20, Random(1)
+    log, snapshot = tmp_path / "member/wal/0.wal", tmp_path / "member/snap/1.snap"
+    for path in (log, snapshot):
+        path.parent.mkdir(parents=True)
+        path.write_bytes(((2**14 - 8).to_bytes(8, "little") + b"x" * (2**14 - 8)) * (size >> 14))
+    tracemalloc.start()
+    try:
+        assert flip_bit(tmp_path, random).undo()
+        assert cut_short(tmp_path, "snapshot", random).undo()
+        with files_of_a_process(log, snapshot) as files:
+            assert files.lose_power(f'1 pwrite64(3<{hexed(log)}>, "{hexed(b"x")}", 1, 9) = 1', random).total()
+        assert tracemalloc.get_traced_memory()[1] < size / 2
+    finally:
+        tracemalloc.stop()
+    assert log.read_bytes() == snapshot.read_bytes()
 
 
 @pytest.mark.parametrize("replacements", range(4))
@@ -95,14 +152,9 @@ def test_a_replaced_file_does_not_get_the_old_ones_content(tmp_path, replacement
     """File systems use inode numbers again."""
     database, new = tmp_path / "db", tmp_path / "new"
     database.write_bytes(b"old")
-    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as process:
-        process.stdin.write(b".")
-        process.stdout.read(1)  # it has started, and opens nothing more
-        files = Files.of(process.pid, [database])
-    with closing(files):
+    with files_of_a_process(database) as files:
         for _ in range(replacements):
             new.write_bytes(b"new")
             new.replace(database)
-        name = "".join(f"\\x{byte:02x}" for byte in bytes(database))
-        fates = files.lose_power(rf'1 pwrite64(3<{name}>, "\x61", 1, 3) = 1', Random(1))
+        fates = files.lose_power(rf'1 pwrite64(3<{hexed(database)}>, "\x61", 1, 3) = 1', Random(1))
     assert (database.read_bytes()[:3], fates.total()) == ((b"new", 0) if replacements else (b"old", 1))

@@ -7,11 +7,14 @@ import os
 import shutil
 import struct
 import zlib
+from array import array
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from random import Random
+from typing import BinaryIO
 
+from gauntlet.harness.targets.copies import Copy, chunks
 from gauntlet.harness.targets.unsynced import SECTOR
 
 DATABASE = "member/snap/db"  # in a data directory
@@ -44,9 +47,9 @@ class Damage:
 
     data: Path
     file: Path
-    content: bytes  # before
+    content: Copy  # before
     words: str
-    log: dict[Path, int]  # as the member found it
+    log: dict[Path, list[tuple[int, int]]]  # as the member found it
 
     def __str__(self) -> str:
         return f"{self.file.relative_to(self.data)}, {self.words}"
@@ -55,7 +58,7 @@ class Damage:
         """Unless the member has written to its log since then: False."""
         if _log_checksums(self.data) != self.log:
             return False
-        self.file.write_bytes(self.content)
+        self.content.restore(self.file)
         return True
 
 
@@ -73,10 +76,10 @@ def flip_bit(data: Path, random: Random) -> Damage | None:
     if not places:
         return None
     file = random.choice(sorted(places))
-    at, bit, content = random.choice(places[file]), 1 << random.randrange(8), file.read_bytes()
+    at, bit, content = random.choice(places[file]), 1 << random.randrange(8), Copy(file)
     with file.open("r+b") as disk:
-        disk.seek(at)
-        disk.write(bytes([content[at] ^ bit]))
+        (byte,) = os.pread(disk.fileno(), 1, at)
+        os.pwrite(disk.fileno(), bytes([byte ^ bit]), at)
     return Damage(data, file, content, f"byte {at}, bit {bit:#04x}", _log_checksums(data))
 
 
@@ -84,16 +87,19 @@ def cut_short(data: Path, which: str, random: Random) -> Damage | None:
     """The newest `snapshot`, anywhere; or the `database`, at a page before its root. No etcd promises to
     notice that half a page is missing, or free ones."""
     file = max(data.glob(DATABASE if which == "database" else "member/snap/*.snap"), default=None)
-    content = file.read_bytes() if file else b""
-    lengths = range(1, len(content))
+    if file is None:
+        return None
+    lengths = range(1, size := file.stat().st_size)
     if which == "database":
         page = mmap.PAGESIZE
-        root = min(int.from_bytes(content[meta + _ROOT : meta + _ROOT + 8], "little") for meta in (0, page))
-        lengths = range(page, min(root * page + 1, len(content)), page)
-    if file is None or not lengths:
+        with file.open("rb") as disk:
+            roots = [int.from_bytes(os.pread(disk.fileno(), 8, meta + _ROOT), "little") for meta in (0, page)]
+        lengths = range(page, min(min(roots) * page + 1, size), page)
+    if not lengths:
         return None
+    content = Copy(file)
     os.truncate(file, length := random.choice(lengths))
-    return Damage(data, file, content, f"{length} of {len(content)} bytes left", _log_checksums(data))
+    return Damage(data, file, content, f"{length} of {size} bytes left", _log_checksums(data))
 
 
 def tear_log(data: Path, random: Random) -> str:
@@ -103,7 +109,7 @@ def tear_log(data: Path, random: Random) -> str:
     if log is None:
         return ""
     with log.open("r+b") as file:
-        at = _next_record(file.fileno())
+        at = _next_record(file)
         record = _LENGTH.pack(_TORN_BYTES) + _TORN_HEAD + random.randbytes(_TORN_BYTES - len(_TORN_HEAD))
         written = random.randint(1, 3) * SECTOR - at % SECTOR
         file.seek(at)
@@ -113,8 +119,11 @@ def tear_log(data: Path, random: Random) -> str:
 
 def _in_a_log(log: Path, random: Random) -> Sequence[int]:
     with log.open("rb") as file:
-        lengths = [range(at - _LENGTH.size, at) for at, _ in _records(file.fileno())]
-    return random.choice(lengths) if lengths and random.random() < 0.5 else range(_end_of_log(log))
+        records = array("Q", (at for at, _ in _records(file)))
+    if records and random.random() < 0.5:
+        at = random.choice(records)
+        return range(at - _LENGTH.size, at)
+    return range(_end_of_log(log))
 
 
 def log_of(data: Path) -> dict[Path, tuple[int, int]]:
@@ -122,39 +131,34 @@ def log_of(data: Path) -> dict[Path, tuple[int, int]]:
     return {path: (stat.st_size, stat.st_mtime_ns) for path, stat in files.items()}
 
 
-def _log_checksums(data: Path) -> dict[Path, int]:
+def _log_checksums(data: Path) -> dict[Path, list[tuple[int, int]]]:
     """Of the records alone: a member that only opens its log may reserve the space behind them anew."""
     checksums = {}
     for log in data.glob("member/wal/*.wal"):
         with log.open("rb") as file:
-            checksums[log] = zlib.crc32(file.read(_end_of_log(log)).rstrip(b"\0"))
+            checksums[log] = [(at, zlib.crc32(chunk)) for at, chunk in chunks(file, _end_of_log(log))]
     return checksums
 
 
 def _end_of_log(log: Path) -> int:
     with log.open("rb") as file:
-        return _end_of_records(file.fileno(), log.stat().st_size)
+        return min(_next_record(file) + _LENGTH.size, log.stat().st_size)
 
 
-def _records(file: int) -> Iterator[tuple[int, int]]:
+def _records(file: BinaryIO) -> Iterator[tuple[int, int]]:
     """A record of no length, like the end of the file, is the end for everybody who reads a log."""
-    size = os.fstat(file).st_size
-    if size == 0:
-        return
-    with mmap.mmap(file, 0, access=mmap.ACCESS_READ) as log:
-        at = 0
-        while at + _LENGTH.size <= size and (length := _LENGTH.unpack_from(log, at)[0] & (1 << 56) - 1):
-            yield at + _LENGTH.size, length
-            at += _LENGTH.size + _padded(length)
+    at, size = 0, os.fstat(file.fileno()).st_size
+    while at + _LENGTH.size <= size:
+        file.seek(at)
+        if not (length := _LENGTH.unpack(file.read(_LENGTH.size))[0] & (1 << 56) - 1):
+            return
+        yield at + _LENGTH.size, length
+        at += _LENGTH.size + _padded(length)
 
 
-def _next_record(file: int) -> int:
-    *_, (at, length) = (0, 0), *_records(file)
+def _next_record(file: BinaryIO) -> int:
+    at, length = max(_records(file), default=(0, 0))
     return at + _padded(length)
-
-
-def _end_of_records(file: int, size: int) -> int:
-    return min(_next_record(file) + _LENGTH.size, size)
 
 
 def _padded(length: int) -> int:

@@ -11,7 +11,8 @@ from pathlib import Path
 from random import Random
 from typing import BinaryIO, Final
 
-from gauntlet.harness.targets.unsynced import File
+from gauntlet.harness.targets.copies import Copy
+from gauntlet.harness.targets.unsynced import Changes
 
 CALLS: Final = "openat,lseek,write,pwrite64,writev,pwritev,pwritev2,fsync,fdatasync,ftruncate,fallocate"
 OPTIONS: Final = ("-f", "-qq", "-y", "-xx", "-s", "100000000", "-e", "signal=none", "-e", f"trace={CALLS}")
@@ -33,11 +34,33 @@ class _Begun:
     changes: int  # of its file, before
 
 
+class _File(Changes):
+    """`safe`: the content that the disk has for certain. `size`: as the process sees it."""
+
+    def __init__(self, path: Path) -> None:
+        super().__init__()
+        self.safe, self.size = Copy(path), path.stat().st_size
+
+    def write(self, offset: int, data: bytes) -> None:
+        self.size = max(self.size, offset + len(data))
+        self._change(offset, data)
+
+    def resize(self, size: int) -> None:
+        self.size = size
+        self._change(size, None)
+
+    def _keep(self, offset: int, data: bytes | None) -> None:
+        if data is None:
+            self.safe.resize(offset)
+        else:
+            self.safe.write(offset, data)
+
+
 @dataclass(slots=True)
 class Files:
     """Of one process, from a moment on at which all was safe."""
 
-    files: dict[Path, File]
+    files: dict[Path, _File]
     positions: dict[int, int]  # of what is open, by its number
     held: dict[Path, BinaryIO]  # open, so that a file that replaces one cannot get its inode number
 
@@ -48,7 +71,7 @@ class Files:
         for opened in Path(f"/proc/{pid}/fdinfo").iterdir():
             positions[int(opened.name)] = int(opened.read_text().split()[1])
         held: dict[Path, BinaryIO] = {path: path.open("rb") for path in paths}
-        return cls({path: File(file.read()) for path, file in held.items()}, positions, held)
+        return cls({path: _File(path) for path in held}, positions, held)
 
     def close(self) -> None:
         for file in self.held.values():
@@ -81,10 +104,7 @@ class Files:
             before = fates.total()
             file.lose_power(random, fates)
             if fates.total() > before:
-                with path.open("r+b") as disk:
-                    disk.write(file.data)
-                    disk.truncate(len(file.data))  # zeros come behind it, and take no space
-                    disk.truncate(file.size)
+                file.safe.restore(path)
         return fates
 
     def _changes(self, text: str) -> int:

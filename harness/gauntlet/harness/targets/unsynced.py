@@ -6,6 +6,7 @@ on its own is as it was after some of its writes.
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Iterator
 from random import Random
@@ -14,33 +15,12 @@ SECTOR = 512
 FATES = ("lost", "kept", "cut", "torn")
 
 
-class File:
-    """The content now and the content that is safe; behind both of them stand zeros up to their sizes."""
+class Changes(ABC):
+    """Those of a file that are not safe yet. A subclass holds the content that is."""
 
-    def __init__(self, content: bytes = b"") -> None:
-        """content: all of it safe."""
-        self.data = bytearray(content.rstrip(b"\0"))
-        self.size = len(content)
-        self.changes = 0  # since then
-        self._safe = bytearray(self.data)
-        self._safe_size = self.size
+    def __init__(self) -> None:
+        self.changes = 0  # so far
         self._unsynced: list[tuple[int, bytes | None]] = []  # (offset, data), or (size, None)
-
-    def write(self, offset: int, data: bytes) -> None:
-        _put(self.data, offset, data)
-        self.size = max(self.size, len(self.data))
-        self._change(offset, data)
-
-    def resize(self, size: int) -> None:
-        del self.data[size:]
-        self.size = size
-        self._change(size, None)
-
-    def read(self, offset: int = 0, length: int | None = None) -> bytes:
-        """So many bytes from an offset on, or up to the end."""
-        end = self.size if length is None else min(offset + length, self.size)
-        data = bytes(self.data[offset:end])
-        return data + bytes(max(end - offset - len(data), 0))
 
     def sync(self, changes: int | None = None) -> None:
         """Makes so many of the changes safe, or all."""
@@ -69,6 +49,45 @@ class File:
                 pieces = _some_of_each_sector(pieces, random)
             for _, offset, data in pieces:
                 self._keep(offset, data)
+
+    def _change(self, at: int, data: bytes | None) -> None:
+        self._unsynced.append((at, data))
+        self.changes += 1
+
+    @abstractmethod
+    def _keep(self, offset: int, data: bytes | None) -> None:
+        """Makes a change safe."""
+
+
+class File(Changes):
+    """The content now and the content that is safe; behind both of them stand zeros up to their sizes."""
+
+    def __init__(self, content: bytes = b"") -> None:
+        """content: all of it safe."""
+        super().__init__()
+        self.data = bytearray(content.rstrip(b"\0"))
+        self.size = len(content)
+        self._safe = bytearray(self.data)
+        self._safe_size = self.size
+
+    def write(self, offset: int, data: bytes) -> None:
+        _put(self.data, offset, data)
+        self.size = max(self.size, len(self.data))
+        self._change(offset, data)
+
+    def resize(self, size: int) -> None:
+        del self.data[size:]
+        self.size = size
+        self._change(size, None)
+
+    def read(self, offset: int = 0, length: int | None = None) -> bytes:
+        """So many bytes from an offset on, or up to the end."""
+        end = self.size if length is None else min(offset + length, self.size)
+        data = bytes(self.data[offset:end])
+        return data + bytes(max(end - offset - len(data), 0))
+
+    def lose_power(self, random: Random, fates: Counter[str]) -> None:
+        super().lose_power(random, fates)
         self.data, self.size = bytearray(self._safe), self._safe_size
 
     def flip(self, at: int, bit: int) -> None:
@@ -76,10 +95,6 @@ class File:
         for data in (self._safe, self.data):
             if at < len(data):
                 data[at] ^= bit
-
-    def _change(self, at: int, data: bytes | None) -> None:
-        self._unsynced.append((at, data))
-        self.changes += 1
 
     def _keep(self, offset: int, data: bytes | None) -> None:
         if data is None:
