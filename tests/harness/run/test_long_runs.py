@@ -93,12 +93,17 @@ class Written(Check):
     promises = ("written",)
 
 
-def test_a_users_check_sees_only_its_epoch_and_needs_only_one(tmp_path):
+def test_a_users_check_sees_only_its_epoch_and_needs_only_one(tmp_path, monkeypatch):
     result = run(
         tmp_path, duration=12, epoch=6, workload="set", checks=[Written], nodes=1, rate=20, unattended=False
     )
     assert [each.verdict for each in result.record.epochs] == ["valid", "unknown"]
     result.check()
+
+    monkeypatch.delattr(sys.modules[__name__], "Written")
+    with pytest.raises(RunDirectoryError, match="no check"):
+        conclude(result.directory)
+    assert result.directory.read_results()["verdict"] == "valid"
 
 
 def test_a_write_that_vanishes_minutes_later_ends_the_run(tmp_path, monkeypatch):

@@ -7,6 +7,7 @@ from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
 
+from gauntlet.checkers.registry import UnknownCheck
 from gauntlet.checkers.verdict import EXIT_CODES, CheckResult
 from gauntlet.harness.errors import counted
 from gauntlet.harness.plan import Plan
@@ -47,6 +48,8 @@ def checked(run: RunDirectory, number: int, check: Callable[[], None]) -> Checke
     except RunFormatError:
         raise
     except RunDirectoryError as error:
+        if isinstance(error.__cause__, UnknownCheck):  # the epoch is whole, and its verdict must stay
+            raise
         return Checked(
             {}, Results(undecided=Undecided(str(error), ["a whole copy of the run directory"])), False
         )

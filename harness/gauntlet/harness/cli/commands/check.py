@@ -35,7 +35,7 @@ WORST_FIRST = (1, EXIT_CODE, 2, 0)
 
 
 class _Words(NamedTuple):
-    """What is printed for people. `story`: the lines that show a violation."""
+    """What is printed for people. `story`: the lines that show a violation, after an empty one."""
 
     verdict: str
     story: Sequence[str] = ()
@@ -153,7 +153,7 @@ def _laid_out(words: _Words) -> list[str]:
     """A script reads the verdict from the first line. On a terminal it comes last, after its evidence."""
     (verdict, story, details), width = words, width_of(sys.stdout)
     gap = [""] * bool(story)
-    lines = [*details, *gap, *story, verdict] if width else [verdict, *story, *gap, *details]
+    lines = [*details, *story, *gap, verdict] if width else [verdict, *story, *gap, *details]
     return [folded(line, width, indent=" " * 6) for line in lines]
 
 
