@@ -402,9 +402,14 @@ class Target(ABC):
         def dial(endpoint: str, tls: Tls | None = None) -> Channel:
             there = (*self.members.values(), *self.spares.values())
             asked = (member.tls for member in there if endpoint in (member.endpoint, member.direct))
+            tls, channel = tls or next(asked, None), wire_channel if wire else GrpcChannel
             if any(endpoint == member.direct and (wire or endpoint != member.endpoint) for member in there):
-                return wire_channel(endpoint, tls or next(asked, None), DIRECT_DIAL_SECONDS)
-            return (wire_channel if wire else GrpcChannel)(endpoint, tls or next(asked, None))
+                return wire_channel(endpoint, tls, DIRECT_DIAL_SECONDS)
+            return (
+                channel(endpoint, tls)
+                if self.options.proxied
+                else channel(endpoint, tls, DIRECT_DIAL_SECONDS)
+            )
 
         return dial
 

@@ -41,7 +41,6 @@ _OPTIONS: tuple[tuple[str, int | str], ...] = (
     ("grpc.enable_http_proxy", 0),  # the environment's proxies are not part of the cluster
     ("grpc.initial_reconnect_backoff_ms", RECONNECT_MS // 2),
     ("grpc.max_reconnect_backoff_ms", RECONNECT_MS),
-    ("grpc.min_reconnect_backoff_ms", CONNECT_MS),  # despite its name: how long one dial may take
     ("grpc.dns_min_time_between_resolutions_ms", RECONNECT_MS),
     ("grpc.keepalive_time_ms", PING_MS),
     ("grpc.keepalive_timeout_ms", PONG_MS),
@@ -123,10 +122,13 @@ def wire_channel(endpoint: str, tls: Tls | None = None, dial_seconds: float = CO
 class GrpcChannel:
     """grpcio's."""
 
-    def __init__(self, endpoint: str, tls: Tls | None = None) -> None:
+    def __init__(
+        self, endpoint: str, tls: Tls | None = None, dial_seconds: float = CONNECT_MS / 1000
+    ) -> None:
         """Must be made inside a running event loop."""
         name, encrypted = target(endpoint)
-        options = list(_OPTIONS)
+        # Despite its name, this option says how long one dial may take.
+        options = [*_OPTIONS, ("grpc.min_reconnect_backoff_ms", round(1000 * dial_seconds))]
         if tls is not None or encrypted:
             tls = tls or Tls()
             if tls.server_name:
