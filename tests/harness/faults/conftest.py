@@ -101,8 +101,9 @@ async def carry_out(plan: FaultPlan, target: Target, lines: Lines) -> None:
 
     clients: dict[Client, EtcdClient] = {}
 
-    def connect(member: str) -> Client:
-        connection = target.connect((target.members | target.spares)[member].direct, 5.0)
+    def connect(member: str, linked: bool = False) -> Client:
+        there = (target.members | target.spares)[member]
+        connection = target.connect(there.endpoint if linked else there.direct, 5.0)
         client = Client(history.number(), member, connection, history, 5.0)
         clients[client] = connection
         return client
@@ -112,7 +113,8 @@ async def carry_out(plan: FaultPlan, target: Target, lines: Lines) -> None:
             client.be(ROOT, ROOT)
 
     observer = LeaderObserver(connections, clock, Lines())
-    writers = (_put(connect(member)) for member in connections)
+    of_clients = any(each.fault.kind == "client" for each in plan.faults)
+    writers = (_put(connect(member, of_clients)) for member in connections)
     beside = [asyncio.create_task(each) for each in (observer.run(), *writers)]
     try:
         schedule = Schedule(plan, FaultContext(target, observer.current, connect, as_root=as_root), lines)

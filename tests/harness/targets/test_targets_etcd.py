@@ -239,7 +239,11 @@ def test_a_cluster_that_does_not_start_says_why_and_leaves_nothing(
         stuck = dataclasses.replace(
             options,
             directory=options.directory / "2",
-            member_env={"m1": {"ETCD_NO": "x"}},
+            flags=(
+                "--heartbeat-interval=5000",
+                "--election-timeout=50000",
+                "--initial-election-tick-advance=false",
+            ),
             start_timeout=0.01,
         )
         target = create_target(etcd, stuck)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -26,9 +27,10 @@ def test_revoked_clients_are_refused_and_failed_calls_logged(
     async def session() -> None:
         await printed(f"put a 1 {as_good}", proxy.address)
         assert (await Run(f"get a --rev 9 {as_good}", proxy.address).ended()).code == 1
-        refused = Run(f"get a {as_revoked}", proxy.address)
+        refused = Run(f"get a {as_revoked}", proxy.address, [sys.executable, "-m", "gauntlet.ctl"])
         await support.until(lambda: "rejected connection" in proxy.log.read_text() or refused.task.done())
-        assert (await refused.interrupted())[:2] == (1, "")
+        code, out, _ = await refused.interrupted()
+        assert (code != 0, out) == (True, "")
 
     with closing(Stage(support.REFERENCE, tmp_path)) as stage:
         proxy = stage.start_proxy(
@@ -37,5 +39,6 @@ def test_revoked_clients_are_refused_and_failed_calls_logged(
             *(f"--client-crl-file={authority.revoke(revoked.serial)}", "--debug"),
         )
         asyncio.run(session())
+    assert "rejected connection" in proxy.log.read_text()
     assert "KV/Range" in proxy.log.read_text()
     assert "KV/Put" not in proxy.log.read_text()
