@@ -34,6 +34,7 @@ pytestmark = [pytest.mark.upstream, pytest.mark.slow]
 
 TURNS = 21
 SECONDS = 0.5  # of a turn
+LONGER = 5  # times, behind a slow link: etcd's tool counts the round trips that open its connections
 AGREEMENT = 0.1
 CONNECTIONS = 10
 SIZES = Sizes(keys=1)
@@ -128,9 +129,10 @@ def test_it_agrees(
                 await target.links.poison("delay", target.links.all(), [slow])
             address = target.members["m1"].endpoint
             job = Job("put", SIZES, (address,), None, CONNECTIONS, callers)
-            for _ in range(TURNS):
-                ours.append((await generators.measure(job, SECONDS, ready)).rate)
-                theirs.append(tool(address, callers, int(ours[-1] * SECONDS)))
+            turns, seconds = (TURNS // LONGER + 1, SECONDS * LONGER) if delay_ms else (TURNS, SECONDS)
+            for _ in range(turns):
+                ours.append((await generators.measure(job, seconds, ready)).rate)
+                theirs.append(tool(address, callers, int(ours[-1] * seconds)))
 
     asyncio.run(run())
     ratio = median(one / other for one, other in zip(ours, theirs, strict=True))
