@@ -42,9 +42,14 @@ PLANTED = """
 
 
 @pytest.mark.slow
-def test_the_go_files_are_formatted_and_vetted():
+def test_the_go_files_are_formatted():
+    root = subprocess.check_output(["go", "env", "GOROOT"], text=True).strip()
+    assert subprocess.check_output([Path(root, "bin/gofmt"), "-l", SOURCES]) == b""
+
+
+@pytest.mark.campaign
+def test_the_go_files_are_vetted():
     with Build("3.7.4", simulated=True).module() as (go, flags):
-        assert subprocess.check_output([go.root / "bin/gofmt", "-l", SOURCES]) == b""
         go("vet", *flags, "./...")
         go("vet", *flags, *(f"hooks/{name}.go" for name in ("realtime", "locks", "coverage")))
 
