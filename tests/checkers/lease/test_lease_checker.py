@@ -449,6 +449,23 @@ def test_an_end_that_was_meant_for_an_earlier_lease_is_told_apart(lines: list[Li
     assert label.endswith("as the last with its ID ran out") == named
 
 
+@pytest.mark.parametrize(
+    ("before", "after", "labels"),
+    [
+        ([], [keep(11), revoke(12, error=GONE)], {"lease came back": 1}),
+        ([], [keep(11), keep(11.5), put(12, error=GONE), none_left(13)], {"lease came back": 2}),
+        ([grant(0)], [keep(11), revoke(12, error=GONE)], {"lease came back": 1}),
+        ([grant(9)], [keep(11), revoke(12, error=GONE)], {"lease ended early": 1}),
+        ([], [put(10.5), keep(11), revoke(12, error=GONE)], {"lease ended early": 1}),
+        ([], [grant(10.5), keep(11), revoke(12, error=GONE)], {"lease ended early": 1}),
+        ([], [keep(11), left(12, 4), revoke(13)], {}),
+    ],
+    ids=["late", "twice", "id ran out", "id in use", "put since", "granted since", "older than the history"],
+)
+def test_a_keep_alive_after_a_revocation_that_overlaps_the_grant(before, after, labels):
+    assert judged([*before, grant(10), revoke(10.001), *after]).details["labels"] == labels
+
+
 def test_only_a_lease_that_is_there_can_be_revoked() -> None:
     assert list(judged([grant(0), revoke(1), revoke(2)]).details["labels"]) == ["lease came back"]
     assert not judged([grant(0), revoke(1), grant(2), revoke(3)]).details["labels"]

@@ -22,7 +22,9 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 from itertools import accumulate, pairwise
+from operator import is_
 from typing import Any, TypeVar, cast
 
 from gauntlet.checkers.codes import Code
@@ -94,6 +96,7 @@ class Timeline:
         rest = replace(
             lease,
             renewals=[each for each in lease.renewals if not left_out(each.operation)],
+            revokes=[each for each in lease.revokes if not left_out(each.operation)],
             alive=[each for each in lease.alive if not left_out(each.operation)],
             gone=[each for each in lease.gone if not left_out(each.operation)],
             answers=[each for each in lease.answers if not left_out(each)],
@@ -217,7 +220,34 @@ def credible(line: Timeline, tally: Tally) -> Timeline:
         for observations in (line.lease.gone, line.lease.alive)
     )
     wrong = {id(each.operation) for each in (*_lives(logged, gone, tally), *_final(logged, alive, tally))}
-    return line.without(lambda operation: id(operation) in wrong) if wrong else line
+    line = line.without(lambda operation: id(operation) in wrong) if wrong else line
+    while found := _renewed_after_its_revocation(line):
+        revoke, late = found
+        _came_back(line, revoke, late, tally)
+        line = line.without(partial(is_, late.operation))
+    return line
+
+
+def _renewed_after_its_revocation(line: Timeline) -> tuple[Observation, Observation] | None:
+    """A revocation that overlaps the grant may have ended an older lease with that id, so a keep-alive after
+    it may be right. If the lease is then gone too early, and nothing in the log shows that it outlived the
+    revocation, it is the keep-alive that is wrong. Gives the revocation and the keep-alive."""
+    lease = line.lease
+    for gone, renewal in _renewed(line, lease.gone):
+        if renewal.is_grant or gone.back >= line.earliest_end(renewal):
+            continue
+        before = (each for each in lease.revokes if each.firm and each.back < renewal.call)
+        if (revoke := max(before, key=lambda each: each.call, default=None)) is None:
+            continue
+        grants = [each for each in line.grants if each.back >= revoke.call and each.call <= renewal.back]
+        if len(grants) != 1 or grants[0].call > revoke.back:
+            continue
+        if line.without(partial(is_, revoke.operation)).certainly_alive(grants[0].call, grants[0].back):
+            continue  # the id was not free without that revocation
+        since = [each for each in lease.alive if revoke.back < each.call <= gone.back]
+        if not any(each.firm and not _from_memory(each.operation) for each in since):
+            return revoke, next(each for each in lease.alive if each.operation is renewal.operation)
+    return None
 
 
 def _from_memory(operation: Operation) -> bool:
@@ -315,11 +345,15 @@ def _final(line: Timeline, observations: Iterable[Observation], tally: Tally) ->
         if line.may_be_granted(gone.call, alive.back):
             continue
         wrong.append(alive)
-        if alive.firm:
-            text = f"Lease {line.lease.id:x} was gone by {words(gone.operation)}, and there again for "
-            text += f"{words(alive.operation)}."
-            tally.accuse("final", Code.LEASE_CAME_BACK, text, gone.operation, alive.operation)
+        _came_back(line, gone, alive, tally)
     return wrong
+
+
+def _came_back(line: Timeline, gone: Observation, alive: Observation, tally: Tally) -> None:
+    if alive.firm:
+        text = f"Lease {line.lease.id:x} was gone by {words(gone.operation)}, and there again for "
+        text += f"{words(alive.operation)}."
+        tally.accuse("final", Code.LEASE_CAME_BACK, text, gone.operation, alive.operation)
 
 
 def _unique(line: Timeline, tally: Tally) -> None:
