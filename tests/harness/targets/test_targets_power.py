@@ -102,7 +102,9 @@ def test_a_write_that_strace_tells_again_as_the_process_dies_is_not_done_twice(t
     write = f'write(3<{hexed(path)}>, "{hexed(b"ab")}", 2'
     with files_of_a_process(path) as files:
         files.follow(f"11 {write}) = 2\n12 {write} <unfinished ...>\n13 {write}) = ?\n")
-    assert files.files[path].size == 2
+    files.files[path].sync()
+    files.files[path].safe.restore(path)
+    assert path.read_bytes() == b"ab"
 
 
 @pytest.mark.parametrize("seed", range(20))

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import sys
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -27,10 +26,8 @@ def test_revoked_clients_are_refused_and_failed_calls_logged(
     async def session() -> None:
         await printed(f"put a 1 {as_good}", proxy.address)
         assert (await Run(f"get a --rev 9 {as_good}", proxy.address).ended()).code == 1
-        refused = Run(f"get a {as_revoked}", proxy.address, [sys.executable, "-m", "gauntlet.ctl"])
-        await support.until(lambda: "rejected connection" in proxy.log.read_text() or refused.task.done())
-        code, out, _ = await refused.interrupted()
-        assert (code != 0, out) == (True, "")
+        refused = Run(f"get a --dial-timeout=5s --command-timeout=5s {as_revoked}", proxy.address)
+        assert (await refused.ended())[:2] == (1, "")
 
     with closing(Stage(support.REFERENCE, tmp_path)) as stage:
         proxy = stage.start_proxy(

@@ -24,7 +24,7 @@ class Copy:
     """It lies beside the original, without a name, and is gone with this object."""
 
     def __init__(self, original: Path) -> None:
-        self._file = TemporaryFile(dir=original.parent)  # noqa: SIM115
+        self._file = TemporaryFile(dir=original.parent)  # noqa: SIM115 - it lives as long as this object
         weakref.finalize(self, self._file.close)
         with original.open("rb") as source:
             _copy(source, self._file)
