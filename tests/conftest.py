@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 import support
+from gauntlet.harness import redaction
 from hypothesis import HealthCheck, settings
 from porcupine.kernel import MODULE, VARIABLE
 
@@ -32,6 +33,11 @@ def kernel(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> s
     name: str = request.param
     monkeypatch.setenv(VARIABLE, name)
     return name
+
+
+@pytest.fixture(autouse=True)
+def _no_secrets_of_other_tests(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(redaction, "_known", frozenset())
 
 
 @pytest.fixture(scope="session")

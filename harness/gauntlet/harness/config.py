@@ -1,16 +1,20 @@
-"""The table [tool.gauntlet] of a pyproject.toml: what a project would type each time.
+"""The table [tool.gauntlet] of a pyproject.toml, and what all files of settings share: TOML, paths and times.
 
     [tool.gauntlet]
-    target = "etcd:3.7.4"
+    store = "etcd:3.7.4"
     faults = ["network", "kill"]       # or "network,kill"
     duration = "2m"                    # or 120
 
 The file is the nearest one with such a table, from the working directory upwards. Names are those of the
-options of `gauntlet run`.
+options of `gauntlet run`, and those of project.py.
 """
 
 from __future__ import annotations
 
+import json
+import os.path
+import re
+import shlex
 import tomllib
 from collections.abc import Collection
 from contextlib import suppress
@@ -20,10 +24,12 @@ from typing import Any
 
 from gauntlet.api.go_text import parse_duration
 from gauntlet.harness.errors import HarnessError, unknown
+from gauntlet.harness.redaction import redact
 
 FILE = "pyproject.toml"
 MAX_MIB = 16
 TABLE = "gauntlet"
+_KINDS = {bool: "true or false", int: "a whole number", float: "a number", str: "text in quotes"}
 
 
 class ConfigError(HarnessError):
@@ -36,6 +42,23 @@ class Config:
 
     path: Path | None = None
     values: dict[str, Any] = field(default_factory=dict)
+
+    @property
+    def folder(self) -> Path:
+        return self.path.parent if self.path else Path.cwd()
+
+    def get(self, name: str, *kinds: type) -> Any:
+        """None if it is not set. ConfigError unless it is of one of the kinds; a list is one of texts."""
+        value = self.values.get(name)
+        if int in kinds and isinstance(value, float) and value.is_integer():
+            value = int(value)
+        if value is None or (
+            type(value) in kinds and not (isinstance(value, list) and {*map(type, value)} - {str})
+        ):
+            return value
+        due = _KINDS[kinds[0]] + ", or a list of such" * (list in kinds)
+        found = "a table" if isinstance(value, dict) else json.dumps(value, default=str)[:80]
+        raise ConfigError(f"{self.path}: {name} takes {due}, not {found}")
 
     def check(self, known: Collection[str]) -> None:
         """ConfigError for a name that is not known."""
@@ -55,23 +78,56 @@ def read_config(start: Path | None = None) -> Config:
             tools = read_toml(path).get("tool", {})
         except (OSError, ValueError) as error:
             raise ConfigError(f"cannot read {path}: {error}") from error
-        if isinstance(tools, dict) and isinstance(tools.get(TABLE), dict):
+        if isinstance(tools, dict) and TABLE in tools:
+            if not isinstance(tools[TABLE], dict):
+                raise ConfigError(f"{path}: tool.{TABLE} must be one table, [tool.{TABLE}]")
             return Config(path, tools[TABLE])
     return Config()
 
 
 def read_toml(path: Path) -> dict[str, Any]:
-    """OSError or ValueError."""
-    with path.open("rb") as file:
-        data = file.read(MAX_MIB << 20)
-        if file.read(1):
-            raise ValueError(f"it is larger than the limit of {MAX_MIB} MiB")
-    try:
-        return tomllib.loads("\n".join(line.decode("utf-8-sig") for line in data.splitlines()))
-    except UnicodeDecodeError:
-        raise ValueError("it is not UTF-8, which TOML requires: save it as UTF-8") from None
-    except RecursionError:
-        raise ValueError("its values are nested too deeply") from None
+    """The one reader of TOML, within the limits of every file. OSError or ValueError."""
+    from porcupine.files import MAX_DEPTH, MIB, TOO_DEEP, read_document  # --help does without
+
+    def parse(text: str) -> dict[str, Any]:
+        # tomllib needs quadratic time and memory for a dotted key.
+        if re.search(rf"""(?:\.[ \t]*(?:[\w-]+|"[^"\n]*"|'[^'\n]*')[ \t]*){{{MAX_DEPTH}}}""", text):
+            raise ValueError(TOO_DEEP)
+        try:
+            return tomllib.loads(text)
+        except tomllib.TOMLDecodeError as error:
+            if place := re.search(r"\(at line (\d+),", str(error)):  # the line shows invisible characters
+                line = redact(text.split("\n")[int(place[1]) - 1])
+                raise ValueError(f"{error}: {line[:80]!r}") from error
+            raise
+
+    return read_document(path, parse, MAX_MIB * MIB)
+
+
+def shown(path: Path) -> str:
+    """As seen from the working directory."""
+    return os.path.relpath(path)
+
+
+def path_from(folder: Path, path: str, exists: bool = True) -> str:
+    """A path in a file of this folder, as seen from the working directory. One that `exists` only from there
+    stays as it is, because earlier releases read it so."""
+    there = folder / path
+    if not path or path.startswith(("/", "~")) or folder.resolve() == Path.cwd():
+        return path
+    if exists and not there.exists() and Path(path).exists():
+        return path
+    return os.path.join(shown(folder), path.removeprefix("./"))
+
+
+def command_from(folder: Path, line: str, quoted: bool = True) -> str:
+    """The same for the words of a command, or the value of an option, that are paths of existing files."""
+
+    def located(word: re.Match[str]) -> str:
+        path = path_from(folder, word[0]) if os.path.exists(folder / word[0]) else word[0]
+        return shlex.quote(path) if quoted and path != word[0] else path
+
+    return re.sub(r"(?:(?<![^\s=])|(?<=^exec:))[\w.-]+/[\w./+@-]+(?!\S)", located, line)
 
 
 def seconds(value: str | float, unit: float | None = 1.0) -> float:

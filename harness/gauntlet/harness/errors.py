@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from gauntlet.harness.redaction import redact
+
 
 class HarnessError(Exception):
     """The message says why, in one line for people. `detail`: the end of a log, where one may help."""
 
     def __init__(self, message: str = "", detail: str = "") -> None:
-        super().__init__(message)
-        self.detail = detail
+        super().__init__(redact(message))
+        self.detail = redact(detail)
 
     @property
     def telling(self) -> str:

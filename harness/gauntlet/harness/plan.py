@@ -6,7 +6,7 @@ import dataclasses
 import math
 import re
 import shlex
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Self
@@ -15,6 +15,7 @@ from gauntlet.harness.config import applies_here, seconds
 from gauntlet.harness.confinement.terms import PREFIX, WRITE_BUDGET, Terms, as_typed, chosen_prefix
 from gauntlet.harness.errors import HarnessError, unknown
 from gauntlet.harness.instrumented.settings import NONE, valid_delays
+from gauntlet.harness.redaction import REDACTED, redact, redact_arguments, remember_arguments
 from gauntlet.harness.spec import Kind, TargetSpec, Version
 
 if TYPE_CHECKING:
@@ -103,6 +104,7 @@ class Plan:
     coverage: bool = False  # count the statements that etcd reaches
     unattended: bool = False  # no administrator compacts, defragments or moves the leader beside the load
     epoch: float = 0.0  # seconds of load between two checks of a long run; 0: as the workload says
+    allow_used_prefix: bool = False  # use the prefix even where the run's keys harm another client
 
     def __post_init__(self) -> None:
         for name in ("nodes", "clients", "keys"):
@@ -152,12 +154,16 @@ class Plan:
             raise PlanError(unknown("mutant", self.mutant, MUTANTS))
         if self.mutant and (self.spec.kind not in (Kind.REFERENCE, Kind.SIMULATED) or self.spec.etcds):
             raise PlanError("--mutant is for Gauntlet's own node: --target reference or simulated")
-        if mistake := Terms(self.prefix, self.write_budget).mistake:
+        if mistake := self.terms.mistake:
             raise PlanError(mistake)
 
     @property
     def spec(self) -> TargetSpec:
         return TargetSpec.parse(self.target)
+
+    @property
+    def terms(self) -> Terms:
+        return Terms(self.prefix, self.write_budget, self.disposable, self.allow_used_prefix)
 
     @property
     def delays_locks(self) -> bool:
@@ -237,6 +243,27 @@ class Plan:
         of_all = any(flag.startswith("--election-timeout=") for flag in self.flags)
         return max([*map(int, named), 0 if of_all else ELECTION_MS]) if plain else None
 
+    def why_unused(self, field: str) -> str:
+        """Why this field makes no difference to the run; empty if it does."""
+        if self.foreign and field in ("nodes", "env", *["flags"] * (not self.spec.proxy)):
+            return "Gauntlet does not start these members"
+        if field == "flags" and not (self.spec.takes_flags or self.spec.proxy):
+            return "the command has no {flags}"
+        if field in _EXTERNAL[1:] and not self.foreign:
+            return "it is for --target endpoints:..."
+        if field in ("left_out", "allow_missing_faults") and self.phases:
+            return "--plan says what the faults are"
+        return ""
+
+    def redacted(self) -> Self:
+        """As it may be shown and saved: without the credentials in its commands, flags and variables."""
+        return dataclasses.replace(self, **redacted_values(dataclasses.asdict(self)))
+
+    @property
+    def lacks_secret(self) -> str:
+        """The field in which a saved plan or a repeat command has a stand-in for a secret, or nothing."""
+        return next((name for name in _WITH_SECRETS if REDACTED in str(getattr(self, name))), "")
+
     def to_json(self) -> dict[str, Any]:
         values = dataclasses.asdict(self).items()
         return {name: list(value) if isinstance(value, tuple) else value for name, value in values}
@@ -259,9 +286,9 @@ class Plan:
 
     def changed(self, changes: Mapping[str, Any]) -> Self:
         """With other values, by the names of the fields; a list does for a tuple, and a class for its
-        `module:Class`. PlanError names everything that is wrong with them."""
+        `module:Class`. `faults` replaces `phases`. PlanError names everything that is wrong with them."""
         wrong = []
-        plan = self.to_json()
+        plan = self.to_json() | ({"phases": ""} if "faults" in changes else {})
         for name, value in changes.items():
             try:
                 plan[name] = self.check_value(name, value)
@@ -291,15 +318,16 @@ class Plan:
         where a pyproject.toml sets others they are ignored."""
         simulated = self.spec.simulated
         words = ["gauntlet", "simulate" if simulated else "up" if self.standing else "run"]
-        if not simulated and applies_here():
+        if applies_here():
             words.append("--no-config")
+        shown = self.redacted()
         for field in dataclasses.fields(self):
-            value = getattr(self, field.name)
+            value = getattr(shown, field.name)
             if field.name == "prefix":  # each run chooses the rest anew
                 value = chosen_prefix(value)
             if field.name == "lock_delays" and not self.delays_locks:  # `simulate` would draw them
                 value = NONE if self.spec.simulated_etcd else ""
-            if field.name == "toxiproxy" and simulated:
+            if (field.name == "toxiproxy" and simulated) or (field.name == "faults" and self.phases):
                 continue
             option = option_of(field.name)
             default = getattr(SIMULATED if simulated else DEFAULT, field.name)
@@ -317,7 +345,7 @@ class Plan:
                     words.append(f"{option}={item}")
             else:
                 words += [option, str(value).removesuffix(".0") if isinstance(value, float) else str(value)]
-        return shlex.join([*words, "--", *self.application] if self.application else words)
+        return shlex.join([*words, "--", *shown.application] if self.application else words)
 
     @staticmethod
     def for_member(setting: str) -> tuple[str | None, str]:
@@ -337,6 +365,32 @@ def load_of(stored: Mapping[str, Any]) -> str:
     return program if workload == NO_WORKLOAD else f"{program} and {workload}"
 
 
+def redacted_values(values: Mapping[str, Any]) -> dict[str, Any]:
+    """Of fields of a plan, by name."""
+    shown = dict(values)
+    for name in shown.keys() & _WITH_SECRETS:
+        if isinstance(value := shown[name], str):
+            remember_arguments([value])
+            shown[name] = redact(value)
+        else:
+            shown[name] = redact_arguments(value)
+    return shown
+
+
+def tested_of(stored: Mapping[str, Any]) -> str:
+    """The target of a saved plan, which may be incomplete, with its members' version and any mutant."""
+    members = (stored.get("versions") or {}).get("members") or {}
+    return describe_target(str(stored.get("target", "")), members.values(), str(stored.get("mutant") or ""))
+
+
+def describe_target(target: str, versions: Iterable[str], mutant: str = "") -> str:
+    """`reference (3.7.4), mutant stale-reads`; `etcd:3.7.4` needs no more words."""
+    spec, reported = TargetSpec.parse(redact(target)), sorted({str(each) for each in versions if each})
+    named = reported and set(reported) == {*spec.programs} and all(each in spec.text for each in reported)
+    version = "" if named else f" ({', '.join(reported) or 'version unknown'})"
+    return f"{spec.short}{version}{mutant and f', mutant {mutant}'}"
+
+
 def option_of(field: str) -> str:
     return _OPTIONS.get(field, f"--{field.replace('_', '-')}")
 
@@ -352,4 +406,5 @@ SIMULATED = Plan(target="simulated", workload="", faults="", duration=9.0, rate=
 
 _OPTIONS = {"flags": "--flag", "checks": "--check", "phases": "--plan", "locks": "--lock"}
 _NEVER = ("keep_data", "application", "standing")
-_EXTERNAL = ("prefix", "disposable", "write_budget")  # what makes a difference only there
+_EXTERNAL = ("prefix", "disposable", "write_budget", "allow_used_prefix")  # make a difference only there
+_WITH_SECRETS = ("target", "flags", "env", "application", "ready", "toxiproxy")

@@ -20,29 +20,43 @@
     def test_no_seed_finds_anything(gauntlet_campaign):    # clusters in simulated time, one a core
         gauntlet_campaign.check()
 
-The mark takes every field of a plan (plan.py). What it says counts, then the command line (--gauntlet-target
-and the others of `OPTIONS`), then the ini options of the same names. --gauntlet-override-marks puts the
-command line first. The summary names every option of the command line that did not apply to a test.
+pytest_options.py has the settings and their order.
+
+A verdict that is not valid gives a warning if the test never reads it (unseen.py), or if a rerun replaces it.
 
 Every run adds its seed, directory, verdict and repeating command to the test's properties: they go into
 JUnit's file, and from the workers of pytest-xdist to the summary. `tmp_path_retention_policy` holds for the
 members' data too.
 
-pytest loads this file in every session of everybody who has Gauntlet installed, so nothing else is imported
-before there is a mark or a fixture is used. It also keeps to what pytest 6.2 has: no stash, and
+pytest loads this file in every session of everybody who has Gauntlet installed, so next to nothing is
+imported before there is a mark or a fixture is used. It also keeps to what pytest 6.2 has: no stash, and
 hook wrappers of the old style.
 """
 
 from __future__ import annotations
 
 import re
-from argparse import ArgumentTypeError
-from collections.abc import Callable, Generator, Iterator
-from contextlib import suppress
+from collections.abc import Generator, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from gauntlet.harness.pytest_options import (
+    NUMBERS,
+    OPTIONS,
+    SWITCHES,
+    command_line,
+    configured,
+    is_redirected,
+    may_name_a_store,
+    merged,
+    option_name,
+    over,
+    passed_over_by,
+    project_table,
+    setting,
+)
+from gauntlet.harness.unseen import Ledger, unwatched, watched
 
 if TYPE_CHECKING:
     from gauntlet.harness.hunt.findings import Findings
@@ -50,47 +64,6 @@ if TYPE_CHECKING:
     from gauntlet.harness.testing import ClusterUnderTest, Settings, SharedCluster
 
 
-def _duration(text: str) -> float:
-    from gauntlet.harness.config import seconds
-
-    try:
-        return seconds(text)
-    except ValueError as error:
-        raise ArgumentTypeError(str(error)) from error
-
-
-OPTIONS = {
-    "target": (
-        "TARGET",
-        "reference, simulated, [simulated:]etcd:VERSION, etcd:/path/to/etcd or endpoints:HOST:PORT,...",
-    ),
-    "workload": ("NAME", "what clients do in tests that do not say it; mixed when not given"),
-    "faults": ("NAMES", "faults, or groups of them, in tests that do not say it; all when not given"),
-    "nodes": ("N", "members of the cluster in tests that do not say it; 3 when not given"),
-    "duration": ("TIME", "of the load, such as 90s or 2m, in tests that do not say it; 10s when not given"),
-    "rate": ("N", "steps a second at most in tests that do not say it; less suits a small or busy machine"),
-    "suite": ("NAME", "of gauntlet.workloads.suites: smoke (2 minutes, the default), standard (20) or long"),
-    "seed": ("N", "seed of every run; random by default"),
-    "toxiproxy": ("SERVER", "auto, real, embedded or http://HOST:PORT"),
-    "prefix": ("PREFIX", "of all keys that are used on an endpoints: cluster; /gauntlet when not given"),
-    "write_budget": ("MIB", "that one run may write to an endpoints: cluster; 64 when not given"),
-    "known": ("CODES", "of findings that the store is known to have, with commas; they do not count"),
-    "bugs_of": ("VERSION", "apply this etcd's known bugs to a store that is not identified as etcd"),
-    "out": ("DIR", "keep run directories here, not in the test's tmp_path, with a page that links them"),
-}
-NUMBERS: dict[str, Callable[[str], Any]] = {
-    "nodes": int,
-    "duration": _duration,
-    "rate": float,
-    "seed": int,
-    "write_budget": float,
-}
-SWITCHES = {
-    "disposable": "the endpoints: cluster may be changed at will, and its data destroyed",
-    "allow_missing_faults": "leave out named faults that cannot be injected",
-    "override_marks": "options on the command line take precedence over the mark gauntlet",
-}
-OF_THE_TARGET = ("disposable", "credentials")  # what a mark grants for its own target, and for no other
 COLOURS = {"valid": "green", "invalid": "red", "unknown": "yellow"}
 
 _PROPERTIES = (
@@ -100,8 +73,16 @@ _PROPERTIES = (
     "gauntlet_command",
     "gauntlet_suppressed",
     "gauntlet_faults_left_out",
+    "gauntlet_target",
+    "gauntlet_warning",
 )  # of each run
 _PASSED, _IGNORED = "gauntlet_passed", "gauntlet_ignored"  # attributes of an item
+_FAILED, _LEDGER, _REPLACED = "gauntlet_failed", "gauntlet_ledger", "gauntlet_replaced"
+_CAMPAIGN = "gauntlet_campaign_result"
+
+
+class UnseenVerdictWarning(UserWarning):
+    """A test has passed although a verdict was not valid."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -113,10 +94,6 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     for name, text in SWITCHES.items():
         group.addoption(option_name(name), action="store_true", default=None, help=text)
         parser.addini(f"gauntlet_{name}", type="bool", help=f"default of {option_name(name)}")
-
-
-def option_name(name: str) -> str:
-    return f"--gauntlet-{name.replace('_', '-')}"
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -134,14 +111,17 @@ def pytest_configure(config: pytest.Config) -> None:
 
 def pytest_report_header(config: pytest.Config) -> str | None:
     """What will be done to an external cluster. Each run says it too, but pytest captures that."""
-    if not _option(config, "target"):
-        return None
-    from gauntlet.harness.plan import Plan, PlanError
+    from gauntlet.harness.errors import HarnessError
 
     try:
+        if not setting(config, "target") and not may_name_a_store(config):
+            return None
+        from gauntlet.harness.plan import Plan
+
         plan = Plan().changed(configured(config))
-    except PlanError:  # the first test that needs it says so
+    except HarnessError:  # the first test that needs it says so
         return None
+    plan = plan.redacted()
     if not plan.confined:
         return f"gauntlet: any data of {plan.target} may be destroyed" if plan.foreign else None
     return (
@@ -156,7 +136,8 @@ def gauntlet_run(request: pytest.FixtureRequest, tmp_path: Path) -> Generator[Ru
     """The judged run that the mark gauntlet describes; `check()` fails the test unless it is valid."""
     from gauntlet.harness.testing import run_once
 
-    result = run_once(_settings(request), _directory(request, tmp_path))
+    with _ledger(request.node).open():
+        result = run_once(_settings(request), _directory(request, tmp_path))
     _note(request.node, result)
     yield result
     _tidy(request, result.directory.members)
@@ -171,7 +152,8 @@ def gauntlet_cluster(
 
     with ClusterUnderTest(_settings(request), _directory(request, tmp_path)) as cluster:
         cluster.on_result = lambda result: _note(request.node, result)
-        yield cluster
+        with _ledger(request.node).open():  # also for the user's fixtures that make runs on it
+            yield cluster
     _tidy(request, cluster.target.options.directory)
 
 
@@ -194,7 +176,8 @@ def gauntlet_shared_run(
 
     settings = _settings(request, keep_data=False)
     try:
-        result = _gauntlet_shared_cluster.run(settings, _directory(request, tmp_path))
+        with _ledger(request.node).open():
+            result = _gauntlet_shared_cluster.run(settings, _directory(request, tmp_path))
     except FaultUnavailable:
         raise
     except NotPossible as reason:
@@ -209,19 +192,61 @@ def gauntlet_campaign(request: pytest.FixtureRequest) -> Findings:
     finding made small and with the command that repeats it."""
     from gauntlet.harness.hunt.simulate import campaign
     from gauntlet.harness.plan import SIMULATED
+    from gauntlet.harness.project import simulated_store, store_of
     from gauntlet.harness.testing import plan_values
 
     mark = request.node.get_closest_marker("gauntlet_seeds")
     if mark is None:
         raise pytest.UsageError(f"{request.node.nodeid} needs the mark gauntlet_seeds(count)")
     vars(request.node)[_IGNORED] = [
-        f"{option_name(name)} does not apply to gauntlet_campaign" for name in _command_line(request.config)
+        f"{option_name(name)} does not apply to gauntlet_campaign" for name in command_line(request.config)
     ]
 
     def seeds(count: int = 100, first: int = 1, **changes: Any) -> Findings:
+        if "target" not in changes:
+            store = store_of(project_table(request.config))
+            vars(request.node)[_IGNORED] += passed_over_by(request, store, ini_counts=False)
+            changes |= {"target": simulated_store(store)} if store else {}
         return campaign(SIMULATED.changed(plan_values(changes)), range(first, first + count), say=print)
 
-    return seeds(*mark.args, **mark.kwargs)
+    found = seeds(*mark.args, **mark.kwargs)
+    verdict = "invalid" if found.counting else "unknown" if found.failed or found.proves_little else "valid"
+    vars(request.node)[_CAMPAIGN] = [
+        verdict,
+        f"{found.runs} seeds on {found.tested or 'a target that failed'}",
+    ]
+    with _ledger(request.node).open():
+        return found if verdict == "valid" else watched(found, f"{verdict.upper()} in {found.runs} seeds")
+
+
+def _ledger(item: pytest.Item) -> Ledger:
+    ledger: Ledger = vars(item).setdefault(_LEDGER, Ledger())
+    return ledger
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
+    """For runs that the test makes without a fixture."""
+    with _ledger(item).open():
+        yield
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_runtest_teardown(item: pytest.Item) -> None:
+    """After the fixtures, which may check the result too. A rerun uses the same item again."""
+    entries, replaced = vars(item).pop(_LEDGER, Ledger()).entries, vars(item).setdefault(_REPLACED, [])
+    problems = [f"{entry.summary}: the test never read this verdict" for entry in entries if not entry.seen]
+    problems += [f"{summary}: a rerun replaced this verdict, but it is not flakiness" for summary in replaced]
+    failed = vars(item).pop(_FAILED, False)
+    replaced += [entry.summary for entry in entries if failed or not entry.seen]
+    if failed or not problems:
+        return
+    from gauntlet.harness.project import FAIL_UNSEEN
+
+    if setting(item.config, "fail_unseen") or project_table(item.config).get(FAIL_UNSEEN, bool):
+        pytest.fail("\n".join(problems), pytrace=False)
+    for problem in problems:
+        item.warn(UnseenVerdictWarning(problem))
 
 
 @pytest.hookimpl(hookwrapper=True)
@@ -265,8 +290,10 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
     report = outcome.get_result()
     if call.when == "call":
         vars(item)[_PASSED] = report.passed
-    if call.when == "teardown" and (ignored := vars(item).get(_IGNORED)):
-        vars(report)[_IGNORED] = ignored  # pytest-xdist sends a report's attributes along
+    if call.when != "teardown":
+        vars(item)[_FAILED] = report.failed
+    for name in vars(item).keys() & {_IGNORED, _CAMPAIGN} if call.when == "teardown" else ():
+        vars(report)[name] = vars(item)[name]  # pytest-xdist sends a report's attributes along
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
@@ -274,28 +301,35 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: p
     links the reports, where they are kept together."""
     reports = [report for found in terminalreporter.stats.values() for report in found]
     _report_ignored(terminalreporter, reports)
-    runs = [
-        (report.nodeid, run)
+    runs = {  # the report of a rerun has those of the earlier attempts again
+        run["directory"]: (report.nodeid, run)
         for report in reports
         if getattr(report, "when", "") == "teardown"
         for run in _runs(report)
+    }
+    campaigns = [
+        (report.nodeid, *vars(report)[_CAMPAIGN]) for report in reports if hasattr(report, _CAMPAIGN)
     ]
-    if not runs:
-        return
-    terminalreporter.section("gauntlet runs")
-    for test, run in runs:
+    if runs or campaigns:
+        terminalreporter.section("gauntlet runs")
+    for test, verdict, what in campaigns:
+        terminalreporter.write(f"{verdict.upper():<8}", bold=True, **{COLOURS[verdict]: True})
+        terminalreporter.write(f"{test}, {what}\n")
+    for test, run in runs.values():
         verdict, page = run["verdict"], Path(run["directory"], "report.html")
         terminalreporter.write(f"{verdict.upper():<8}", bold=True, **{COLOURS[verdict]: True})
         where = f": {page}" if page.exists() else ""  # else the retention policy has removed it
         terminalreporter.write(f"{test}, seed {run['seed']}{where}\n")
         for note in (
+            f"target: {run['target']}",
+            run["warning"] and f"warning: {run['warning']}",
             run["suppressed"],
             run["faults_left_out"] and f"faults left out: {run['faults_left_out']}",
         ):
             terminalreporter.write(note and f"{'':<8}{note}\n")
         if verdict != "valid":
             terminalreporter.write(f"{'':<8}{run['command']}\n")
-    if (out := _out(config)) is not None:
+    if runs and (out := _out(config)) is not None:
         from gauntlet.harness.records.runs import find_runs
         from gauntlet.harness.report.index import write_index
 
@@ -315,7 +349,11 @@ def _report_ignored(terminalreporter: pytest.TerminalReporter, reports: list[Any
 
 
 def _note(item: pytest.Item, result: RunResult) -> None:
+    from gauntlet.harness.records.schema import members_of
+
+    result = unwatched(result)
     result.directory.update_plan(test=item.nodeid)
+    guard = members_of(result.directory).guard
     values = (
         result.directory.read_plan()["seed"],
         str(result.directory.path),
@@ -323,6 +361,8 @@ def _note(item: pytest.Item, result: RunResult) -> None:
         result.command,
         result.record.suppressed,
         ", ".join(result.record.left_out),
+        result.tested,
+        guard.warning if guard else "",
     )
     item.user_properties += zip(_PROPERTIES, values, strict=True)
 
@@ -376,67 +416,13 @@ def _settings(request: pytest.FixtureRequest, keep_data: bool = True) -> Setting
 
     marked: dict[str, Any] = {}
     for mark in reversed(list(request.node.iter_markers("gauntlet"))):  # the closest one comes last
-        marked |= mark.kwargs
-    given, vars(request.node)[_IGNORED] = _merged(request.config, marked)
-    if _redirected(request.config):
+        marked = over(marked, mark.kwargs)
+    given, vars(request.node)[_IGNORED] = merged(request.config, marked)
+    named = "target" in marked or request.config.getoption("gauntlet_target")
+    vars(request.node)[_IGNORED] += passed_over_by(request, given.get("target"), named=bool(named))
+    if is_redirected(request.config):
         vars(request.node)[_IGNORED].append("gauntlet_disposable does not carry over to --gauntlet-target")
     return Settings.of({"keep_data": keep_data, **given})
-
-
-def _merged(config: pytest.Config, marked: dict[str, Any]) -> tuple[dict[str, Any], list[str]]:
-    """The values for a test with these marks, and a sentence for each setting that does not apply to it."""
-    typed, defaults = _command_line(config), configured(config)
-    if not _option(config, "override_marks"):
-        given = defaults | marked
-        ignored = [
-            f"a mark overrides {option_name(name)}; --gauntlet-override-marks reverses that"
-            for name, value in typed.items()
-            if given[name] != value
-        ]
-        elsewhere = "target" in defaults and given["target"] != defaults["target"]
-        if elsewhere and defaults["disposable"] and "disposable" not in marked:
-            given["disposable"] = False
-            ignored.append("--gauntlet-disposable does not carry over to the target of a mark")
-        return given, ignored
-    own_target = marked.get("target", config.getini("gauntlet_target"))
-    redirected = typed.get("target", own_target) != own_target
-    dropped = [name for name in OF_THE_TARGET if redirected and marked.get(name) and name not in typed]
-    kept = {name: value for name, value in marked.items() if name not in dropped}
-    return defaults | kept | typed, [
-        f"{name} of a mark does not carry over to --gauntlet-target {typed['target']}" for name in dropped
-    ]
-
-
-def _command_line(config: pytest.Config) -> dict[str, Any]:
-    given = configured(config)
-    return {name: value for name, value in given.items() if config.getoption(f"gauntlet_{name}") is not None}
-
-
-def _redirected(config: pytest.Config) -> bool:
-    """Does only the ini file say disposable, and of another target than that of the command line?"""
-    own = config.getini("gauntlet_target")
-    inherited = config.getini("gauntlet_disposable") and not config.getoption("gauntlet_disposable")
-    return bool(inherited and own and own != _option(config, "target"))
-
-
-def configured(config: pytest.Config) -> dict[str, Any]:
-    """What the command line and the ini options say, by the names of a plan's values."""
-    given: dict[str, Any] = {"disposable": bool(_option(config, "disposable")) and not _redirected(config)}
-    for name in OPTIONS.keys() - {"suite", "out"}:
-        if (value := _option(config, name)) is not None:
-            given[name] = value
-            with suppress(ValueError, ArgumentTypeError):  # the plan says what is wrong with it
-                given[name] = NUMBERS.get(name, str)(value)
-    if "known" in given:
-        given["known"] = given["known"].replace(",", " ").split()
-    if _option(config, "allow_missing_faults"):
-        given["allow_missing_faults"] = True
-    return given
-
-
-def _option(config: pytest.Config, name: str) -> Any:
-    given = config.getoption(f"gauntlet_{name}")
-    return given if given is not None else config.getini(f"gauntlet_{name}") or None
 
 
 def _directory(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
@@ -450,7 +436,7 @@ def _directory(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
 
 
 def _out(config: pytest.Config) -> Path | None:
-    given: str | None = _option(config, "out")
+    given: str | None = setting(config, "out")
     return None if given is None else Path(config.rootpath, given)
 
 

@@ -30,7 +30,7 @@ from gauntlet.harness.engine.recording import recording as recording
 from gauntlet.harness.errors import RunFailed, printable
 from gauntlet.harness.instrumented.coverage import collect
 from gauntlet.harness.instrumented.settings import delayed_sites
-from gauntlet.harness.plan import Plan
+from gauntlet.harness.plan import Plan, tested_of
 from gauntlet.harness.records.rundir import INTERRUPTED, RUNS, RunDirectory
 from gauntlet.harness.records.schema import Results, members_of
 from gauntlet.harness.report import write_report
@@ -75,6 +75,11 @@ class RunResult:
     def command(self) -> str:
         """Repeats the run."""
         return self.record.command
+
+    @property
+    def tested(self) -> str:
+        """The target, its version and any mutant."""
+        return tested_of(self.directory.read_plan())
 
     @property
     def report(self) -> Path:
@@ -127,7 +132,9 @@ class RunResult:
         if parts := self.record.parts:
             told += [printable(f"{name} {word}: {part.summary}") for name, word, part in parts.listed()]
             told += self.last_output
-        return "\n".join([*told, "", f"report: {self.report}", f"repeat: {self.command}"])
+        return "\n".join(
+            [*told, "", f"target: {self.tested}", f"report: {self.report}", f"repeat: {self.command}"]
+        )
 
     def check(self) -> None:
         """RunFailed unless the verdict is valid: unknown is no pass."""
@@ -172,7 +179,7 @@ async def record(
         else:
             play = Play(prepared, directory, observer, stop)
         try:
-            play.phase(f"starting {plan.target}")
+            play.phase(f"starting {plan.redacted().target}")
             await stop.unless(play.target.start())
             await play.run()
         finally:

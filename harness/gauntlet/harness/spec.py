@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from dataclasses import dataclass
 from difflib import get_close_matches
 from enum import StrEnum
@@ -126,6 +127,8 @@ class TargetSpec:
         found: dict[str, str] = {}
         for part in re.split(r"\s*,\s*|\s+", self.argument.strip()):
             parsed = _ENDPOINT.fullmatch(part)
+            if "@" in part:
+                raise ValueError("an endpoint takes no user: set ETCDCTL_USER and ETCDCTL_PASSWORD")
             if parsed is None or not 0 < int(parsed[3]) < 65536:
                 raise ValueError(
                     f"{part!r} is not HOST:PORT, nor its http or https URL (in --target endpoints:...)"
@@ -136,6 +139,20 @@ class TargetSpec:
         if {*found.values()} > {"https"}:
             raise ValueError(f"{self.members}: either all or none are https")
         return found
+
+    def with_paths(self, path: Callable[[str], str], command: Callable[[str], str]) -> str:
+        """The text, with the paths of its programs and its command line as these functions give them."""
+
+        def program(word: re.Match[str]) -> str:
+            return path(word[0]) if "/" in _program(word[0]) else word[0]
+
+        proxy = re.sub(r"(?<=@)[^:]+", program, self.text.removesuffix(self.members))
+        if self.kind is Kind.COMMAND:
+            return f"{proxy}{Kind.COMMAND}:{command(self.argument)}"
+        if not self.etcds:
+            return proxy + self.members
+        head, etcd, programs = self.members.partition(f"{Kind.ETCD}:")
+        return proxy + head + etcd + re.sub(r"[^,\s][^,]*", program, programs)
 
     @property
     def short(self) -> str:

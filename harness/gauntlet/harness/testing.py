@@ -32,12 +32,14 @@ from gauntlet.harness.engine.prepare import PreparedRun, prepare, standing_targe
 from gauntlet.harness.errors import HarnessError, RunFailed
 from gauntlet.harness.plan import FOR_APPLICATIONS, NotPossible, Plan, PlanError
 from gauntlet.harness.records.rundir import RunDirectory
+from gauntlet.harness.redaction import redact_logs
 from gauntlet.harness.run import RunResult, conclude, default_directory, discard, record, recording, tidy
 from gauntlet.harness.soak import NewLogs, Soak
 from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.data import remove_data
 from gauntlet.harness.tasks import run_until_interrupted, shielded
 from gauntlet.harness.tools.runner import Runner
+from gauntlet.harness.unseen import unwatched, watched
 from porcupine.search import Verdict
 
 __all__ = [
@@ -112,7 +114,19 @@ def run_once(settings: Settings, parent: Path) -> RunResult:
         directory = runner.blocking(lambda: _play(plan, work, runner))
     result = conclude(directory, just_recorded=True)
     tidy(result)
-    return result
+    return _for_the_test(result)
+
+
+def _for_the_test(result: RunResult) -> RunResult:
+    """The pytest plugin learns whether a verdict that is not valid gets read."""
+    if result.verdict is Verdict.VALID:
+        return result
+    return watched(result, f"{result.verdict.upper()} on {result.tested}, see {result.report}")
+
+
+def _is_valid(result: RunResult) -> bool:
+    """Without counting as the test's look at the verdict."""
+    return unwatched(result).verdict is Verdict.VALID
 
 
 def _play(plan: Plan, work: Coroutine[Any, Any, RunDirectory], runner: Runner) -> RunDirectory:
@@ -188,7 +202,7 @@ class ClusterUnderTest:
         return prepare(plan, self.target)
 
     def _conclude(self, directory: RunDirectory) -> RunResult:
-        result = conclude(directory, just_recorded=True)
+        result = _for_the_test(conclude(directory, just_recorded=True))
         self.results.append(result)
         self.on_result(result)
         return result
@@ -217,7 +231,8 @@ class ClusterUnderTest:
         """Every run so far was valid, and there was one."""
         if not self.results:
             raise RunFailed("nothing has been run on this cluster")
-        for result in self.results:
+        failed = [result for result in self.results if result.verdict is not Verdict.VALID]
+        for result in failed:
             result.check()
 
     def __enter__(self) -> Self:
@@ -234,7 +249,7 @@ class ClusterUnderTest:
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         self._close()
-        valid = all(result.verdict is Verdict.VALID for result in self.results)
+        valid = all(map(_is_valid, self.results))
         if error is None and valid and not self.settings.plan.keep_data:
             remove_data(self.target.options.directory)
 
@@ -255,6 +270,7 @@ class ClusterUnderTest:
             self.call(self.target.stop())
         finally:
             self._runner.close()
+            redact_logs(self.target.options.directory.glob("*.log"))
 
 
 class _Announcement(Observer):
@@ -373,7 +389,7 @@ class SharedCluster:
         except BaseException:
             self.close()
             raise
-        if result.verdict is not Verdict.VALID:
+        if not _is_valid(result):
             self.close()
             for data in cluster.target.options.directory.glob("*.data"):
                 shutil.move(data, result.directory.members)

@@ -109,10 +109,10 @@ class Edges:
 class Passwords:
     """Hashes at once."""
 
-    def hash(self, password: str, then: Callable[[bytes], None]) -> None:
+    def hash(self, password: str, then: Callable[[bytes], None], _call: Any) -> None:
         then(password.encode())
 
-    def compare(self, password: str, hashed: bytes, then: Callable[[bool], None]) -> None:
+    def compare(self, password: str, hashed: bytes, then: Callable[[bool], None], _call: Any) -> None:
         then(password.encode() == hashed)
 
     def token_prefix(self) -> str:

@@ -29,10 +29,10 @@ class PlainPasswords:
         self.before_comparing: Callable[[], None] = lambda: None
         self.prefixes = iter("abcdefgh")
 
-    def hash(self, password: str, then: Callable[[bytes | RpcError], None]) -> None:
+    def hash(self, password: str, then: Callable[[bytes | RpcError], None], _call: Any) -> None:
         then(b"#" + password.encode())
 
-    def compare(self, password: str, hashed: bytes, then: Callable[[bool], None]) -> None:
+    def compare(self, password: str, hashed: bytes, then: Callable[[bool], None], _call: Any) -> None:
         before, self.before_comparing = self.before_comparing, lambda: None
         before()
         then(hashed == b"#" + password.encode())

@@ -23,12 +23,14 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final, Protocol
 
-from gauntlet.api.errors import AUTH_NOT_ENABLED, PERMISSION_DENIED, Code, RpcError
+from gauntlet.api.errors import PERMISSION_DENIED, Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
 from gauntlet.api.messages.plain import plain
+from gauntlet.workloads.logins import LOGIN_SECONDS, NO_TOKEN, Login, Logins, Token
 from google.protobuf.message import Message
 
 ALL: Final = b"\0"  # as a range's end: every key from the start on
@@ -106,9 +108,11 @@ class Client:
         avoid: Callable[[str, Message, str], bool] = lambda _rpc, _request, _user: False,
         witnessed: Callable[[int], Awaitable[None]] | None = None,
         screen: Callable[[str, bytes], None] | None = None,
+        logins: Logins | None = None,
     ) -> None:
         """`witnessed` waits until the run knows what a revision did, before a compaction takes it away.
-        `screen` raises Avoided for the path and the bytes of a request that the connection would not send."""
+        `screen` raises Avoided for the path and the bytes of a request that the connection would not send.
+        `logins` has the tokens that it shares with other clients."""
         self.number = number
         self.member = member
         self.timeout = timeout
@@ -118,8 +122,9 @@ class Client:
         self.user = ""  # who it is logged in as
         self.only: frozenset[str] = frozenset()  # the kinds of calls that it may make; empty: all
         self._password = ""
-        self._token_id = 0  # tells its token from others in the history
-        self._token_refused = False
+        self._logins = Logins() if logins is None else logins
+        self._token = NO_TOKEN
+        self.needs_token = False  # before its next call
         self._connection = connection
         self._history = history
         self._pending = pending_of(history)
@@ -142,6 +147,14 @@ class Client:
         if not self._may(rpc) or self._avoid(rpc, request, self.user):
             raise Avoided
         await self.keep_logged_in()
+        token = self._token
+        try:
+            return await self._send(rpc, request, timeout, self.user)
+        except RpcError as error:
+            self.refused(error.message, token)
+            raise
+
+    async def _send(self, rpc: str, request: Message, timeout: float | None, user: str) -> Any:
         self.screen(rpc, request)
         history = self._history
         line: dict[str, Any] = {
@@ -154,8 +167,8 @@ class Client:
             "return_ns": None,
             "outcome": "failed" if reads_only(rpc, request) else "unknown",
         }
-        if self.user:
-            line["user"], line["token"] = self.user, self._token_id
+        if user:
+            line["user"], line["token"] = user, self._token.number
         if self.by_gateway:
             line["gateway"] = True
         if self.requires_leader:
@@ -176,7 +189,6 @@ class Client:
             if error.definite:
                 line["outcome"] = "failed"
             line["error"] = {"code": error.code.name, "message": error.message}
-            self._token_refused = self._wants_login(error.message)
             raise
         except asyncio.CancelledError:
             line["return_ns"] = history.now()
@@ -359,7 +371,14 @@ class Client:
         told of, and after a compaction at the oldest that is left, and after a refusal of its token with a
         new one. `seen` gets every answer."""
         wanted = {"key": data(key), "range_end": data(range_end), **fields}
-        revision = start_revision
+        revision, pause = start_revision, AGAIN
+
+        def note(response: pb.WatchResponse) -> None:
+            nonlocal pause
+            denied = response.canceled and not response.compact_revision
+            pause = min(2 * pause, AGAIN_DENIED) if denied else AGAIN
+            if seen is not None:
+                seen(response)
 
         while True:
             request = pb.WatchCreateRequest(start_revision=revision, **wanted)
@@ -369,10 +388,10 @@ class Client:
                 await asyncio.sleep(AGAIN)
                 continue
             try:
-                revision = await _follow(stream, revision, seen or (lambda _answer: None))
+                revision = await _follow(stream, revision, note)
             finally:
                 await stream.close()
-            await asyncio.sleep(AGAIN)
+            await asyncio.sleep(pause)
 
     # ---- who it is ----
 
@@ -380,50 +399,62 @@ class Client:
         """Every later call is this user's; where the token runs out, the next call begins with another
         login."""
         self.logout()
-        answer = await self.call("Auth/Authenticate", pb.AuthenticateRequest(name=name, password=password))
-        self.user, self._password, self._connection.token = name, password, answer.token
-        self._token_id = self._history.number()
+        login = self._logins[name, password, self.member]
+        self._take(await login.new_token(partial(self._authenticate, name, password)))
+        self.user, self._password = name, password
+
+    async def _authenticate(self, name: str, password: str) -> Token:
+        request = pb.AuthenticateRequest(name=name, password=password)
+        response = await self._send("Auth/Authenticate", request, max(self.timeout, LOGIN_SECONDS), "")
+        return Token(response.token, self._history.number())
+
+    def _take(self, token: Token) -> None:
+        self._token, self._connection.token, self.needs_token = token, token.value, False
+
+    @property
+    def _login(self) -> Login:
+        return self._logins[self.user, self._password, self.member]
 
     def use_token_of(self, other: Client) -> None:
         """Goes on as the other's user, without a login at this member."""
-        self.user, self._password, self._token_refused = other.user, other._password, other._token_refused
-        self._connection.token, self._token_id = other._connection.token, other._token_id
+        self._take(other._token)
+        self.user, self._password, self.needs_token = other.user, other._password, other.needs_token
 
     def be(self, name: str, password: str) -> None:
-        """The next call begins with the login of this user."""
-        self.user, self._password, self._token_refused = name, password, True
+        """The next call is this user's, with the token that other clients of the member have, or a login."""
+        self.user, self._password, self.needs_token = name, password, True
 
     async def keep_logged_in(self) -> None:
-        """Logs in if it has no token that members take. Every call begins with this."""
-        if self._token_refused:
-            name, password = self.user, self._password
-            try:
-                await self.login(name, password)
-            except (RpcError, asyncio.CancelledError) as error:
-                self.be(name, password)
-                if error != AUTH_NOT_ENABLED:
-                    raise
-                # It goes on without a token, until it is asked for one.
-                self._token_refused, self._token_id = False, 0
+        """Gets another token if it has none that members take. Every call begins with this."""
+        while self.needs_token:
+            login, self._connection.token = self._login, None  # some releases refuse a login with an old one
+            token = await login.token(partial(self._authenticate, self.user, self._password))
+            if login is self._login:  # it may have become another user meanwhile
+                self._take(token)
 
-    def refused(self, why: str) -> None:
-        """A stream was told no. If that was for its token, the next call begins with a login."""
-        self._token_refused |= self._wants_login(why)
+    def refused(self, why: str, token: Token | None = None) -> None:
+        """A call or a stream was told no. If that was for its token, the next call gets another.
+        token: the one that was shown, if it may have been replaced since."""
+        if token in (None, self._token) and self._wants_login(why):
+            self.needs_token = True
+            self._login.forget(self._token)
 
     def _wants_login(self, why: str) -> bool:
         """Who has no token is taken for the user that its certificate names, who may have no rights."""
-        by_certificate = not self._token_id and why.endswith(PERMISSION_DENIED.message)
+        by_certificate = self._token is NO_TOKEN and why.endswith(PERMISSION_DENIED.message)
         return bool(self.user) and (by_certificate or why.endswith(tuple(OLD_TOKEN)))
 
     async def log_in_again(self) -> None:
         """For a new token, where it is anybody."""
         if self.user:
-            self._token_refused = True
+            self.needs_token = True
+            self._login.forget()
             await self.keep_logged_in()
 
     def logout(self) -> None:
         """Forgets the user and the token, so that later calls are anonymous."""
-        self.user, self._connection.token, self._token_refused = "", None, False
+        self.user = ""
+        self._take(NO_TOKEN)
 
 
 OLD_TOKEN: Final = frozenset(
@@ -432,6 +463,7 @@ OLD_TOKEN: Final = frozenset(
 )
 """What a member says of a token that it does not take any more, or of none."""
 AGAIN: Final = 0.05  # seconds until a broken watch is taken up again
+AGAIN_DENIED: Final = 2.0  # the same at the most, for one that the member cancels again and again
 
 
 async def _follow(stream: Stream, revision: int, seen: Callable[[pb.WatchResponse], None]) -> int:
@@ -466,6 +498,7 @@ class Stream:
 
     def __init__(self, client: Client, rpc: str, history: History) -> None:
         self._client = client
+        self._token = client._token
         self._history = history
         self._raw: RawStream | None = None
         self._broken: RpcError | None = None  # why a send failed, until an end is written
@@ -521,7 +554,7 @@ class Stream:
         else:
             self._write("response", plain(answer))
             self._client.answered += 1
-            self._client.refused(getattr(answer, "cancel_reason", ""))
+            self._client.refused(getattr(answer, "cancel_reason", ""), self._token)
         return answer
 
     async def close(self) -> None:
@@ -535,7 +568,7 @@ class Stream:
 
     def _end(self, error: RpcError) -> None:
         self._broken = None
-        self._client.refused(error.message)
+        self._client.refused(error.message, self._token)
         self._write("ended", {"code": error.code.name, "message": error.message})
 
     def _write(self, kind: str, value: object) -> None:

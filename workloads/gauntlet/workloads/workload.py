@@ -101,7 +101,7 @@ class Place:
     speaks JSON, where there is such a door; `shared` is one dictionary for all clients of the workload.
     `ours`: was the cluster started for this run? `whole`: has it all of etcd's API? `new_lease` gives a
     lease ID where the run may use only some. `addresses` gives so many `HOST:PORT` that the run has reserved,
-    if it can reserve any."""
+    if it can reserve any. `pace` waits until a `beside` method may begin again."""
 
     number: int
     members: Sequence[str]
@@ -115,6 +115,7 @@ class Place:
     addresses: Callable[[int], Sequence[str]] = lambda _count: ()
     connect_probe: Callable[[str], Client] | None = None
     connect_lanes: Callable[[str, int], Sequence[Client]] | None = None
+    pace: Callable[[], Awaitable[None]] | None = None
 
     @property
     def confined(self) -> bool:
@@ -343,6 +344,8 @@ class Workload:
         etcd = self.place.connect(self.etcd.member)
         while True:
             await _attempt(_if_possible, method, self, etcd)
+            if self.place.pace is not None:
+                await self.place.pace()
 
 
 async def _attempt(method: Callable[..., Awaitable[object]], *arguments: object) -> bool:

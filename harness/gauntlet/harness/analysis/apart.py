@@ -13,6 +13,7 @@ from pathlib import Path
 from gauntlet.harness.analysis.pipeline import judge, planned_checks
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import faults_of
+from gauntlet.harness.tools.python import python_command
 from gauntlet.harness.tools.spawn import spawn
 
 
@@ -26,7 +27,7 @@ def names_a_class(directory: RunDirectory) -> bool:
 
 async def judge_apart(directory: RunDirectory) -> int:
     """Like `judge`. Gives the exit code, which is 0 once the results are written, whatever the verdict."""
-    return await spawn([sys.executable, "-P", "-m", __name__, str(directory.path)], Path(os.devnull)).ended
+    return await spawn(python_command("-m", __name__, str(directory.path)), Path(os.devnull)).ended
 
 
 if __name__ == "__main__":

@@ -136,6 +136,7 @@ def check_guard(run: Run, _tally: Tally) -> CheckResult:
         f"wrote {in_mib(account.written)} of a budget of {in_mib(account.budget)}{slowed};"
         f" removed its leases and the keys below {account.prefix}/"
     )
+    summary += account.warning and f"; {account.warning}"
     return CheckResult("guard", Verdict.UNKNOWN if trouble else Verdict.VALID, summary, to_builtins(account))
 
 

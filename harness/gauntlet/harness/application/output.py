@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from gauntlet.harness.errors import printable
+from gauntlet.harness.redaction import redact_bytes
 from gauntlet.harness.tools.spawn import tail
 
 FOLDER: Final = "application"  # of a run directory
@@ -56,7 +57,7 @@ class Output:
 
     def _stamped(self, lines: bytes) -> bytes:
         stamp = b"%.3f " % (self._now() / 1e9)
-        return stamp + lines.replace(b"\n", b"\n" + stamp) + b"\n"
+        return stamp + redact_bytes(lines).replace(b"\n", b"\n" + stamp) + b"\n"
 
 
 def read_output(path: Path, most: int) -> Iterator[tuple[int, bytes]]:

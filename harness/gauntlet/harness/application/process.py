@@ -6,7 +6,6 @@ import asyncio
 import os
 import re
 import signal
-import sys
 from asyncio.subprocess import DEVNULL, PIPE, Process
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -17,6 +16,7 @@ from gauntlet.harness.application.output import Output
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.schema import Ending, Exit
 from gauntlet.harness.tasks import shielded
+from gauntlet.harness.tools.python import python_command
 
 GRACE_SECONDS: Final = 5.0  # between SIGTERM and SIGKILL
 _KILL_SECONDS: Final = 10.0  # only a process of another user survives that long
@@ -80,7 +80,7 @@ class Copy:
         await shielded(self._start())
 
     async def _start(self) -> None:
-        script = (sys.executable, "-I", "-S", supervisor.__file__, str(os.getpid()), str(GRACE_SECONDS))
+        script = python_command("-I", "-S", supervisor.__file__, str(os.getpid()), str(GRACE_SECONDS))
         self._ending = Ending.EXITED
         process = self._supervisor = await asyncio.create_subprocess_exec(
             *script,

@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
@@ -46,6 +46,7 @@ from gauntlet.harness.confinement.room import affordable
 from gauntlet.harness.confinement.terms import MIB, in_mib, new_run_prefix
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.versions import commit, versions
+from gauntlet.harness.redaction import redact, redact_json
 from gauntlet.harness.spec import TargetSpec
 from gauntlet.harness.targets import Member, Target, TargetOptions, TargetSpecError, create_target
 from gauntlet.harness.targets.foreign import not_offered
@@ -100,9 +101,9 @@ class Comparison:
                         self._samples += visit.samples
                         self._caveats += visit.caveats
                         self._versions[target] = visit.version or self._versions.get(target, "")
-        about = {
+        about: dict[str, Any] = {
             "command": plan.command(),
-            "versions": {**versions(), "commit": commit(), "targets": self._versions},
+            "versions": {**versions(), "commit": commit()},
             "machine": {
                 "begin": begin,
                 "end": machine(),
@@ -115,7 +116,10 @@ class Comparison:
             "failures": self._failures,
             "caveats": list(dict.fromkeys(self._caveats)),
         }
-        return Results(about, plan.targets, self._samples)
+        shown = {target: redact(target) for target in plan.targets}
+        about["versions"]["targets"] = {shown[name]: version for name, version in self._versions.items()}
+        samples = [replace(sample, target=shown[sample.target]) for sample in self._samples]
+        return Results(redact_json(about), tuple(shown.values()), samples)
 
 
 class _Visit:
@@ -172,8 +176,11 @@ class _Visit:
         plan = self._plan
         budget = plan.write_budget / (plan.rounds * len(plan.nodes))
         load = f"{', '.join(plan.loads)} as fast as it responds, up to {max(plan.in_flight):,} in flight"
-        async with Claim(target, new_run_prefix(plan.prefix), budget, load, self._say) as claim:
+        async with Claim(
+            target, new_run_prefix(plan.prefix), budget, load, self._say, plan.allow_used_prefix
+        ) as claim:
             self._guard = claim.guard
+            self.caveats += filter(None, [claim.warning and f"{claim.warning}."])
             await self._all_loads(target)
         if claim.trouble:
             raise BenchError(claim.trouble)
@@ -310,7 +317,7 @@ async def _within_room(plan: BenchPlan, target: str) -> BenchPlan:
         return plan
     if any(flag.startswith(LEASING) for flag in flags):
         raise BenchError(f"{LEASING} cannot be confined to a key prefix: it needs --disposable")
-    budget = await affordable(spec, plan.write_budget)
+    budget, _ = await affordable(spec, plan.terms)
     key = Sizes(prefix=_keys_of(new_run_prefix(plan.prefix))).key(0)
     fills = {
         (sizes.keys, sizes.value_size)

@@ -7,7 +7,6 @@ a machine share.
 from __future__ import annotations
 
 import asyncio
-import sys
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
@@ -24,6 +23,7 @@ from gauntlet.harness.bench.loads import SETUP_SECONDS, writes
 from gauntlet.harness.bench.loops import Window
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.tasks import readable, shielded
+from gauntlet.harness.tools.python import python_command
 from gauntlet.harness.tools.spawn import spawn, tail
 
 MODULE: Final = "gauntlet.harness.bench.generator"
@@ -156,7 +156,7 @@ def _together(parts: Sequence[Measured], seconds: float) -> Load:
 class _Process:
     def __init__(self, log: Path) -> None:
         self._pipe, theirs = Pipe()
-        command = [sys.executable, "-m", MODULE, str(theirs.fileno())]
+        command = python_command("-m", MODULE, str(theirs.fileno()))
         self._log = log
         self._child = spawn(command, log, pass_fds=[theirs.fileno()])
         theirs.close()

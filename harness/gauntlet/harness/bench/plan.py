@@ -10,6 +10,7 @@ from typing import Any
 
 from gauntlet.harness.confinement.terms import PREFIX, WRITE_BUDGET, Terms
 from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.redaction import redact
 from gauntlet.harness.spec import Kind, TargetSpec
 
 AUTO, NONE, ALL = "auto", "none", "all"
@@ -48,18 +49,19 @@ class BenchPlan:
     toxiproxy: str = AUTO
     processes: int = 1  # that put the load on
     seed: int = 1
-    prefix: str = PREFIX  # these three are for external clusters
+    prefix: str = PREFIX  # these four are for external clusters
     write_budget: float = WRITE_BUDGET  # MiB on each, for all rounds together
     disposable: bool = False
+    allow_used_prefix: bool = False
 
     @property
     def terms(self) -> Terms:
-        return Terms(self.prefix, self.write_budget, self.disposable)
+        return Terms(self.prefix, self.write_budget, self.disposable, self.allow_used_prefix)
 
     def __post_init__(self) -> None:
         if self.terms.mistake:
             raise BenchPlanError(self.terms.mistake)
-        if len(set(self.targets)) < len(self.targets):
+        if len(set(map(redact, self.targets))) < len(self.targets):
             raise BenchPlanError("each --target is given once")
         if any(TargetSpec.parse(target).simulated for target in self.targets):
             raise BenchPlanError("--target simulated has no speed: its time is virtual")
@@ -104,7 +106,7 @@ class BenchPlan:
         for field in dataclasses.fields(self):
             value = getattr(self, field.name)
             if field.name == "targets":
-                words += [word for target in value for word in ("--target", target)]
+                words += [word for target in value for word in ("--target", redact(target))]
             elif value is True:
                 words.append(option(field.name))
             elif value != field.default or isinstance(field.default, Usual) > isinstance(value, Usual):

@@ -17,6 +17,7 @@ import msgspec
 from gauntlet.harness.bench.cells import Cell
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.formats import BASELINE_FORMAT, FIELD
+from gauntlet.harness.redaction import redact
 from porcupine.files import read_document
 from porcupine.history import HistoryError
 
@@ -82,7 +83,7 @@ class Sample:
     def from_json(cls, value: Mapping[str, Any]) -> Self:
         return cls(
             Cell.from_json(value["cell"]),
-            value["target"],
+            redact(value["target"]),
             value["round"],
             value["figures"],
             value.get("latencies", "").encode(),
@@ -187,7 +188,9 @@ class Results:
             BASELINE_FORMAT.check({FIELD: found["format"]}, path)
             found = msgspec.to_builtins(msgspec.convert(found, _SavedResults, strict=False))
             return cls(
-                found["about"], found["targets"], [Sample.from_json(each) for each in found["samples"]]
+                found["about"],
+                list(map(redact, found["targets"])),
+                [Sample.from_json(each) for each in found["samples"]],
             )
         except OSError as error:
             raise HarnessError(f"{path} cannot be read: {error.strerror}") from error

@@ -14,6 +14,8 @@ from gauntlet.harness.bench.cells import KEEPS_UP, Cell, members, units_of
 from gauntlet.harness.bench.conclusion import Ratio, conclusion, text_chart
 from gauntlet.harness.bench.loads import Sizes
 from gauntlet.harness.bench.results import FIGURES, Results
+from gauntlet.harness.plan import describe_target
+from gauntlet.harness.report import markdown
 from gauntlet.harness.spec import Kind, TargetSpec
 
 COLUMNS: Final = (
@@ -229,6 +231,9 @@ def as_text(results: Results, width: int | None) -> str:
                 lines = _lines(table, columns, stacked)
         parts.append("\n".join([table.title, *lines]))
     parts += results.about.get("caveats", ())
+    versions = results.about["versions"]["targets"]
+    tested = (describe_target(each, [versions.get(each, "")]) for each in results.targets)
+    parts.append("\n".join(textwrap.fill(f"target: {each}", width or 10_000) for each in tested))
     scrolls = sum(part.count("\n") + 2 for part in parts) > SCREEN
     return "\n\n".join(parts + [opening] * (scrolls and bool(said)))
 
@@ -255,15 +260,15 @@ def _lines(table: Table, columns: Sequence[str], stacked: bool) -> list[str]:
 def as_markdown(results: Results) -> str:
     """A whole page."""
     parts = [
-        f"# Benchmarks: {title(results)}",
-        *(f"**{each}**" for each in warnings(results)),
-        *(f"{each}." for each in conclusions(results).values()),
-        f"Made by `{results.about['command']} --markdown FILE`.",
-        machine_of(results) + ".",
+        f"# Benchmarks: {markdown.as_text(title(results))}",
+        *(f"**{markdown.as_text(each)}**" for each in warnings(results)),
+        *(f"{markdown.as_text(each)}." for each in conclusions(results).values()),
+        f"Made by {markdown.as_code(results.about['command'] + ' --markdown FILE')}.",
+        markdown.as_text(machine_of(results)) + ".",
     ]
     if len(results.targets) > 2:
         parts += [
-            f"## {results.targets[0]} against the fastest of the others",
+            f"## {markdown.as_text(results.targets[0])} against the fastest of the others",
             "\n".join(_against_the_fastest(results)),
         ]
     for table in tables(results):
@@ -273,17 +278,20 @@ def as_markdown(results: Results) -> str:
             f"|---|---|{'---:|' * len(columns)}",
         ]
         lines += [
-            f"| {row.name if row.first else ''} | {row.target} |"
+            f"| {markdown.as_text(row.name) if row.first else ''} | {markdown.as_text(row.target)} |"
             f" {' | '.join(row.figures.get(name, '') for name in columns)} |"
             for row in table.rows
         ]
         parts += [f"## {table.title}", "\n".join(lines)]
-    parts += ["## How to read it", "\n".join(f"- {sentence}" for sentence in how_to_read(results))]
+    parts += [
+        "## How to read it",
+        "\n".join(f"- {markdown.as_text(sentence)}" for sentence in how_to_read(results)),
+    ]
     return "\n\n".join(parts) + "\n"
 
 
 def _against_the_fastest(results: Results) -> Iterator[str]:
-    yield f"| | members | fastest other | speed of {results.targets[0]} |"
+    yield f"| | members | fastest other | speed of {markdown.as_text(results.targets[0])} |"
     yield "|---|---:|---|---:|"
     for table in tables(results):
         for cell, name in {row.cell: row.name for row in table.rows}.items():
@@ -293,7 +301,8 @@ def _against_the_fastest(results: Results) -> Iterator[str]:
             if speeds:
                 speed, other = max(speeds)
                 what = f"{name}: p99" if cell.rate else name
-                yield f"| {what} | {cell.nodes} | {other} | {speed.inverse()}{_bound(results, cell, other)} |"
+                cells = (what, str(cell.nodes), other, f"{speed.inverse()}{_bound(results, cell, other)}")
+                yield f"| {' | '.join(map(markdown.as_text, cells))} |"
 
 
 def head(name: str) -> str:

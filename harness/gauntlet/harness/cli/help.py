@@ -9,6 +9,7 @@ from typing import Any
 import click
 from gauntlet.harness.cli.terminal.layout import folded, width_of
 from gauntlet.harness.errors import unknown
+from gauntlet.harness.redaction import redact
 from gauntlet.harness.tools.interrupt import EXIT_CODE
 
 PROGRAM = "gauntlet"
@@ -108,7 +109,9 @@ class Group(click.Group):
 
 def fail(message: str) -> int:
     """The exit code. On a terminal the line is folded between words."""
-    print(folded(" ".join(message.split()), width_of(sys.stderr), "gauntlet: ", "  "), file=sys.stderr)
+    print(
+        folded(" ".join(redact(message).split()), width_of(sys.stderr), "gauntlet: ", "  "), file=sys.stderr
+    )
     return EXIT_CODE
 
 

@@ -5,21 +5,20 @@ from __future__ import annotations
 import secrets
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 from click.core import ParameterSource
-from gauntlet.harness.cli import completion
+from gauntlet.harness.cli import completion, settings
 from gauntlet.harness.cli.help import option
-from gauntlet.harness.cli.values import Duration, joined
+from gauntlet.harness.cli.settings import F as F
+from gauntlet.harness.cli.values import Duration, joined, split
 from gauntlet.harness.confinement.terms import as_typed
-from gauntlet.harness.plan import DEFAULT, FOR_APPLICATIONS, MUTANTS, Plan
-
-F = TypeVar("F", bound=Callable[..., Any])
+from gauntlet.harness.plan import DEFAULT, FOR_APPLICATIONS, MUTANTS, Plan, option_of
 
 CLUSTER, EXTERNAL, LOAD, FAULTS = "Cluster", "External cluster (endpoints:)", "Load", "Faults"
 APPLICATION = "Application"
-TERMS = ("prefix", "write_budget", "disposable")
+TERMS = ("prefix", "write_budget", "disposable", "allow_used_prefix")
 
 # Heading in the help -> field of a plan -> (flags and metavar, help). The field's default gives the type.
 _HELP = {
@@ -48,6 +47,10 @@ _HELP = {
         "disposable": (
             "--disposable",
             "The cluster and its data may be destroyed: allow all keys and cluster-wide requests.",
+        ),
+        "allow_used_prefix": (
+            "--allow-used-prefix",
+            "Use the prefix even if it is another client's lock, or holds an API server's objects.",
         ),
     },
     LOAD: {
@@ -115,6 +118,7 @@ _PARSED: dict[str, dict[str, Any]] = {
         name: {"callback": joined, "multiple": True}
         for name in ("workload", "faults", "calls", "only", "left_out")
     },
+    **{name: {"callback": split} for name in ("known", "checks")},
     "prefix": {"callback": lambda _ctx, _param, value: value and as_typed(value)},
 }
 _OFFERED: dict[str, Callable[[str], completion.Words]] = {
@@ -147,14 +151,14 @@ def plan_options(*names: str, defaults: Plan | None = DEFAULT, **overrides: Any)
         for name in reversed(names):
             group, usage, about = FIELDS[name]
             flags, kind = usage.split(), type(getattr(DEFAULT, name))
-            settings: dict[str, Any] = {"is_flag": True} if kind is bool else {"metavar": flags.pop()}
-            settings |= {"multiple": True} if kind is tuple else {"type": kind}
-            settings |= {"group": group, "help": about, **_PARSED.get(name, {})}
+            arguments: dict[str, Any] = {"is_flag": True} if kind is bool else {"metavar": flags.pop()}
+            arguments |= {"multiple": True} if kind is tuple else {"type": kind}
+            arguments |= {"group": group, "help": about, **_PARSED.get(name, {})}
             if defaults is not None:
-                settings["default"] = getattr(defaults, name)
+                arguments["default"] = getattr(defaults, name)
             if name in _OFFERED:
-                settings["shell_complete"] = completion.offer(_OFFERED[name])
-            function = option(*flags, name, **settings | overrides)(function)
+                arguments["shell_complete"] = completion.offer(_OFFERED[name])
+            function = option(*flags, name, **arguments | overrides)(function)
         return function
 
     return decorate
@@ -175,7 +179,12 @@ def make_plan(**values: Any) -> Plan:
             name: value for name, value in FOR_APPLICATIONS.items() if source(name) is ParameterSource.DEFAULT
         }
     else:  # a project's settings for its application do not hinder its other runs
-        for name in _HELP[APPLICATION]:
-            if source(name) is ParameterSource.DEFAULT_MAP:
-                del values[name]
-    return Plan(**values)
+        unused = [name for name in _HELP[APPLICATION] if settings.is_from_file(name)]
+        settings.pass_over((option_of(name)[2:] for name in unused), "this run has no command")
+        values = {name: value for name, value in values.items() if name not in unused}
+    plan = Plan(**settings.without_excluded(values))
+    given = (name for name in values if settings.is_typed(name) or settings.is_from_file(name))
+    for name in given:
+        if (why := plan.why_unused(name)) and getattr(plan, name) != getattr(DEFAULT, name):
+            settings.notes().append(f"passed over {option_of(name)}: {why}")
+    return plan

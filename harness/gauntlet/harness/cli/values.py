@@ -37,6 +37,11 @@ def at_least_one(_ctx: click.Context, _param: click.Parameter, value: int | None
     return value
 
 
+def split(_ctx: click.Context, _param: click.Parameter, values: Sequence[str]) -> tuple[str, ...]:
+    """The words of a repeated option, each of which may be a list with commas."""
+    return tuple(word.strip() for value in values for word in value.split(",") if word.strip())
+
+
 def joined(_ctx: click.Context, _param: click.Parameter, values: Sequence[str]) -> str:
     """Merges the comma-separated lists of a repeated option. `none` and `auto` start the list again."""
     words: list[str] = []

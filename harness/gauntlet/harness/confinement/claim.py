@@ -21,6 +21,7 @@ from gauntlet.harness.confinement import cleanup
 from gauntlet.harness.confinement.channel import guarded
 from gauntlet.harness.confinement.guard import Guard
 from gauntlet.harness.confinement.marker import LOOK_SECONDS, Marker
+from gauntlet.harness.confinement.neighbours import look_at_prefix
 from gauntlet.harness.confinement.room import Room
 from gauntlet.harness.confinement.session import Session
 from gauntlet.harness.confinement.terms import MIB, chosen_prefix, in_mib, probe_key
@@ -47,11 +48,18 @@ class Claim:
     with giving it back: that must not pass, but what the run has found is still worth reporting."""
 
     def __init__(
-        self, target: Target, prefix: str, budget: float, load: str, say: Callable[[str], None]
+        self,
+        target: Target,
+        prefix: str,
+        budget: float,
+        load: str,
+        say: Callable[[str], None],
+        allow_used_prefix: bool = False,
     ) -> None:
         """prefix: from `new_run_prefix`. budget: MiB. load: what will be done at what rate, in words."""
         self.guard = Guard(prefix, int(budget * MIB))
-        self.trouble = ""
+        self.trouble = self.warning = ""
+        self._allow_used_prefix = allow_used_prefix
         self._marked = self._slowed = False
         self._target = target
         self._load = load
@@ -72,7 +80,13 @@ class Claim:
     def account(self) -> Account:
         guard = self.guard
         return Account(
-            guard.prefix, guard.spent, guard.budget, self._slowed, {**guard.refusals}, self.trouble
+            guard.prefix,
+            guard.spent,
+            guard.budget,
+            self._slowed,
+            {**guard.refusals},
+            self.trouble,
+            self.warning,
         )
 
     async def clear(self) -> None:
@@ -88,8 +102,11 @@ class Claim:
             room = Room(self._target, self._session)
             try:
                 await self._check_cluster()
+                self.warning = await look_at_prefix(self._session, guard.prefix, self._allow_used_prefix)
                 guard.budget = min(guard.budget, await room.require())
                 self._say(announcement(self._load, guard.prefix, guard.budget, self._command))
+                if self.warning:
+                    self._say(f"warning: {self.warning}")
                 stack.push_async_callback(lambda: shielded(self._give_back()))
                 await shielded(self._marker.restore())
             except RpcError as error:
@@ -160,7 +177,7 @@ async def claimed(plan: Plan, target: Target, say: Callable[[str], None]) -> Asy
     if plan.relayed:
         load = f"the load is {plan.load}"
     if plan.confined:
-        async with Claim(target, plan.prefix, plan.write_budget, load, say) as claim:
+        async with Claim(target, plan.prefix, plan.write_budget, load, say, plan.allow_used_prefix) as claim:
             yield claim
         return
     if plan.foreign:

@@ -15,8 +15,9 @@ from typing import Final
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
+from gauntlet.harness.confinement.neighbours import look_at_prefix
 from gauntlet.harness.confinement.session import Session
-from gauntlet.harness.confinement.terms import MIB
+from gauntlet.harness.confinement.terms import MIB, Terms
 from gauntlet.harness.spec import TargetSpec
 from gauntlet.harness.targets.base import Member, Target, TargetError, TargetOptions
 from gauntlet.harness.targets.endpoints import EndpointsTarget
@@ -58,10 +59,13 @@ class Room:
         return max(0, int(SHARE * (CEILING * self._quotas[member.name] - size)))
 
 
-async def affordable(spec: str, budget: float, credentials: str = "") -> float:
-    """The part of a budget, in MiB, that the cluster has room for: for commands that divide it among several
-    runs. TargetError if it has none."""
+async def affordable(spec: str, terms: Terms, credentials: str = "") -> tuple[float, str]:
+    """For commands that make several runs: the part of the write budget, in MiB, that the cluster has room
+    for, and any warning about the prefix. TargetError if it has no room, or the prefix is refused."""
     target = EndpointsTarget(TargetSpec.parse(spec).members, TargetOptions(Path(), credentials=credentials))
     target.attach()
     async with aclosing(Session(target)) as session:
-        return min(budget, await Room(target, session).require() / MIB)
+        budget, warning = min(terms.write_budget, await Room(target, session).require() / MIB), ""
+        with suppress(RpcError):  # each run meets it again, and explains it
+            warning = await look_at_prefix(session, terms.prefix, terms.allow_used_prefix)
+        return budget, warning

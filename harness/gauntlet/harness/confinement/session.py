@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 from typing import Any, Final
 
-from gauntlet.api.errors import AUTH_NOT_ENABLED, PERMISSION_DENIED, REQUEST_TOO_MANY_REQUESTS, Code, RpcError
+from gauntlet.api.errors import PERMISSION_DENIED, REQUEST_TOO_MANY_REQUESTS, Code, RpcError
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.targets.base import Target
 from gauntlet.workloads.client import OLD_TOKEN, PATHS
+from gauntlet.workloads.logins import LOGIN_SECONDS, NO_TOKEN, Login, Token
 from google.protobuf.message import Message
 
 CALL_SECONDS: Final = 5.0
@@ -24,7 +25,8 @@ class Session:
         self.clients = [target.connect(each, CALL_SECONDS) for each in target.direct_endpoints.values()]
         self._user = target.user
         self._current = 0
-        self._logging_in = asyncio.Lock()
+        self._logins = {client: Login() for client in self.clients}
+        self._tokens = dict.fromkeys(self.clients, NO_TOKEN)
 
     async def call(self, rpc: str, request: Message) -> Any:
         """RpcError for a refusal, or when no endpoint has responded for RETRY_SECONDS."""
@@ -42,24 +44,23 @@ class Session:
 
     async def call_at(self, client: EtcdClient, rpc: str, request: Message) -> Any:
         """At one of `clients`, with a login if that is what the call lacks."""
-        token = client.token
+        token = self._tokens[client]
         try:
             return await client.call(PATHS[rpc], request)
         except RpcError as error:
-            if not (
-                self._user and (error.message in OLD_TOKEN or (error == PERMISSION_DENIED and not token))
-            ):
+            lacks_token = error.message in OLD_TOKEN or (error == PERMISSION_DENIED and token is NO_TOKEN)
+            if not (self._user and lacks_token):
                 raise
-        async with self._logging_in:
-            if client.token == token:
-                client.token = None
-                try:
-                    await client.authenticate(self._user, "")
-                except RpcError as error:
-                    if error != AUTH_NOT_ENABLED:
-                        raise
+
+        async def authenticate() -> Token:
+            client.token = None
+            return Token((await client.authenticate(self._user, "", timeout=LOGIN_SECONDS)).token)
+
+        self._logins[client].forget(token)
+        self._tokens[client] = await self._logins[client].token(authenticate)
         return await client.call(PATHS[rpc], request)
 
     async def aclose(self) -> None:
-        for client in self.clients:
+        for client, login in self._logins.items():
+            await login.close()
             await client.close()

@@ -1,7 +1,7 @@
 """What a user allows on an external cluster: a key prefix and a write budget.
 
 Each run has a prefix of its own below the user's, PREFIX/run-ID. So it shares no key with another run, nor
-with an application whose prefix was given by mistake.
+with an application. That may be harmed all the same: see neighbours.py.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ WRITE_BUDGET: Final = 64.0  # MiB
 MIB: Final = 1 << 20
 RUN: Final = "/run-"
 DISPOSABLE: Final = "--disposable (in pytest: --gauntlet-disposable)"
+ALLOW_USED_PREFIX: Final = "--allow-used-prefix (in pytest: --gauntlet-allow-used-prefix)"
 
 _OF_A_RUN: Final = re.compile(rf"{RUN}[0-9a-f]{{12}}\Z")
 _MOST: Final = 1 << 20  # MiB
@@ -30,6 +31,7 @@ class Terms:
     prefix: str = PREFIX
     write_budget: float = WRITE_BUDGET
     disposable: bool = False
+    allow_used_prefix: bool = False
 
     def confine(self, target: str) -> bool:
         """Do the limits apply to this --target?"""

@@ -28,7 +28,7 @@ from gauntlet.api.errors import AUTH_NOT_ENABLED, LEASE_NOT_FOUND, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.claim import Claim
-from gauntlet.harness.confinement.terms import Terms, new_run_prefix
+from gauntlet.harness.confinement.terms import Terms, new_run_prefix, probe_key
 from gauntlet.harness.conformance.case import Needs
 from gauntlet.harness.conformance.talk import Place
 from gauntlet.harness.spec import Kind, TargetSpec, Version
@@ -36,10 +36,12 @@ from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.base import MemberDied, TargetError, TargetSpecError
 from gauntlet.harness.targets.identity import identified_versions
 from gauntlet.harness.transport import http as http1
+from gauntlet.workloads.client import OLD_TOKEN
+from gauntlet.workloads.logins import LOGIN_SECONDS
 
 NEWEST = Version(99)  # of a target that tells no version: it is held to every promise
 _THERE = 10.0  # seconds that somebody's cluster is given to answer: it runs already or it does not
-_TOKEN_SECONDS = 0.5  # for which cases begin with the same token
+_TOKEN_SECONDS = 15.0  # for which cases begin with the same token, unless it is refused
 _PATIENT = ("--election-timeout=3000",)  # no case expects an election, and a busy machine would bring one
 ROOT, PASSWORD = "root", "root-password"
 
@@ -105,20 +107,34 @@ class Arena:
     async def _log_in(self, target: Target) -> None:
         """Again and again, because tokens expire; but not for every case, which would keep a member busy."""
         now = asyncio.get_running_loop().time
-        if not target.user or now() < self._next_login:
+        if not target.user:
             return
         try:
-            async with target.connect(next(iter(target.direct_endpoints.values())), 5.0) as client:
+            async with target.connect(next(iter(target.direct_endpoints.values())), LOGIN_SECONDS) as client:
+                if now() < self._next_login and await self._token_counts(client):
+                    return
                 self._token = (await client.authenticate(target.user, "")).token
         except RpcError as error:
             if error != AUTH_NOT_ENABLED:
                 raise TargetError(f"cannot log in as {target.user}: {error.message}") from error
         self._next_login = now() + _TOKEN_SECONDS
 
+    async def _token_counts(self, client: EtcdClient) -> bool:
+        client.token = self._token
+        try:
+            await client.get(probe_key(self._terms.prefix), serializable=True)
+        except RpcError as error:
+            client.token = None
+            return error.message not in OLD_TOKEN
+        return True
+
     async def _claimed(self, target: Target) -> Claim:
         load = "conformance cases, one at a time and without a pause"
         say = partial(print, file=sys.stderr, flush=True)
-        return await Claim(target, self.root, self._terms.write_budget, load, say).__aenter__()
+        terms = self._terms
+        return await Claim(
+            target, self.root, terms.write_budget, load, say, terms.allow_used_prefix
+        ).__aenter__()
 
     def crash(self, needs: Needs) -> str:
         """How a member ended by itself since the cluster started, with the line of its log that says most; or

@@ -1,6 +1,6 @@
 """`pytest --pyargs gauntlet.harness.conformance`: one event loop and one set of clusters for all cases.
 
-The target: --gauntlet-target, or the environment's GAUNTLET_TARGET, or the reference node.
+The target: --gauntlet-target, or the environment's GAUNTLET_TARGET, or the project's `store`, or the node.
 """
 
 from __future__ import annotations
@@ -12,12 +12,14 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from gauntlet.harness.config import read_config
 from gauntlet.harness.confinement.terms import Terms
 from gauntlet.harness.conformance.arena import Arena
 from gauntlet.harness.conformance.case import Case
 from gauntlet.harness.conformance.runner import Result, run_case
-from gauntlet.harness.plan import Plan
-from gauntlet.harness.pytest_plugin import configured
+from gauntlet.harness.plan import Plan, describe_target
+from gauntlet.harness.project import USE_STORE, other_pytest_targets, passed_over, store_of
+from gauntlet.harness.pytest_options import configured
 from gauntlet.harness.tasks import run_until_interrupted
 
 
@@ -37,6 +39,10 @@ class Bench:
             run_until_interrupted(work, self._runner.run) if self._arena.confined else self._runner.run(work)
         )
 
+    @property
+    def tested(self) -> str:
+        return describe_target(self._arena.spec, [self._arena.version_text])
+
     def close(self) -> None:
         try:
             self._runner.run(self._arena.close())
@@ -44,23 +50,42 @@ class Bench:
             self._runner.close()
 
 
+class _Summary:
+    """A plugin, because pytest does not always load this file early enough for its hooks to count."""
+
+    def __init__(self, lines: list[str]) -> None:
+        self._lines = lines
+
+    def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
+        terminalreporter.section("gauntlet conformance")
+        terminalreporter.line("\n".join(self._lines))
+
+
 @pytest.fixture(scope="session")
 def conformance_bench(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Bench]:
     option = request.config.getoption
-    spec = option("--gauntlet-target", None) or os.environ.get("GAUNTLET_TARGET") or "reference"
+    spec = option("--gauntlet-target", None) or os.environ.get("GAUNTLET_TARGET")
+    table, notes = read_config(request.config.invocation_params.dir), []
+    if not spec:
+        spec = store_of(table) or "reference"
+        notes = passed_over(table.path, table.values.keys() & {"target"}, USE_STORE) + other_pytest_targets(
+            spec
+        )
     toxiproxy = option("--gauntlet-toxiproxy", None) or "auto"
     seed = option("--gauntlet-seed", None)
     folder = tmp_path_factory.mktemp("conformance")
     plan = Plan().changed(
         configured(request.config) if hasattr(request.config.option, "gauntlet_target") else {}
     )
-    terms = Terms(plan.prefix, plan.write_budget, plan.disposable)
+    terms = plan.terms
     bench = Bench(
         str(spec), folder, str(toxiproxy), secrets.randbelow(2**31) if seed is None else int(seed), terms
     )
     try:
         yield bench
     finally:
+        lines = [f"target: {bench.tested}", *notes]
         bench.close()
+        request.config.pluginmanager.register(_Summary(lines))

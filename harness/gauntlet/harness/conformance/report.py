@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 from typing import Any
 
 from gauntlet.harness.conformance.case import AREAS
@@ -29,12 +30,11 @@ def head(outcome: Outcome) -> str:
     return text
 
 
-def as_text(outcome: Outcome) -> str:
+def as_text(outcome: Outcome, passed_over: Sequence[str] = ()) -> str:
     """The table of areas, then every case that needs a look."""
     shown = [status for status in _COLUMNS if outcome.count(status)]
     width = max(len(area) for area in (*AREAS, "total"))
-    lines = [head(outcome), ""]
-    lines.append("  ".join([" " * width, *(status.value for status in shown)]))
+    lines = ["  ".join([" " * width, *(status.value for status in shown)])]
     rows = counts(outcome)
     rows["total"] = {status: outcome.count(status) for status in _COLUMNS}
     for area, row in rows.items():
@@ -48,7 +48,8 @@ def as_text(outcome: Outcome) -> str:
             lines += [f"  {result.case.name}: {result.detail}" for result in of_it]
     bad = sum(result.status.bad for result in outcome.results)
     verdict = "PASSED:" if outcome.ok else f"FAILED: {bad} of"
-    lines += ["", f"{verdict} {len(outcome.results)} cases in {outcome.seconds:.1f} s, seed {outcome.seed}"]
+    lines += ["", f"target: {head(outcome)}", *passed_over]
+    lines += [f"{verdict} {len(outcome.results)} cases in {outcome.seconds:.1f} s, seed {outcome.seed}"]
     return "\n".join(lines)
 
 

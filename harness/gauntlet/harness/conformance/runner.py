@@ -23,6 +23,7 @@ from gauntlet.harness.conformance.external import needs_disposable, needs_quiet,
 from gauntlet.harness.conformance.interference import compacted_since, written_since, written_while_idle
 from gauntlet.harness.conformance.talk import Exchange, Place, Talk
 from gauntlet.harness.known_bugs.matching import failing
+from gauntlet.harness.redaction import redact
 from gauntlet.harness.spec import TargetSpec
 from gauntlet.harness.targets.base import TargetError
 from gauntlet.harness.tasks import shielded
@@ -144,7 +145,7 @@ async def _run_once(case: Case, arena: Arena, nonce: str, compared: bool, last: 
     lacking, disturbed = "", False
     try:
         talk = await _talk(case, place, nonce, arena.root)
-        detail = await _attempt(case, talk)
+        detail = redact(await _attempt(case, talk))
         record, lacking = tuple(talk.record), talk.lacking
         if not (arena.ours or needs_disposable(case)) and (compared or detail):
             disturbed = await _disturbed(talk, by_writes=needs_quiet(case) or not detail, for_certain=last)
@@ -315,7 +316,7 @@ async def run_suite(
         arenas = lanes[0]
         try:
             await together(arena.place(Needs()) for arena in arenas)
-            names = [f"{arena.spec} ({arena.version_text})" for arena in arenas]
+            names = [f"{redact(arena.spec)} ({arena.version_text})" for arena in arenas]
 
             async def run(lane: list[Arena]) -> None:
                 while work:
@@ -336,9 +337,9 @@ async def run_suite(
             await shielded(together(arena.close() for lane in lanes for arena in lane))
     versions = [arena.version_text for arena in arenas]
     return Outcome(
-        target=target,
+        target=redact(target),
         version=versions[0],
-        against=against,
+        against=against and redact(against),
         against_version=versions[1] if against else "",
         seed=seed,
         results=[results[case.name] for case in chosen],

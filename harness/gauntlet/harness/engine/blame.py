@@ -9,6 +9,7 @@ from pathlib import Path
 
 from gauntlet.harness.errors import HarnessError, printable
 from gauntlet.harness.records.rundir import RunDirectory
+from gauntlet.harness.redaction import redact
 
 LOGS = "members"  # of a run directory
 
@@ -57,7 +58,7 @@ def _keep(error: Exception, directory: Path | None) -> Path:
     text = "".join(traceback.format_exception(error))
     if directory is not None and directory.is_dir():
         path = RunDirectory(directory).crash_file
-        path.write_text(text, encoding="utf-8")
+        path.write_text(redact(text), encoding="utf-8")
         return path
     handle, name = tempfile.mkstemp(prefix="gauntlet-traceback-", suffix=".txt")
     with os.fdopen(handle, "w", encoding="utf-8") as file:

@@ -20,6 +20,7 @@ from gauntlet.harness.targets import Target, TargetError
 from gauntlet.harness.targets.foreign import not_offered
 from gauntlet.harness.transport.channel import Dial
 from gauntlet.workloads.client import Client
+from gauntlet.workloads.logins import Logins
 
 CONNECT_SECONDS = 20.0
 
@@ -37,6 +38,7 @@ class ClientPool:
         self._recorder = recorder
         self._avoid = meets(avoided(plan, [*target.etcd_versions, plan.bugs_of]))
         self._user = (target.user, "") if target.user else None  # whom every client begins as
+        self._logins = Logins()
         self.numbers = itertools.count()
         self._open: list[tuple[Client, EtcdClient | None]] = []
 
@@ -74,6 +76,7 @@ class ClientPool:
             self._avoid,
             self._witnessed,
             None if self._guard is None else self._guard.check,
+            self._logins,
         )
         if self._user is not None:
             client.be(*self._user)
@@ -119,6 +122,8 @@ class ClientPool:
     def as_root(self, root: bool) -> None:
         """Who all clients are from their next call on, those to come too: root, or nobody."""
         self._user = (ROOT, ROOT) if root else None
+        for login in self._logins.values():
+            login.forget()
         for client, _ in self._open:
             if root:
                 client.be(ROOT, ROOT)
@@ -126,6 +131,8 @@ class ClientPool:
                 client.logout()
 
     async def close(self) -> None:
+        for login in list(self._logins.values()):
+            await login.close()
         for client, connection in self._open:
             await client.close()
             if connection is not None:

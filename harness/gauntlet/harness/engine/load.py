@@ -9,6 +9,7 @@ from typing import Any
 from gauntlet.harness.confinement.guard import Guard
 from gauntlet.harness.engine.clients import ClientPool
 from gauntlet.harness.engine.prepare import PreparedRun
+from gauntlet.harness.engine.recorder import Pace
 from gauntlet.harness.engine.usage import Usage
 from gauntlet.harness.faults.fault import MEMBERS, USERS
 from gauntlet.harness.records.schema import Clients
@@ -34,6 +35,7 @@ class Load:
         kinds, members = [*run.workloads, *_beside(run)], list(target.members)
         settings = Settings(seed=plan.seed, clients=plan.clients, keys=plan.keys, prefix=run.prefix)
         shared: dict[type[Workload], dict[str, Any]] = {kind: {} for kind in kinds}
+        pace = Pace(plan.rate)
         for number, kind in enumerate(kinds):
             connect = partial(self._noted, clients.connect, kind)
             etcd = connect(members[number % len(members)])
@@ -47,6 +49,7 @@ class Load:
                 addresses=target.reserved_addresses,
                 connect_probe=partial(self._noted, clients.connect, Probe),
                 connect_lanes=partial(self._lanes, clients, kind),
+                pace=None if kind in (Probe, Maintenance) else pace.wait,
             )
             self.workloads.append(kind(etcd, settings, place))
 

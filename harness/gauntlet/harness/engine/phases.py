@@ -20,7 +20,7 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from gauntlet.api.errors import PERMISSION_DENIED, RpcError
+from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.channel import guarded
@@ -52,12 +52,13 @@ from gauntlet.harness.records.lines import COMPRESSED, LineWriter
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import Incident, Machine, Members
 from gauntlet.harness.records.versions import versions
+from gauntlet.harness.redaction import redact_json
 from gauntlet.harness.targets import PROCESS, MemberDied, TargetError
 from gauntlet.harness.targets.base import NotServing
 from gauntlet.harness.targets.identity import identified_versions
 from gauntlet.harness.tasks import ended
 from gauntlet.harness.tools.machine import machine
-from gauntlet.workloads.client import ALL, OLD_TOKEN, Client
+from gauntlet.workloads.client import ALL, Client
 from msgspec.structs import replace as replace_fields
 
 HEALTHY_SECONDS = 30.0  # until every member serves after faults
@@ -158,7 +159,7 @@ class Play:
         directory, schedule = self.directory, self._schedule
         unwritten: dict[Path, Sequence[Any]] = {
             directory.history_file: self._recorder.cut_off(),
-            directory.faults_file: schedule.unwritten(self.clock.ns()) if schedule else [],
+            directory.faults_file: redact_json(schedule.unwritten(self.clock.ns())) if schedule else [],
             directory.leaders_file: [],
         }
         directory.write_checkpoint(members.to_json(), unwritten)
@@ -232,7 +233,26 @@ class Play:
             return
         if self.plan.auth or any(workload.needs_auth for workload in self._load.workloads):
             await self.stop.unless(clients.turn_auth_on())
+        await self.stop.unless(self._log_in())
         await self.stop.unless(self._store.start(WATCH_SECONDS))
+
+    async def _log_in(self) -> None:
+        """Leaves a token that counts at each member, past the links that faults break. A member that has
+        started again knows none of before, and a read shows that at less cost than a login."""
+
+        async def at(client: Client, connection: EtcdClient) -> None:
+            for _ in range(READ_ATTEMPTS if client.user else 0):
+                try:
+                    await client.keep_logged_in()
+                except RpcError:
+                    return
+                try:
+                    await connection.get(probe_key(self.plan.prefix), serializable=True)
+                    return
+                except RpcError as error:
+                    client.refused(error.message)
+
+        await asyncio.gather(*(at(client, self._direct[name]) for name, client in self._watching.items()))
 
     async def _take_over(self, carried: Carried) -> None:
         clients = self._clients
@@ -243,6 +263,7 @@ class Play:
             clients.as_root(True)
         elif any(workload.needs_auth for workload in self._load.workloads):
             await clients.turn_auth_on()
+        await self._log_in()
         await self._store.start(WATCH_SECONDS, carried.revision)
         await carried.make_room(cleaner, self.plan.prefix, compact=not self.plan.confined)
 
@@ -425,6 +446,7 @@ class Play:
         if self._found_down or self.members.workload is None:
             return
         self.phase("trying every service at every member")
+        await self._log_in()
         await self._store.drain(DRAIN_SECONDS)
         one, other = [await self._direct_connections(self.target.tested_endpoints) for _ in range(2)]
         new = partial(self._clients.of, timeout=TRIAL_SECONDS)
@@ -468,9 +490,7 @@ class Play:
 
     async def _compare(self) -> None:
         self.phase("comparing the members")
-        for client in self._watching.values():
-            with contextlib.suppress(RpcError):  # a member that has started again knows no token of before
-                await client.log_in_again()
+        await self._log_in()
         seconds, scope = 0.0 if self._found_down else HASH_SECONDS, self._scope()
         self.members.hashes = await compare_hashes(
             self._direct, seconds, None if self.target.whole else scope, scope, self.plan.others_compact
@@ -500,10 +520,12 @@ class _Witness:
         try:
             return await self.connection.status(timeout=timeout)
         except RpcError as error:
-            # Some releases deny it to all but root. A login each time would cost the member a password check.
-            if error.message not in OLD_TOKEN and (error != PERMISSION_DENIED or self.connection.token):
+            self.client.refused(error.message)
+            if not self.client.needs_token:
                 raise
-        await self.client.log_in_again()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timeout):  # the other members are asked meanwhile
+                await self.client.keep_logged_in()
         return await self.connection.status(timeout=timeout)
 
 

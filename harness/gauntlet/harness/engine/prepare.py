@@ -36,6 +36,7 @@ from gauntlet.harness.plan import (
     PlanError,
     option_of,
 )
+from gauntlet.harness.redaction import REDACTED
 from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.base import NETWORK, PACKETS, PEER_NETWORK, PEER_PACKETS
 from gauntlet.harness.targets.links import CLIENT, PEER
@@ -76,8 +77,10 @@ def prepare(plan: Plan, where: Path | Target, observer: Observer | None = None) 
     if plan.confined or (plan.foreign and (plan.prefix == Plan().prefix or isinstance(where, Target))):
         plan = replace(plan, prefix=new_run_prefix(plan.prefix))  # keys that nobody has used
     _check_names(plan)
-    _check_application(plan)
-    _check_instrumentation(plan)
+    check_options(plan)
+    if (field := plan.lacks_secret) and not plan.spec.simulated:
+        place = "the command" if field == "application" else option_of(field)
+        raise PlanError(f"{place} has {REDACTED} in place of a secret, which was not saved: fill it in")
     workloads = plan.client_workloads()
     target = where if isinstance(where, Target) else _new_target(plan, where, observer or Observer())
     _check_confinable(plan, target)
@@ -130,6 +133,12 @@ def standing_target(plan: Plan, members: Path) -> Target:
     )
     _provide(target, plan, plan.client_workloads(), faults)
     return target
+
+
+def check_options(plan: Plan) -> None:
+    """PlanError for values that do not go together."""
+    _check_application(plan)
+    _check_instrumentation(plan)
 
 
 def _check_names(plan: Plan) -> None:

@@ -14,9 +14,11 @@ from typing import Any, Final
 
 import msgspec
 from gauntlet.harness.records.lines import LineWriter, encode
+from gauntlet.harness.redaction import remember_token
 
 CHECKPOINT_SECONDS: Final = 1.0
 VERY_LONG: Final = 512  # bytes of a value
+SHORTEST_HASH: Final = 16  # characters; less is a malformed request, which a reproducer has to send as it was
 _VERY_LONG_VALUE: Final = re.compile(rb'"value":(?:\{"base64":)?"(?:[^"\\]|\\.){%d}' % VERY_LONG)
 _fast = msgspec.json.Encoder().encode
 
@@ -80,8 +82,8 @@ class Recorder:
     def __init__(
         self, writer: LineWriter, clock: RunClock, *, relayed: bool = False, digests: bool = False
     ) -> None:
-        """relayed: with an application. Then no line has a password or a token, and a long value is stored
-        once or, with `digests`, not at all. Without one, only very long values are stored once."""
+        """No line has a password or a token. relayed: with an application. Then a long value is stored once
+        or, with `digests`, not at all. Without one, only very long values are stored once."""
         from gauntlet.checkers import long_values  # after the run has shown itself
         from porcupine.jsonl import HISTORY_FORMAT, VERSION_FIELD
 
@@ -112,10 +114,11 @@ class Recorder:
     def write(self, line: Mapping[str, Any]) -> None:
         if self._first:
             line, self._first = {**line, **self._first}, {}
+        line = self._without_secrets(line)
         if "rpc" not in line:
             self._writer.write(line)
         elif self._relayed:
-            self._writer.write(self._packer.pack(self._without_secrets(line)))
+            self._writer.write(self._packer.pack(line))
         else:
             encoded = _encoded(line)
             if line["rpc"] == self._snapshot or (
@@ -134,11 +137,11 @@ class Recorder:
     def cut_off(self) -> list[Mapping[str, Any]]:
         """The lines that the calls in flight would get if the run were stopped now."""
         ended = {"return_ns": self.now(), "error": {"code": "CANCELLED", "message": "the run was stopped"}}
-        lines: list[Mapping[str, Any]] = [{**line, **ended} for line in self.pending.values()]
+        lines = [self._without_secrets({**line, **ended}) for line in self.pending.values()]
         if not self._relayed:
             return lines
         packer = self._new_packer()  # the history's own would take these values for stored
-        return [packer.pack(self._without_secrets(each)) if "rpc" in each else each for each in lines]
+        return [packer.pack(each) if "rpc" in each else each for each in lines]
 
     def _without_secrets(self, line: Mapping[str, Any]) -> Mapping[str, Any]:
         if not line.get("rpc", "").startswith("Auth/"):
@@ -147,12 +150,18 @@ class Recorder:
         return {**line, **{part: self._redacted(line[part]) for part in parts}}
 
     def _redacted(self, message: Mapping[str, Any]) -> dict[str, Any]:
-        """Equal secrets get the same number, which is all that the check `auth` needs of them."""
+        """Equal secrets get the same number, which is all that the check `auth` needs of them. A password
+        that is too long for bcrypt stays too long."""
         from gauntlet.checkers.auth import BCRYPT_READS
 
         redacted = dict(message)
-        for name in ("password", "hashedPassword", "token"):
-            if name in message:
-                secret = message[name][: BCRYPT_READS if name == "password" else None]
-                redacted[name] = self._secrets.setdefault(secret, f"redacted {len(self._secrets) + 1}")
+        for name, shortest in (("password", 1), ("hashedPassword", SHORTEST_HASH), ("token", 1)):
+            if len(secret := message.get(name, "")) >= shortest:
+                read = secret[: BCRYPT_READS if name == "password" else None]
+                stand_in = self._secrets.setdefault(read, f"redacted {len(self._secrets) + 1}")
+                if len(read) == BCRYPT_READS:
+                    stand_in = stand_in.ljust(min(len(secret), BCRYPT_READS + 1), ".")
+                redacted[name] = stand_in
+        if "token" in message:
+            remember_token(message["token"])
         return redacted

@@ -23,6 +23,7 @@ from gauntlet.harness.records.rundir import (
     RunDirectoryError,
 )
 from gauntlet.harness.records.versions import versions
+from gauntlet.harness.redaction import redact, redact_json, redact_logs
 
 
 @contextlib.contextmanager
@@ -31,7 +32,9 @@ def recording(prepared: PreparedRun, path: Path) -> Iterator[RunDirectory]:
     plan, directory = prepared.plan, RunDirectory.create(path)
     stamp = datetime.datetime.now(datetime.UTC).isoformat(timespec="milliseconds")
     begun = {"state": RUNNING, "started": stamp, "command": plan.command(), "versions": versions()}
-    directory.write_plan({**plan.to_json(), **begun, "schedule": prepared.faults.as_json()})
+    directory.write_plan(
+        {**plan.redacted().to_json(), **begun, "schedule": redact_json(prepared.faults.as_json())}
+    )
     ended, full = {"state": INTERRUPTED}, False
     try:
         with directory.held():
@@ -42,12 +45,14 @@ def recording(prepared: PreparedRun, path: Path) -> Iterator[RunDirectory]:
     except asyncio.CancelledError:
         raise
     except BaseException as error:
-        ended = {"state": FAILED, "error": str(error) or type(error).__name__}
+        ended = {"state": FAILED, "error": redact(str(error)) or type(error).__name__}
         if (full := disk_is_full(error)) and not prepared.epoch:
             again = f"free some space; `gauntlet recheck {directory.path}` checks the run up to here"
             raise HarnessError(f"the disk is full: {again}") from error
         raise
     finally:
+        with contextlib.suppress(*[OSError] * full):
+            redact_logs(directory.members.glob("*.log"))
         with contextlib.suppress(*[RunDirectoryError] * full):
             directory.update_plan(**ended, lines=directory.count_lines())
         if not full:

@@ -268,7 +268,6 @@ class SwitchAuth(AdminFault):
 
     changes = USERS
     checks = ("auth",)
-    flags = ("--bcrypt-cost=4",)  # all clients log in at once
     _was_on: bool | None = None
     _switched = False
 

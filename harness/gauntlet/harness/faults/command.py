@@ -19,6 +19,7 @@ from random import Random
 from typing import Any, ClassVar, Final
 
 from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused
+from gauntlet.harness.redaction import remember_arguments
 from gauntlet.harness.targets.base import COMMANDS, TargetError
 from gauntlet.harness.tools.spawn import spawn, tail
 
@@ -133,6 +134,7 @@ class Command(Fault):
         host, _, port = self.target.members[name].direct.rpartition(":")
         values = {"member": name, "host": host.strip("[]"), "port": port}
         line = _FIELD.sub(lambda field: shlex.quote(values[field[1]]), str(self.params[which]))
+        remember_arguments([line])
         log = self.target.options.directory / LOG
         before = log.stat().st_size if log.exists() else 0
         child, what = spawn(["/bin/sh", "-c", line], log), f"`{which}` of {self.name()}"

@@ -18,34 +18,31 @@ undo = "ssh {host} systemctl start etcd"
 
 from __future__ import annotations
 
-import re
-import tomllib
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from random import Random
 from typing import Any
 
+from gauntlet.harness.config import command_from, read_toml, seconds
 from gauntlet.harness.errors import unknown
 from gauntlet.harness.faults.command import Command
 from gauntlet.harness.faults.fault import LEADER, Fault
 from gauntlet.harness.faults.legacy import for_cluster_of
 from gauntlet.harness.faults.plan import FaultPlan, Phase, PlannedFault
 from gauntlet.harness.faults.registry import FaultSpecError, parse_faults
-from porcupine.files import MAX_DEPTH, MIB, TOO_DEEP, read_document
 
-MAX_SIZE = MIB
 QUIET = 1.0  # seconds
 DRAWS = 500
 FEW = 8  # different words: more are no choice among some, but any text
-_DOTTED_KEY = re.compile(rf"""(?:\.[ \t]*(?:[\w-]+|"[^"\n]*"|'[^'\n]*')[ \t]*){{{MAX_DEPTH}}}""")
 _WHEN = ("name", "seconds", "start")
 
 
 def read_plan(path: Path, members: Sequence[str], seed: str, capabilities: Iterable[str]) -> FaultPlan:
     """FaultSpecError, in a line, for a file that is none, and for a fault that cannot be done there."""
     try:
-        content = read_document(path, _toml, MAX_SIZE)
+        content = read_toml(path)
     except OSError as error:
         raise FaultSpecError(f"cannot read {path}: {error.strerror}") from error
     except ValueError as error:
@@ -60,6 +57,9 @@ def read_plan(path: Path, members: Sequence[str], seed: str, capabilities: Itera
             faults = []
             for table in _tables(phase, "fault", ("quiet", "fault")):
                 count += 1
+                for name in table.keys() & {"do", "undo", "proves"}:
+                    if isinstance(table[name], str):
+                        table[name] = command_from(path.parent, table[name])
                 faults.append(_fault(f"f{count}", table, members, allowed, random))
             if len(faults) > 1 and (alone := [each.name for each in faults if each.fault.alone]):
                 raise FaultSpecError(
@@ -71,18 +71,6 @@ def read_plan(path: Path, members: Sequence[str], seed: str, capabilities: Itera
     except FaultSpecError as error:
         raise FaultSpecError(f"{path}: {error}") from error
     return FaultPlan((*planned, Phase(QUIET)))
-
-
-def _toml(text: str) -> dict[str, Any]:
-    if _DOTTED_KEY.search(text):  # tomllib needs quadratic time and memory for these
-        raise ValueError(TOO_DEEP)
-    try:
-        return tomllib.loads(text)
-    except tomllib.TOMLDecodeError as error:
-        if place := re.search(r"\(at line (\d+),", str(error)):  # the line shows invisible characters
-            line = text.split("\n")[int(place[1]) - 1]
-            raise ValueError(f"{error}: {line[:80]!r}") from error
-        raise
 
 
 def _fault(
@@ -169,7 +157,7 @@ def _shape(names: list[Any]) -> tuple[bool, ...]:
     return tuple(isinstance(each, list) and bool(each) for each in names)
 
 
-def _tables(table: Mapping[str, Any], name: str, known: Sequence[str]) -> list[Mapping[str, Any]]:
+def _tables(table: Mapping[str, Any], name: str, known: Sequence[str]) -> list[dict[str, Any]]:
     for given in table:
         if given not in known:
             raise FaultSpecError(unknown("word", given, known))
@@ -181,6 +169,8 @@ def _tables(table: Mapping[str, Any], name: str, known: Sequence[str]) -> list[M
 
 def _seconds(table: Mapping[str, Any], name: str, otherwise: float) -> float:
     value = table.get(name, otherwise)
+    with suppress(ValueError):
+        value = seconds(value) if isinstance(value, str) else value
     if isinstance(value, bool) or not isinstance(value, int | float) or not 0 <= value < 86_400:
         raise FaultSpecError(f"{name} is {value!r}, not a number of seconds")
     return float(value)

@@ -24,6 +24,7 @@ from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults.fault import Fault, FaultContext, Refused
 from gauntlet.harness.faults.legacy import also_with_target
 from gauntlet.harness.faults.plan import FaultPlan, Phase, PlannedFault
+from gauntlet.harness.redaction import redact_json
 from gauntlet.harness.targets.base import TargetError
 from gauntlet.harness.tasks import ended, shielded
 
@@ -122,7 +123,7 @@ class Schedule:
                 record["served_ns"] = self.recovered_ns
         finally:
             for record in self.records[first:]:
-                self._writer.write(record)
+                self._writer.write(redact_json(record))
             self._writer.flush()
             self._written = len(self.records)
 

@@ -10,7 +10,7 @@ import json
 import os
 import signal
 import sys
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Self
@@ -75,6 +75,12 @@ class Outcome:
     @classmethod
     def from_json(cls, value: Mapping[str, Any]) -> Self:
         return msgspec.convert(value, cls, dec_hook=lambda _kind, path: Path(path))
+
+
+def tested_in(outcomes: Iterable[Outcome]) -> str:
+    """What runs have tested, as `RunSummary.tested`; empty if none has come so far."""
+    ran = (each.summary.tested for each in outcomes if each.summary and each.summary.operations)
+    return "; ".join(sorted(set(filter(None, ran))))
 
 
 class _Aloud(Observer):

@@ -23,13 +23,13 @@ from typing import Any, Final
 
 import msgspec
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.hunt.attempt import Outcome
+from gauntlet.harness.hunt.attempt import Outcome, tested_in
 from gauntlet.harness.hunt.findings import Finding, Findings
 from gauntlet.harness.hunt.report import REPORT
 from gauntlet.harness.hunt.script import MEMBERS
 from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.instrumented.coverage import Profile
-from gauntlet.harness.plan import Plan
+from gauntlet.harness.plan import Plan, describe_target, redacted_values
 from gauntlet.harness.records.formats import HUNT_FORMAT
 from gauntlet.harness.records.rundir import FAILED, LineWriter, write_lines
 from gauntlet.harness.records.runs import HUNT_FILE, RunSummary
@@ -94,25 +94,44 @@ def _complete_lines(path: Path) -> list[str]:
 
 def _stored(name: str, outcome: Outcome) -> dict[str, Any]:
     """Readers of format 1 refuse further fields inside an outcome, so those stand beside it."""
-    value = outcome.to_json()
+    value, tested = replace(outcome, plan=outcome.plan.redacted()).to_json(), ""
     del value["coverage"]
     if value["summary"]:
         del value["summary"]["test"]
-    return {"written": value.pop("written"), "sites": value.pop("sites"), name: value}
+        tested = value["summary"].pop("tested")
+    return {"tested": tested, "written": value.pop("written"), "sites": value.pop("sites"), name: value}
 
 
 def _write(path: Path, value: Mapping[str, Any]) -> None:
     write_lines(path, (json.dumps(HUNT_FORMAT.stamped(value), indent=2), "\n"))
 
 
+def _write_asked(path: Path, asked: Mapping[str, Any]) -> None:
+    _write(path / HUNT, {**asked, "given": redacted_values(asked["given"])})
+
+
+def _secrets(given: Mapping[str, Any]) -> dict[str, str]:
+    """The values and list items that hold a secret, by the form in which they are saved."""
+    pairs = (
+        pair
+        for name, saved in redacted_values(given).items()
+        if isinstance(saved, str | tuple)
+        for pair in (
+            [(saved, given[name])] if isinstance(saved, str) else zip(saved, given[name], strict=True)
+        )
+    )
+    return {saved: real for saved, real in pairs if saved != real}
+
+
 class HuntDirectory:
     """`asked`: the content of hunt.json. `outcomes`: all runs so far. `spent`: seconds of hunting before this
     time."""
 
-    def __init__(self, path: Path) -> None:
-        """HarnessError for a directory that holds no hunt."""
+    def __init__(self, path: Path, given: Mapping[str, Any] | None = None) -> None:
+        """HarnessError for a directory that holds no hunt. given: options, with the secrets that it lacks."""
         self.path = path.resolve()
-        self.asked: Mapping[str, Any] = read_asked(path)
+        self._secrets = _secrets(given or {})
+        self.asked: Mapping[str, Any] = self._with_secrets(read_asked(path))
         self.outcomes: list[Outcome] = []
         self.spent = 0.0
         self._runs = self.path / "runs"
@@ -131,13 +150,13 @@ class HuntDirectory:
             path.mkdir(parents=True, exist_ok=True)
         except OSError as error:
             raise HarnessError(f"cannot make {path}: {error.strerror}") from error
-        _write(path / HUNT, asked)
-        return cls(path)
+        _write_asked(path, asked)
+        return cls(path, asked["given"])
 
     def extend(self, seconds: float) -> None:
         """The hunt is to go on for so long from now, also after another interruption."""
         self.asked = {**self.asked, "seconds": self.spent + seconds}
-        _write(self.path / HUNT, self.asked)
+        _write_asked(self.path, self.asked)
 
     def close(self) -> None:
         self._log.close()
@@ -146,6 +165,12 @@ class HuntDirectory:
     def seconds(self) -> float:
         """Of hunting, up to now."""
         return self.spent + time.monotonic() - self._began
+
+    @property
+    def tested(self) -> str:
+        """The target, its version and any mutant."""
+        given = self.asked["given"]
+        return tested_in(self.outcomes) or describe_target(given["target"], (), given.get("mutant", ""))
 
     def place(self, plan: Plan) -> Path:
         """Where the next run goes."""
@@ -219,7 +244,7 @@ class HuntDirectory:
         footer = " · ".join(f'<a href="{to}">{name}</a>' for name, to in links.items())
         markdown = source.read_text(encoding="utf-8", errors="replace")
         write_lines(
-            page := source.with_suffix(".html"), [page_of(markdown, finding.title, "finding", footer)]
+            page := source.with_suffix(".html"), [page_of(markdown, finding.title, self.tested, footer)]
         )
         return page
 
@@ -262,18 +287,27 @@ class HuntDirectory:
         for folder in (*left, *self.path.glob(f"findings/*/{MEMBERS}")):
             shutil.rmtree(folder, ignore_errors=True)
 
+    def _with_secrets(self, value: Any) -> Any:
+        if isinstance(value, dict):
+            return {name: self._with_secrets(item) for name, item in value.items()}
+        if isinstance(value, list):
+            return list(map(self._with_secrets, value))
+        return self._secrets.get(value, value)
+
     def _placed(self, name: str, record: Mapping[str, Any]) -> Outcome:
         """With its directory below this one, wherever that has moved."""
-        outcome = Outcome.from_json(
-            {"written": record.get("written"), "sites": record.get("sites", ()), **record[name]}
-        )
+        stored = {"written": record.get("written"), "sites": record.get("sites", ()), **record[name]}
+        stored["plan"] = self._with_secrets(stored["plan"])
+        if stored.get("summary"):
+            stored["summary"] = {**stored["summary"], "tested": record.get("tested", "")}
+        outcome = Outcome.from_json(stored)
         if outcome.directory is None:
             return outcome
         return replace(outcome, directory=self._runs / outcome.directory.name)
 
 
 def _failed(outcome: Outcome, hunt: Path) -> RunSummary:
-    plan = outcome.plan
+    plan = outcome.plan.redacted()
     path = outcome.directory or hunt / f"seed {plan.seed}"
     return RunSummary(path, FAILED, outcome.failed, "", plan.target, plan.workload, plan.faults, plan.seed)
 

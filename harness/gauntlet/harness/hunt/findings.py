@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 from gauntlet.harness.analysis.member_logs import NAME as LOGS
 from gauntlet.harness.engine.blame import TRACEBACK
 from gauntlet.harness.errors import printable
-from gauntlet.harness.hunt.attempt import Outcome
+from gauntlet.harness.hunt.attempt import Outcome, tested_in
 from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.known_bugs.table import BY_REFERENCE, KNOWN_BUGS, SPOILING, KnownBug
 from porcupine.search import Verdict
@@ -93,6 +93,7 @@ class Findings:
     first_failed: dict[str, Outcome] = field(default_factory=dict)
     seconds: float = 0.0
     found: dict[Symptom, Finding] = field(default_factory=dict)
+    tested: str = ""  # the target, its version and any mutant
 
     def __iter__(self) -> Iterator[Finding]:
         return iter(self.found.values())
@@ -155,6 +156,7 @@ class Findings:
         """Takes a run in, and gives the findings that it is the first to show."""
         self.runs += 1
         self.seconds += outcome.seconds
+        self.tested = self.tested or tested_in([outcome])
         if outcome.failed:
             error = outcome.failed.partition(TRACEBACK)[0]  # each run has a file of its own
             alike = (each for each in self.failed if each.partition(TRACEBACK)[0] == error)

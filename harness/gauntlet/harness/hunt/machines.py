@@ -12,7 +12,6 @@ import io
 import json
 import logging
 import subprocess
-import sys
 import time
 from contextlib import suppress
 from dataclasses import replace
@@ -26,6 +25,7 @@ from gauntlet.harness.hunt.workers import LONGEST, Workers, WorkersLost
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.targets.base import PATIENCE
 from gauntlet.harness.tasks import ended
+from gauntlet.harness.tools.python import python_command
 from gauntlet.harness.tools.watchdog import scratch
 
 try:
@@ -112,7 +112,7 @@ def run(plan: dict[str, Any]) -> tuple[dict[str, Any], bytes]:
     """On a machine of the cluster: the outcome, and the packed directory of a run that shows something."""
     with scratch() as parent:
         place = Path(parent, "run")
-        command = [sys.executable, "-m", "gauntlet.harness.hunt.attempt", json.dumps(plan), str(place)]
+        command = python_command("-m", "gauntlet.harness.hunt.attempt", json.dumps(plan), str(place))
         done = subprocess.run(
             command,
             capture_output=True,

@@ -12,6 +12,7 @@ from gauntlet.checkers.story import in_words, tell
 from gauntlet.checkers.verdict import Explanation
 from gauntlet.harness.analysis.member_logs import NAME as LOGS
 from gauntlet.harness.analysis.pipeline import find_check, judge, read_run
+from gauntlet.harness.errors import printable
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.findings import Finding
 from gauntlet.harness.hunt.script import SCRIPT
@@ -21,6 +22,7 @@ from gauntlet.harness.records.rundir import RunDirectory, write_lines
 from gauntlet.harness.records.schema import members_of
 from gauntlet.harness.records.versions import gauntlet_version
 from gauntlet.harness.report import write_report as write_page
+from gauntlet.harness.report.markdown import as_block, as_code, as_text
 from gauntlet.harness.run import RunResult
 from porcupine.history import Operation
 
@@ -96,18 +98,18 @@ def markdown(
 ) -> Iterator[str]:
     """The lines of the report. about: the explanation, told, with the name of its `check`. script: that shows
     the finding, by requests alone. built: the instrumented binaries."""
-    plan = finding.example.plan
+    plan = finding.example.plan.redacted()
     head, *rest = in_words(about)
-    yield f"# {head}"
+    yield f"# {as_text(head)}"
     yield ""
-    yield f"{_cluster(plan, versions)}. Found by Gauntlet {gauntlet_version()}."
+    yield f"{as_text(_cluster(plan, versions))}. Found by Gauntlet {gauntlet_version()}."
     if bug := finding.bug:
-        yield f"Known as {finding.title}{bug.url and f' ({bug.url})'}."
-    yield from ("", f"**Guarantee:** {_promised(about)}")
-    yield from ("", f"**What happened:** {about['text']}", "")
+        yield f"Known as {as_text(finding.title)}{bug.url and f' ({bug.url})'}."
+    yield from ("", f"**Guarantee:** {as_text(_promised(about))}")
+    yield from ("", f"**What happened:** {as_text(about['text'])}", "")
     if about["check"] == LOGS and about.get("story"):
         yield from ("These calls were the last before it crashed; one of them may be the cause.", "")
-    yield from (f"    {line}".rstrip() for line in rest[1:] if line != about["text"])
+    yield from (f"    {printable(line)}".rstrip() for line in rest[1:] if line != about["text"])
     if plan.spec.simulated_etcd or plan.delays_locks or plan.coverage:
         yield from _instrumented(finding.example, built)
     yield from ("", "**To reproduce:**", "")
@@ -120,25 +122,29 @@ def markdown(
     if not plan.spec.simulated:
         yield from (f"    gauntlet tools install etcd@{version}" for version in plan.spec.releases)
     # A known bug makes a run invalid only where all of them count.
-    yield f"    {replace(plan, strict=plan.strict or finding.symptom.known).command()}"
+    command = replace(plan, strict=plan.strict or finding.symptom.known).command()
+    yield from (f"    {line}" for line in command.splitlines())
     if plan.spec.simulated_etcd and (run := finding.example.directory):
         yield ""
         yield f"Its hash is {finding.example.digest}. In the hunt's folder, `gauntlet replay runs/{run.name}`"
         yield "checks that, and `--dump-at SECONDS` saves all goroutines at any time of the run."
     if script:
-        yield from ("", "```python", script.rstrip(), "```")
+        yield from ("", as_block(script, "python"))
     if finding.besides:
         yield from ("", "**The same runs showed,** maybe for the same reason:", "")
-        yield from (f"- {symptom}, {times} times" for symptom, times in finding.besides.most_common(10))
+        yield from (
+            f"- {as_text(str(symptom))}, {times} times" for symptom, times in finding.besides.most_common(10)
+        )
 
 
 def _instrumented(outcome: Outcome, built: str) -> Iterator[str]:
     where = "simulated time" if outcome.plan.spec.simulated else "real time"
     yield ""
-    yield f"**The binary was instrumented:** {built or 'etcd'} ran in {where}, with hooks in Go's library."
+    binary = as_text(built) or "etcd"
+    yield f"**The binary was instrumented:** {binary} ran in {where}, with hooks in Go's library."
     if outcome.sites:
         yield from ("Goroutines were delayed before they took the locks at these lines:", "")
-        yield from (f"- `{site}`" for site in outcome.sites)
+        yield from (f"- {as_code(site)}" for site in outcome.sites)
     else:
         yield "No lock was delayed."
 
@@ -155,7 +161,8 @@ def _cluster(plan: Plan, versions: Mapping[str, str]) -> str:
     known = ", ".join(sorted(set(versions.values())))
     members = "a single member" if plan.nodes == 1 else f"{plan.nodes} members"
     if plan.spec.simulated and not plan.spec.etcds:
-        return f"Gauntlet's node{plan.mutant and f' with the mutant {plan.mutant}'}, simulated, {members}"
+        node = f"Gauntlet's node{known and f' ({known})'}"
+        return f"{node}{plan.mutant and f' with the mutant {plan.mutant}'}, simulated, {members}"
     members += plan.mutant and f", mutant {plan.mutant}"
     name = "etcd" if plan.spec.releases == plan.spec.programs != [] and not plan.spec.proxy else plan.target
     return f"{name} {known}, {members}".replace(" ,", ",")

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import re
 import shutil
-import sys
 import textwrap
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
@@ -14,12 +13,15 @@ from pathlib import Path
 from typing import Any, Final
 
 from gauntlet.api.messages.plain import filled
+from gauntlet.harness.errors import printable
 from gauntlet.harness.hunt import standalone
 from gauntlet.harness.hunt.findings import Finding
 from gauntlet.harness.hunt.replay import INFO, Bench, Sent, Shown, fewest, requests
 from gauntlet.harness.hunt.symptoms import FINDINGS
 from gauntlet.harness.records.rundir import RunDirectory, write_lines
 from gauntlet.harness.targets import TargetError
+from gauntlet.harness.tools.python import python_command
+from gauntlet.harness.tools.spawn import spawn, tail
 from google.protobuf import text_format
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
@@ -77,10 +79,15 @@ async def _write(
 async def _shows(path: Path, bench: Bench) -> bool:
     """On a member of its own."""
     async with bench.member() as (endpoint, _, _):
-        quiet = asyncio.subprocess.DEVNULL
-        command = [sys.executable, "-I", str(path), endpoint]
-        done = await asyncio.create_subprocess_exec(*command, stdout=quiet, stderr=quiet)
-        return await asyncio.wait_for(done.wait(), SECONDS) == 1
+        child = spawn(python_command("-I", str(path), endpoint), log := path.with_suffix(".out"))
+        try:
+            code = await child.wait(SECONDS)
+        except TimeoutError:
+            return False
+        finally:
+            await child.stop(grace=0.0)
+        # Python's own exit code, for a script that does not start, is 1 as well.
+        return code == 1 and tail(log, 1) == [standalone.SHOWN]
 
 
 def _answered_wrongly(shown: Shown) -> bool:
@@ -112,13 +119,15 @@ def script(finding: Finding, sent: Sequence[Sent], shown: Shown) -> Iterator[str
         wrong = standalone.GONE
     source = Path(standalone.__file__).read_text(encoding="utf-8")
     imports = source[source.index("from __future__") : source.index("MESSAGES = ")]
-    about = str(shown.about["text"]).replace("\\", "\\\\").replace('"', "'")
+    title = _in_docstring(f"{finding.example.plan.redacted().target}, {finding.title}")
+    about = "\n".join(map(_in_docstring, textwrap.wrap(str(shown.about["text"]), 100)))
     yield f'''#!/usr/bin/env python3
-"""{finding.example.plan.target}, {finding.title}
+"""{title}
 
-{textwrap.fill(about, 100)}
+{about}
 
 Start a single fresh member, and then:  pip install grpcio protobuf && python {SCRIPT} 127.0.0.1:2379
+Exit codes: 0 not reproduced, 1 reproduced, 2 it could not be tried.
 """
 
 '''
@@ -130,7 +139,12 @@ Start a single fresh member, and then:  pip install grpcio protobuf && python {S
         names = ", ".join(map(repr, (info.path, *kinds)))
         yield f"    ({names}, {_literal(words(each.request))}, {each.stream or 0}),\n"
     yield f"]\nWRONG = {_literal(wrong)}\nWHY = {str(shown.about['text'])!r}\nGONE = {standalone.GONE!r}\n"
+    yield f"SHOWN = {standalone.SHOWN!r}\n"
     yield source.partition(_MARK)[2]
+
+
+def _in_docstring(line: str) -> str:
+    return printable(line).replace("\\", "\\\\").replace('"', '\\"')
 
 
 def _literal(text: str) -> str:

@@ -63,7 +63,9 @@ def hunt_for(
         plan = next(_plans(directory.asked))
         budget = plan.write_budget
         if plan.confined:  # in a loop of its own, whose threads have ended before the workers are forked
-            budget = asyncio.run(affordable(plan.target, budget, plan.credentials))
+            budget, warning = asyncio.run(affordable(plan.target, plan.terms, plan.credentials))
+            if warning:
+                say(f"warning: {warning}")
         if plan.spec.simulated and dask is None:
             warm_up()
         workers = _workers(directory.asked["given"], jobs or directory.asked.get("jobs"), dask)
@@ -93,14 +95,14 @@ def _workers(given: Mapping[str, Any], jobs: int | None, dask: str | None) -> Wo
 
 def _again(path: Path, given: Mapping[str, Any]) -> HuntDirectory:
     """A hunt that is there. It stays what it was, apart from what it may do to an external cluster."""
-    directory = HuntDirectory(path)
+    directory = HuntDirectory(path, given)
     directory.asked["given"].update(
-        {name: given[name] for name in given.keys() & {"disposable", "write_budget"}}
+        {name: given[name] for name in given.keys() & {"disposable", "write_budget", "allow_used_prefix"}}
     )
     for name, value in given.items():
         if directory.asked["given"].get(name) != (list(value) if isinstance(value, tuple) else value):
             raise HarnessError(f"{path} holds a hunt with another {name}: leave that out, or hunt elsewhere")
-    if (plan := next(_plans(directory.asked))).confined:
+    if (plan := next(_plans(directory.asked))).confined or plan.lacks_secret:
         prepare(plan, path)
     return directory
 

@@ -10,16 +10,22 @@ import queue
 import sys
 import threading
 import time
+import traceback
 from typing import Any
 
-import grpc
-from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format
+try:
+    import grpc
+    from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format
+except ImportError as missing:
+    print(f"{missing}: pip install grpcio protobuf", file=sys.stderr)
+    sys.exit(2)
 
 MESSAGES = ""
 REQUESTS: list[tuple[str, str, str, str, int]] = []
 WRONG = ""
 WHY = ""
 GONE = "the member is gone"
+SHOWN = "reproduced"
 
 # ---- the mark ----
 
@@ -71,6 +77,11 @@ def main(endpoint: str) -> int:
     known, said, streams = classes(MESSAGES), "", {}
     told: list[str] = []
     with grpc.insecure_channel(endpoint) as channel:
+        try:
+            grpc.channel_ready_future(channel).result(timeout=10)
+        except grpc.FutureTimeoutError:
+            print(f"no member at {endpoint}: nothing was tried")
+            return 2
         for path, request, response, text, stream in REQUESTS:
             print(path, text[:1000])
             asked = text_format.Parse(text, known[request]())
@@ -97,9 +108,13 @@ def main(endpoint: str) -> int:
         except grpc.FutureTimeoutError:
             said = GONE
             print(said)
-    print(f"wrong: {WHY}" if said == WRONG else "not shown: it said something else")
+    print(f"wrong: {WHY}\n{SHOWN}" if said == WRONG else "not shown: it said something else")
     return int(said == WRONG)
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1]))
+    try:
+        sys.exit(main(sys.argv[1]))
+    except Exception:  # Python would exit with 1, which means that it was reproduced
+        traceback.print_exc()
+        sys.exit(2)

@@ -32,6 +32,7 @@ from gauntlet.harness.targets.base import PATIENCE
 from gauntlet.harness.tasks import readable, shielded
 from gauntlet.harness.tools.launcher import end_with
 from gauntlet.harness.tools.machine import cores
+from gauntlet.harness.tools.python import restore_environment, start_fork_server
 from gauntlet.harness.tools.watchdog import scratch
 
 LONGEST: Final = 300.0  # seconds that a run may take beside its load, unless members are slow
@@ -56,6 +57,7 @@ class Workers:
         if not alone:
             ours = [name for name in list(sys.modules) if name.startswith("gauntlet.")]
             self._context.set_forkserver_preload(["__main__", *ours])
+            start_fork_server()
 
     async def __aenter__(self) -> Self:
         self._free = asyncio.Semaphore(self.size)
@@ -151,6 +153,7 @@ class _Ended(Exception):
 def _live(answer: Connection, function: Callable[..., object], arguments: tuple[object, ...]) -> None:
     """All that a process does. The terminal's signals are for the one that gives out the work."""
     end_with(os.getppid())
+    restore_environment()
     for number in (signal.SIGINT, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     signal.signal(signal.SIGTERM, signal.SIG_DFL)

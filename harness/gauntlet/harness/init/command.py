@@ -1,7 +1,7 @@
 """What `gauntlet init` writes and prints.
 
-All but the job goes into the folder chaos. It has pytest settings of its own, so that the job needs neither
-the repository's conftest.py nor its plugins.
+The tests go into the folder chaos. It has pytest settings of its own, so that the job needs neither the
+repository's conftest.py nor its plugins. The store is named in pyproject.toml, where every entry point looks.
 """
 
 from __future__ import annotations
@@ -9,8 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
+from gauntlet.harness.config import FILE, Config, read_config
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.init import wheel
+from gauntlet.harness.init.settings import with_settings
+from gauntlet.harness.project import FAIL_UNSEEN, STORE, USE_STORE, passed_over
+from gauntlet.harness.redaction import redact
 from gauntlet.harness.spec import Kind, TargetSpec
 from gauntlet.harness.targets import TargetOptions, create_target
 
@@ -26,28 +30,49 @@ NEEDS: dict[Kind | None, str] = {
     Kind.DOCKER: "that image, and a Docker daemon on the runner itself (not a dind service)",
     Kind.ENDPOINTS: "a route to that cluster, and its credentials in etcdctl's variables",
 }
+SIMULATED_ETCD = "Go, which builds that etcd: add a step that installs it"
 
 
-def init(repository: Path, target: str, ci: str | None, source: str | None) -> int:
-    """Writes the files that are not there yet. `ci` is a key of JOBS, or None to tell by the repository;
-    `source` is what pip installs Gauntlet from, or None for a wheel that is written too.
+def init(repository: Path, given: str | None, ci: str | None, source: str | None) -> int:
+    """Writes the files and settings that are not there yet. `given` is the target, if one was named; `ci` is
+    a key of JOBS, or None to tell by the repository; `source` is what pip installs Gauntlet from, or None
+    for a wheel that is written too.
 
     HarnessError for a file that cannot be written and, before any is, for a malformed target.
     """
+    config = read_config(repository)
+    if config.path and config.folder != repository.absolute():  # the job will not have that file
+        print(f"{config.path} is outside this repository, and will no longer count in it")
+        config = Config()
+    store = config.get(STORE, str)
+    if given and store not in (None, given):
+        raise HarnessError(f"{config.path} names the {STORE} {store}: change it there, or leave --target out")
+    target = given or store or Kind.REFERENCE.value
+    if redact(target) != target and not store:
+        raise HarnessError("--target holds a secret, which would be committed: use an environment variable")
     # This machine need not have one.
     toxiproxy = "IMAGE" if TargetSpec.parse(target).kind is Kind.DOCKER else "auto"
     create_target(target, TargetOptions(Path(), toxiproxy=toxiproxy))
     ci = ci or ("gitlab" if (repository / PIPELINE).exists() else "github")
+    names_store = given or "target" not in config.values  # that one keeps its scope
+    wanted = {STORE: target} if names_store else {}
+    settings = with_settings(config, repository, wanted | {FAIL_UNSEEN: True})
     for name, content in dict(_files(target, ci, source)).items():
         path = repository / name
         print(f"wrote  {path}" if _create(path, content) else f"kept   {path} (it exists)")
+    if settings:
+        print(f"{'added ' if settings.path.exists() else 'wrote '} {settings.path}: {settings.added}")
+        settings.write()
     print("\nRun `pytest chaos` at the top of the repository, then commit these files.")
     if ci == "gitlab" and JOBS[ci].encode() not in (repository / PIPELINE).read_bytes():
         print(f"Add `- local: {JOBS[ci]}` under `include:` in {PIPELINE}.")
-    if needs := NEEDS.get(TargetSpec.parse(target).kind):
+    spec = TargetSpec.parse(target)
+    if needs := SIMULATED_ETCD if spec.simulated_etcd else NEEDS.get(spec.kind):
         print(f"For {target}, the job needs {needs}.")
     else:
-        print(f"The target {target} is Gauntlet's own node. Name yours in chaos/pytest.ini.")
+        print(f"The target {target} is Gauntlet's own node. Name yours as `{STORE}` in {FILE}.")
+    if not (names_store or store):
+        print(*passed_over(config.path, ["target"], USE_STORE))
     return 0
 
 
@@ -57,7 +82,7 @@ def _files(target: str, ci: str, source: str | None) -> Iterator[tuple[str, byte
     if spec.external or not spec.takes_flags:  # which may have no members to isolate
         tests = tests.replace(b"isolate,", b"client-cut,")
     yield "chaos/test_faults.py", tests
-    yield "chaos/pytest.ini", _lines("[pytest]", f"gauntlet_target = {target}", "gauntlet_out = runs")
+    yield "chaos/pytest.ini", _lines("[pytest]", "gauntlet_out = runs")
     yield "chaos/.gitignore", _lines("/runs/", "!*.whl")
     if source is None:
         name, content = wheel.pack()

@@ -14,7 +14,7 @@ from typing import Any
 
 import msgspec
 from gauntlet.harness.errors import HarnessError, printable
-from gauntlet.harness.plan import UNLIMITED, load_of
+from gauntlet.harness.plan import UNLIMITED, load_of, tested_of
 from gauntlet.harness.records.rundir import (
     EPOCHS,
     FAILED,
@@ -48,10 +48,11 @@ class RunSummary:
     operations: int | None = None
     service: Mapping[str, Any] = field(default_factory=dict)  # of `gauntlet.checkers.stats`
     test: str = ""  # the pytest test that made it
+    tested: str = ""  # the target with its version and any mutant
 
     @property
     def short_target(self) -> str:
-        return TargetSpec.parse(self.target).short
+        return self.tested or TargetSpec.parse(self.target).short
 
     def to_json(self) -> dict[str, Any]:
         return dict(msgspec.to_builtins(self, enc_hook=str))
@@ -121,6 +122,7 @@ def summary(path: Path) -> RunSummary:
         stats.get("operations"),
         stats.get("service") or {},
         printable(str(plan.get("test", ""))),
+        printable(tested_of(plan)),
     )
 
 

@@ -86,6 +86,7 @@ class Account(Struct):
     slowed: bool
     refusals: dict[str, int]
     trouble: str
+    warning: str = ""  # of other clients' keys at the prefix
 
 
 class Clients(Struct):

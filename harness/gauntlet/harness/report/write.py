@@ -7,7 +7,7 @@ from html import escape
 from pathlib import Path
 from typing import Any
 
-from gauntlet.harness.plan import load_of
+from gauntlet.harness.plan import load_of, tested_of
 from gauntlet.harness.records.rundir import RunDirectory, write_lines
 from gauntlet.harness.records.schema import Results, results_of
 from gauntlet.harness.report import long_run, sections, tables
@@ -27,7 +27,6 @@ from gauntlet.harness.report.data import (
 from gauntlet.harness.report.shell import Kind, document, fill
 from gauntlet.harness.report.timeline import named, timeline
 from gauntlet.harness.report.words import clock, lead
-from gauntlet.harness.spec import TargetSpec
 
 MOST_SPANS = 2_000
 
@@ -104,9 +103,7 @@ def _page(run: RunFiles, around: Record | None, share: int) -> str:
 def _document(kind: Kind, run: RunFiles, body: str) -> str:
     said, plan, source = lead(run), run.plan, run.source
     seed = f"seed {plan.get('seed')}" if plan else None
-    target = TargetSpec.parse(str(plan.get("target", ""))).short
-    if plan.get("mutant"):
-        target += f", mutant {plan['mutant']}"
+    target = tested_of(plan)
     if "instrumented" in (plan.get("versions") or {}):
         target += ", instrumented"
     parts = [target, load_of(plan), seed, clock(plan.get("started"))]

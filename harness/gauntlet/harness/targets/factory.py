@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pkgutil import resolve_name
 
+from gauntlet.harness.redaction import remember_arguments
 from gauntlet.harness.spec import Kind, TargetSpec
 from gauntlet.harness.targets.base import Target, TargetOptions, TargetSpecError
 from gauntlet.harness.targets.cluster import LocalCluster
@@ -18,6 +19,12 @@ def create_target(spec: str, options: TargetOptions) -> Target:
     """`reference`, `simulated`, `simulated:etcd:...`, `etcd:VERSION`, `etcd:/path/to/etcd`, `command:...`,
     `docker:IMAGE`, `proxy:TARGET`, `endpoints:HOST:PORT,...`; nothing starts yet."""
     parsed = TargetSpec.parse(spec)
+    variables = (
+        f"{name}={value}"
+        for env in (options.env, *options.member_env.values())
+        for name, value in env.items()
+    )
+    remember_arguments([spec, *options.flags, *variables])
     if parsed.mistake:
         raise TargetSpecError(parsed.mistake)
     if parsed.proxy:

@@ -13,7 +13,6 @@ Rules:
 from __future__ import annotations
 
 import importlib.util
-import sys
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -26,6 +25,7 @@ from gauntlet.harness.targets.base import TargetError, TargetOptions, TargetSpec
 from gauntlet.harness.tools.build import WITH_FAILPOINTS, check_version, install_with_failpoints
 from gauntlet.harness.tools.cache import ToolError, cached
 from gauntlet.harness.tools.find import find_etcd, is_etcd
+from gauntlet.harness.tools.python import python_command
 
 if TYPE_CHECKING:
     from gauntlet.harness.targets.certificates import Certificates
@@ -125,8 +125,8 @@ class Reference(Program):
 
     def __init__(self, mutant: str = "") -> None:
         super().__init__(REFERENCE)
-        self.executable = [sys.executable, "-m", *((_MUTANTS, mutant) if mutant else (MODULE,))]
-        self.etcdutl = [sys.executable, "-m", "gauntlet.harness", "utl"]
+        self.executable = python_command("-m", *((_MUTANTS, mutant) if mutant else (MODULE,)))
+        self.etcdutl = python_command("-m", "gauntlet.harness", "utl")
 
     @property
     def release(self) -> tuple[int, int] | None:
@@ -141,7 +141,7 @@ class Reference(Program):
             raise TargetError(f"the reference node is not installed: there is no module {MODULE}")
 
     def take_failpoints(self, say: Callable[[str], None]) -> None:
-        self.executable = [sys.executable, "-m", _FAILPOINTS]
+        self.executable = python_command("-m", _FAILPOINTS)
 
     def command(self, plan: MemberPlan) -> Sequence[str]:
         return [*self.executable, *plan.etcd_flags()]

@@ -6,13 +6,13 @@ import asyncio
 import contextlib
 import json
 import socket
-import sys
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from gauntlet.harness.tools.cache import ToolError
+from gauntlet.harness.tools.python import python_command
 from gauntlet.harness.tools.spawn import Child, spawn, tail
 
 Address = tuple[str, int]
@@ -56,7 +56,7 @@ class SwitchboardClient:
         }
         ours, theirs = socket.socketpair()
         with theirs:
-            command = [sys.executable, "-m", "gauntlet.harness.targets.switchboard", str(theirs.fileno())]
+            command = python_command("-m", "gauntlet.harness.targets.switchboard", str(theirs.fileno()))
             self._child = spawn(command, self._log, pass_fds=[theirs.fileno()])
         self._reader, self._writer = await asyncio.open_connection(sock=ours, limit=1 << 22)
         answer = await self._exchange(config, timeout=60.0)

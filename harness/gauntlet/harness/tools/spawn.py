@@ -19,11 +19,12 @@ import contextlib
 import os
 import signal
 import subprocess
-import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import ClassVar
 
+from gauntlet.harness.redaction import redact
+from gauntlet.harness.tools.python import python_command
 from gauntlet.harness.tools.watchdog import guard_group, signal_group
 
 _LOOK = 64 * 1024  # bytes of a log that are read at either end
@@ -158,7 +159,7 @@ def spawn(
     """
     loop = asyncio.get_running_loop()
     log.parent.mkdir(parents=True, exist_ok=True)
-    launcher = [sys.executable, "-I", "-S", str(_LAUNCHER), str(os.getpid()), str(files), *command]
+    launcher = python_command("-I", "-S", str(_LAUNCHER), str(os.getpid()), str(files), *command)
     with log.open("ab") as output:
         process = subprocess.Popen(
             launcher,
@@ -190,7 +191,7 @@ def tail(log: Path, lines: int = 20, width: int = 400, start: int = 0, first: in
         return []
     if end - start > _LOOK or len(found) > first + lines:
         found = [*head, "...", *found[-lines:]] if head else found[-lines:]
-    return [line[:width] for line in found]
+    return [line[:width] for line in redact("\n".join(found)).splitlines()]
 
 
 def _kill_leftovers() -> None:

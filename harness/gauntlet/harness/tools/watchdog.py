@@ -46,10 +46,12 @@ class _Watchdog:
         return unregister
 
     def _start(self) -> None:
+        from gauntlet.harness.tools.python import python_command  # the watchdog itself does without
+
         theirs, self._pipe = os.pipe()
         with open(theirs, "rb") as lists:
             self._process = subprocess.Popen(
-                [sys.executable, "-P", __file__],
+                python_command(__file__),
                 stdin=lists,
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,

@@ -11,7 +11,6 @@ from __future__ import annotations
 import asyncio
 import os
 import secrets
-import sys
 from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -20,6 +19,7 @@ from gauntlet.harness.errors import unknown
 from gauntlet.harness.tools.cache import ToolError
 from gauntlet.harness.tools.find import OLDEST_TOXIPROXY, find_toxiproxy
 from gauntlet.harness.tools.ports import PortPool
+from gauntlet.harness.tools.python import python_command
 from gauntlet.harness.tools.spawn import Child, spawn, tail
 from gauntlet.harness.toxiproxy.adapter import (
     Toxiproxy,
@@ -99,7 +99,7 @@ async def start_toxiproxy(spec: str, log: Path, timeout: float = 60.0) -> Toxipr
         command = [str(program.path), "-host", "127.0.0.1", "-port", str(port)]
         kind = "real"
     else:
-        command = [sys.executable, "-m", "gauntlet.harness.toxiproxy", "--listen", f"127.0.0.1:{port}"]
+        command = python_command("-m", "gauntlet.harness.toxiproxy", "--listen", f"127.0.0.1:{port}")
         kind = "embedded"
     child = spawn(command, log, env={"LOG_LEVEL": "error", **os.environ})  # else megabytes a minute
     server = ToxiproxyServer(kind, "127.0.0.1", port, "", log, child, ports)

@@ -1,6 +1,7 @@
 """Who we are to somebody's cluster: certificates, a user, a password. None of it goes into a run's record.
 
-In the environment by etcdctl's names, or in a TOML file by those in brackets; what the file has comes first:
+In the environment by etcdctl's names, or in a TOML file by those in brackets; what the file has comes first,
+and its paths are relative to it:
 
     ETCDCTL_CACERT (cacert)      PEM file of those whom to trust; else the system's
     ETCDCTL_CERT (cert), ETCDCTL_KEY (key)      PEM files of our own certificate
@@ -11,13 +12,15 @@ In the environment by etcdctl's names, or in a TOML file by those in brackets; w
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, Self
 
-from gauntlet.harness.config import MAX_MIB, read_toml
+from gauntlet.harness.config import MAX_MIB, path_from, read_toml
 from gauntlet.harness.errors import HarnessError, unknown
+from gauntlet.harness.redaction import remember
 from gauntlet.harness.transport.tls import Tls
 
 NAMES: Final = ("cacert", "cert", "key", "user", "password")
@@ -46,6 +49,7 @@ class Credentials:
         user, colon, password = given["user"].partition(":")
         ca, certificate, key = (_read_pem(name, given[name]) for name in ("cacert", "cert", "key"))
         tls = Tls(ca, certificate, key) if ca or certificate else None
+        remember(password, given["password"], *re.findall(r"[\w+/]{40,}", (key or b"").decode("latin-1")))
         return cls(tls, user, password if colon else given["password"])
 
 
@@ -55,13 +59,15 @@ def _read_file(path: Path) -> dict[str, str]:
     except OSError as error:
         raise CredentialsError(f"{path} cannot be read: {error.strerror}") from error
     except ValueError:  # its text may hold the password
-        raise CredentialsError(f"{path} is no TOML in UTF-8 of at most {MAX_MIB} MiB") from None
+        raise CredentialsError(
+            f"{path} is no TOML in UTF-8 of at most {MAX_MIB} MiB and 100 levels"
+        ) from None
     for name, value in found.items():
         if name not in NAMES:
             raise CredentialsError(f"{path}: {unknown('name', name, NAMES)}")
         if not isinstance(value, str):
             raise CredentialsError(f"{path}: {name} takes text in quotes")
-    return found
+    return found | {name: path_from(path.parent, found[name]) for name in found.keys() & NAMES[:3]}
 
 
 def _read_pem(name: str, path: str) -> bytes | None:
@@ -70,4 +76,5 @@ def _read_pem(name: str, path: str) -> bytes | None:
     try:
         return Path(path).expanduser().read_bytes()
     except OSError as error:
-        raise CredentialsError(f"{name}: {path} cannot be read: {error.strerror}") from error
+        what = "it takes the name of a file, not PEM" if "-----" in path else f"{path} cannot be read"
+        raise CredentialsError(f"{name}: {what}: {error.strerror}") from None

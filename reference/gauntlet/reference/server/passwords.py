@@ -10,9 +10,10 @@ import base64
 from collections.abc import Callable
 from functools import partial
 from random import Random
-from typing import TypeVar
+from typing import TypeVar, cast
 
-from gauntlet.api.errors import Code, RpcError
+from gauntlet.api.errors import CANCELED, Code, RpcError
+from gauntlet.api.wire.types import Context
 from gauntlet.reference.auth.tokens import LETTERS, PREFIX_LENGTH
 from gauntlet.reference.server.host import Worker
 from gauntlet.reference.services.auth import Compared, Hashed
@@ -46,17 +47,17 @@ class BcryptPasswords:
         self._workers: list[Worker] = []
         self._closed = False
 
-    def hash(self, password: str, then: Hashed) -> None:
+    def hash(self, password: str, then: Hashed, call: Context | None = None) -> None:
         secret = password.encode()
         if len(secret) > MAX_PASSWORD:
             then(TOO_LONG)
             return
         salt = new_salt(self._cost, self._random.randbytes(_SALT_BYTES))
-        self._run(partial(hash_of, secret, salt), then)
+        self._run(partial(hash_of, secret, salt), then, call, cast("bytes | RpcError", CANCELED))
 
-    def compare(self, password: str, hashed: bytes, then: Compared) -> None:
+    def compare(self, password: str, hashed: bytes, then: Compared, call: Context | None = None) -> None:
         secret = password.encode()[:MAX_PASSWORD]
-        self._run(partial(matches, secret, hashed), then)
+        self._run(partial(matches, secret, hashed), then, call, False)
 
     def token_prefix(self) -> str:
         return "".join(self._random.choices(LETTERS, k=PREFIX_LENGTH))
@@ -67,12 +68,14 @@ class BcryptPasswords:
         for worker in self._workers:
             await worker.close()
 
-    def _run(self, work: Callable[[], T], then: Callable[[T], None]) -> None:
+    def _run(
+        self, work: Callable[[], T], then: Callable[[T], None], call: Context | None, skipped: T
+    ) -> None:
         results: list[T] = []
 
         def run() -> None:
             if not self._closed:
-                results.append(work())
+                results.append(skipped if call is not None and call.cancelled else work())
 
         def done() -> None:
             if not self._closed:

@@ -56,11 +56,12 @@ def _check_name(name: str) -> None:
 
 
 class Passwords(Protocol):
-    """bcrypt, in another thread; the callbacks come back on the loop. Both take 50 ms and more."""
+    """bcrypt, in another thread; the callbacks come back on the loop. Both take 50 ms and more.
+    If `call` is cancelled before its turn, nothing is computed: the result is an error, or False."""
 
-    def hash(self, password: str, then: Hashed) -> None: ...
+    def hash(self, password: str, then: Hashed, call: Context | None = None) -> None: ...
 
-    def compare(self, password: str, hashed: bytes, then: Compared) -> None: ...
+    def compare(self, password: str, hashed: bytes, then: Compared, call: Context | None = None) -> None: ...
 
     def token_prefix(self) -> str:
         """Sixteen random letters that nobody can guess."""
@@ -99,7 +100,7 @@ class AuthService(Service):
         if request.options.no_password:
             proceed()
         else:
-            context.in_line(lambda: self._hash(request, proceed, reply))
+            context.in_line(lambda: self._hash(context, request, proceed, reply))
 
     def user_change_password(
         self, context: Context, request: pb.AuthUserChangePasswordRequest, reply: Reply
@@ -108,12 +109,13 @@ class AuthService(Service):
             self.propose(context, "auth_user_change_password", request, reply)
 
         if request.password:
-            context.in_line(lambda: self._hash(request, proceed, reply))
+            context.in_line(lambda: self._hash(context, request, proceed, reply))
         else:
             proceed()
 
     def _hash(
         self,
+        context: Context,
         request: pb.AuthUserAddRequest | pb.AuthUserChangePasswordRequest,
         proceed: Callable[[], None],
         reply: Reply,
@@ -126,18 +128,18 @@ class AuthService(Service):
             request.password = ""
             proceed()
 
-        self._passwords.hash(request.password, hashed)
+        self._passwords.hash(request.password, hashed, context)
 
     def authenticate(self, context: Context, request: pb.AuthenticateRequest, reply: Reply) -> None:
         name, password = request.name, request.password
         request.password = ""
         context.in_line(
             lambda: self.when_linearizable(
-                context, lambda: self._check_password(name, password, reply), reply
+                context, lambda: self._check_password(context, name, password, reply), reply
             )
         )
 
-    def _check_password(self, name: str, password: str, reply: Reply) -> None:
+    def _check_password(self, context: Context, name: str, password: str, reply: Reply) -> None:
         store = self.guard.store
         checked = store.revision
         try:
@@ -150,18 +152,18 @@ class AuthService(Service):
             if result.error is not None:
                 reply(result.error)
             elif store.revision != checked:
-                self._check_password(name, password, reply)
+                self._check_password(context, name, password, reply)
             else:
                 self.fill(result.response.header)
                 reply(result.response)
 
         def compared(equal: bool) -> None:
-            if not equal:
-                reply(errors.AUTH_FAILED)
+            if context.cancelled or not equal:
+                reply(errors.CANCELED if context.cancelled else errors.AUTH_FAILED)
                 return
             token = pb.InternalAuthenticateRequest(name=name)
             if store.tokens.prefixed:
                 token.simple_token = self._passwords.token_prefix()
             self.node.propose("authenticate", token, answer)
 
-        self._passwords.compare(password, expected, compared)
+        self._passwords.compare(password, expected, compared, context)

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 import click
 from click.core import ParameterSource
 from gauntlet.harness.bench.plan import BenchPlan
-from gauntlet.harness.cli import completion
+from gauntlet.harness.cli import completion, settings
 from gauntlet.harness.cli.commands.lists import Entry, show
 from gauntlet.harness.cli.completion import offer
 from gauntlet.harness.cli.help import command, option
@@ -113,6 +113,7 @@ def _sizes(name: str, about: str, group: str = "Load") -> Callable[[F], F]:
 )
 @output("--directory", "place", metavar="DIR", type=a_file, default=".", help="For the members' disks.")
 @option("--list", "listed", is_flag=True, help="Print the loads and exit.")
+@settings.no_config()
 def bench(
     loads: str,
     delay: float,
@@ -158,6 +159,7 @@ def bench(
     if again is not None:
         results = Results.load(again)
     else:
+        settings.note_unread(plan.targets[0], settings.is_typed("targets"))
         with answered_by(interrupted), scratch("gauntlet-bench-", place) as directory:
             results = run_until_interrupted(Comparison(plan, directory.resolve(), say).run())
     if not results.samples:
@@ -170,6 +172,7 @@ def bench(
             path.write_text(write(results), encoding="utf-8")
             say(f"wrote {path}")
     print(as_text(results, width_of(sys.stdout)))  # last: whoever reads it may have gone
+    settings.print_notes()
     code = 0 if before is None else _judge(before, results, threshold)
     if failures := results.about["failures"]:
         raise HarnessError(f"not everything was measured: {failures[0]}")

@@ -175,6 +175,7 @@ def _verdict_only(verdict: Verdict, reason: str, *details: str) -> Output:
 
 def _check_one(file: Path, asked: _Request) -> Output:
     from concurrent.futures import ProcessPoolExecutor
+    from multiprocessing import get_context
 
     from gauntlet.checkers.verdict import first_explanation
     from gauntlet.harness.analysis import saved
@@ -192,7 +193,8 @@ def _check_one(file: Path, asked: _Request) -> Output:
         history = saved.for_search(history)
     if history.searched is None and asked.jobs > 1:
         raise HarnessError(f"--jobs is for the models of porcupine; {history.model} is none of them")
-    with ProcessPoolExecutor(asked.jobs, initializer=ignore) if asked.jobs > 1 else nullcontext() as pool:
+    forking = get_context("fork")  # the other methods start Python with the working directory on its path
+    with ProcessPoolExecutor(asked.jobs, forking, ignore) if asked.jobs > 1 else nullcontext() as pool:
         if pool is not None:
             pool.submit(int).result()  # forks the workers before there is a second thread
         with progress(len(history.operations), asked.budget):

@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from gauntlet.harness.cli import completion
+from gauntlet.harness.cli import completion, settings
 from gauntlet.harness.cli.completion import offer
 from gauntlet.harness.cli.help import command, option
 from gauntlet.harness.cli.options import TERMS, plan_options, seed_option
@@ -18,6 +18,7 @@ from gauntlet.harness.cli.terminal.layout import say
 from gauntlet.harness.cli.values import a_file, at_least_one
 from gauntlet.harness.confinement.terms import Terms
 from gauntlet.harness.errors import HarnessError, printable, unknown
+from gauntlet.harness.redaction import redact
 from gauntlet.harness.tools.interrupt import answered_by, interrupted
 
 if TYPE_CHECKING:
@@ -55,6 +56,7 @@ if TYPE_CHECKING:
 @option("--jobs", metavar="N", type=int, callback=at_least_one, help="Cases at once, on separate members.")
 @option("--list", "list_cases", is_flag=True, help="Print the cases and exit.")
 @plan_options(*TERMS)
+@settings.no_config()
 def conformance(
     target: str,
     against: str | None,
@@ -85,7 +87,12 @@ def conformance(
     if list_cases:
         print("\n".join(f"{each.name}: {each.text} ({each.offered_text()})" for each in cases))
         return 0
+    settings.note_unread(target, settings.is_typed("target"))
     if random is not None:
+        of_cases = {"profile": "--profile", "areas": "--area", "globs": "--case", "json": "--json"}
+        for name, flag in (of_cases | {"html": "--html", "jobs": "--jobs"}).items():
+            if settings.is_typed(name):
+                settings.notes().append(f"passed over {flag}: it is for cases, not for --random")
         return _compare_at_random(target, against, random, seed, toxiproxy)
     console = Console()
 
@@ -107,7 +114,7 @@ def conformance(
             except OSError as error:
                 raise HarnessError(f"{path} cannot be written: {error}") from error
             say(f"wrote {path}")
-    print(*map(printable, as_text(outcome).split("\n")), sep="\n")
+    print(*map(printable, as_text(outcome, settings.notes()).split("\n")), sep="\n")
     return 0 if outcome.ok else 1
 
 
@@ -139,5 +146,6 @@ def _compare_at_random(target: str, against: str | None, steps: int, seed: int, 
         raise HarnessError("--random needs the package hypothesis") from error
     with answered_by(interrupted), tempfile.TemporaryDirectory(prefix="gauntlet-conformance-") as scratch:
         found = run_random(target, against, steps, seed, Path(scratch), toxiproxy)
-    print(*map(printable, found.text.split("\n")), sep="\n")
+    settings.print_notes()
+    print(*map(printable, redact(found.text).split("\n")), sep="\n")
     return 0 if found.same else 1

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
+from gauntlet.harness.cli import settings
 from gauntlet.harness.cli.help import command, option
 from gauntlet.harness.cli.options import fields_except, output, plan_options, result_as_json
 from gauntlet.harness.cli.terminal.layout import near, say, width_of
@@ -41,6 +42,7 @@ if TYPE_CHECKING:
 )
 @output("--out", metavar="DIR", type=a_file, help="A new folder, or a hunt to resume. Else in gauntlet-runs.")
 @result_as_json
+@settings.no_config()
 def hunt(
     seconds: float | None,
     out: Path | None,
@@ -54,18 +56,22 @@ def hunt(
     """Run one seed after another until the time is up; group and shrink the findings.
 
     The seed chooses what no option sets: workload, faults, size and the members' flags. Shrinking follows the
-    search, and adds at most half of its time plus 30 s. The default target is reference.
+    search, and adds at most half of its time plus 30 s. The default target is the project's
+    store, or else reference.
 
     Exit codes: 0 nothing new, 1 a finding that is no known bug, 2 most runs are inconclusive or failed, 3 the
     harness failed or was interrupted.
     """
 
     from gauntlet.harness.cli.terminal import hunt_result
+    from gauntlet.harness.hunt.directory import HUNT
     from gauntlet.harness.hunt.sitting import hunt_for
 
     if seconds == math.inf:
         raise click.BadParameter("--for must be finite")
     given = {name: value for name, value in asked.items() if value or type(value) in (int, float)}
+    if out and (out / HUNT).exists() and settings.is_from_file("target"):
+        del given["target"]  # a hunt goes on with its own
     patch = _patch(since, given.get("target"), out) if since else None
     given |= {"coverage": True} if since else {}
     directory, search, interrupted = hunt_for(seconds, out, given, jobs, dask, fail_fast, say)
@@ -75,7 +81,10 @@ def hunt(
     if findings.failed and findings.failed.total() == findings.runs:
         reason, _ = findings.failed.most_common(1)[0]
         raise HarnessError(f"no run could be completed: {reason}")
-    result = hunt_result.HuntResult(search, directory, page, missed, bool(interrupted or search.broken))
+    target = directory.asked["given"]["target"]
+    settings.note_unread(target, settings.is_typed("target"))
+    cut_short = bool(interrupted or search.broken)
+    result = hunt_result.HuntResult(search, directory, page, missed, cut_short, settings.notes())
     print(result.as_json() if as_json else "\n".join(result.lines(width_of(sys.stdout))))
     goes_on = f"gauntlet hunt --out {near(directory.path)} goes on"
     if interrupted:

@@ -11,7 +11,7 @@ from gauntlet.harness.cli.options import plan_options
 
 @command()
 @click.argument("top", metavar="[DIR]", type=click.Path(True, file_okay=False, path_type=Path), default=".")
-@plan_options("target", group="Options")
+@plan_options("target", group="Options", defaults=None)
 @option(
     "--ci",
     type=OneOf("CI", "github", "gitlab"),
@@ -23,10 +23,11 @@ from gauntlet.harness.cli.options import plan_options
     metavar="SOURCE",
     help="Where pip installs Gauntlet from, such as git+URL@TAG. By default a wheel is written.",
 )
-def init(top: Path, target: str, ci: str | None, source: str | None) -> int:
+def init(top: Path, target: str | None, ci: str | None, source: str | None) -> int:
     """Write a first test and a CI job into your repository.
 
-    DIR is the top of the repository, the current folder when it is not given. No file is overwritten.
+    DIR is the top of the repository, the current folder when it is not given. No file is overwritten;
+    pyproject.toml gets the settings that it lacks.
     """
     from gauntlet.harness.init.command import init as write_files
 

@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
-from click.core import ParameterSource
-from gauntlet.harness.cli.help import Wrapper, option
+from gauntlet.harness.cli import settings
+from gauntlet.harness.cli.help import Wrapper
 from gauntlet.harness.cli.options import (
     FAULTS,
     FIELDS,
@@ -22,8 +22,7 @@ from gauntlet.harness.cli.options import (
     verbose,
 )
 from gauntlet.harness.cli.terminal.layout import folded, near, say, width_of
-from gauntlet.harness.cli.values import a_file, joined
-from gauntlet.harness.config import read_config
+from gauntlet.harness.cli.values import a_file
 from gauntlet.harness.engine.blame import in_a_line
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.plan import Plan
@@ -37,30 +36,8 @@ if TYPE_CHECKING:
 YOUNG_OBJECTS = 20_000  # between two collections: most belong to calls in flight, and are no garbage yet
 
 
-def _defaults_of_the_project(context: click.Context, _param: click.Parameter, ignored: bool) -> None:
-    """[tool.gauntlet] gives the defaults of the options, unless --no-config is there."""
-    if ignored or context.resilient_parsing:
-        return
-    options: dict[str, Any] = {param.opts[-1].removeprefix("--"): param for param in run.params}
-    config = read_config()
-    config.check([name for name in options if name != "no-config"])
-    context.default_map = {}
-    for name, value in config.values.items():
-        if isinstance(value, list) and (options[name].callback is joined or not options[name].multiple):
-            value = ",".join(map(str, value))
-        if options[name].multiple and not isinstance(value, list):
-            value = [value]
-        context.default_map[options[name].name] = value
-
-
-no_config = option(
-    "--no-config",
-    is_flag=True,
-    callback=_defaults_of_the_project,
-    is_eager=True,
-    expose_value=False,
-    help="Ignore the defaults that [tool.gauntlet] in pyproject.toml gives for these options.",
-)
+def no_config(function: F) -> F:
+    return settings.no_config(settings.read_all(lambda: run), "the defaults in")(function)
 
 
 def run_options(function: F) -> F:
@@ -116,12 +93,12 @@ def run(**values: Any) -> int:
 def run_with(
     out: Path | None, ui: bool, ui_listen: str | None, verbose: bool, as_json: bool, **values: Any
 ) -> int:
-    context, target = click.get_current_context(), values["target"]
-    from_file = context.get_parameter_source("disposable") is ParameterSource.DEFAULT_MAP
-    if values["disposable"] and from_file and (context.default_map or {}).get("target", target) != target:
-        say(f"disposable in {read_config().path} does not carry over to another --target")
+    own = (click.get_current_context().default_map or {}).get("target", values["target"])
+    if values["disposable"] and settings.is_from_file("disposable") and own != values["target"]:
+        say(f"disposable in {settings.config().path} does not carry over to another --target")
         values["disposable"] = False
     plan = make_plan(**values)
+    settings.note_other_targets(values["target"], settings.is_typed("target"))
     if not (ui or ui_listen):
         return execute(plan, out, verbose, as_json)
     from gauntlet.harness.cli.terminal.live_page import live_page
@@ -160,9 +137,9 @@ def execute(plan: Plan, out: Path | None, verbose: bool, as_json: bool, page: Li
         except Exception as error:
             raise HarnessError(in_a_line(error, path)) from error
     if as_json:
-        show_json(result)
+        show_json(result, settings.notes())
     else:
-        show_result(console, result, verbose)
+        show_result(console, result, verbose, notes=settings.notes())
     if result.interrupted:
         raise HarnessError(f"interrupted; what was recorded is checked above, and saved in {near(path)}")
     if page is not None:

@@ -112,7 +112,7 @@ def _cells(run: RunSummary) -> tuple[str, ...]:
         _time(run.started),
         run.state,
         run.workload,
-        _cut(run.short_target),
+        _cut_target(run.short_target),
         _cut(run.faults),
         str(run.seed),
         f"{run.duration:g} s" if run.duration is not None else "",
@@ -125,6 +125,12 @@ def _time(started: str) -> str:
         return datetime.fromisoformat(started).strftime("%Y-%m-%d %H:%M:%S")
     except ValueError:
         return ""
+
+
+def _cut_target(tested: str) -> str:
+    """Its version and mutant stay."""
+    target, bracket, rest = tested.rpartition(" (")
+    return f"{_cut(target)}{bracket}{rest}" if bracket else _cut(tested)
 
 
 def _cut(text: str) -> str:

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import click
+from gauntlet.harness.cli import settings
 from gauntlet.harness.cli.help import command, option
 from gauntlet.harness.cli.options import make_plan, output, plan_options, verbose
 from gauntlet.harness.cli.terminal import layout
@@ -16,7 +17,8 @@ from gauntlet.harness.cli.terminal.layout import near, say
 from gauntlet.harness.cli.values import Duration, a_file
 from gauntlet.harness.errors import HarnessError, counted
 from gauntlet.harness.instrumented.settings import goroutines_file
-from gauntlet.harness.plan import SIMULATED, Plan
+from gauntlet.harness.plan import SIMULATED, Plan, describe_target
+from gauntlet.harness.project import simulated_store
 from gauntlet.harness.records.rundir import RUNS, RunDirectory
 from gauntlet.harness.spec import Kind, TargetSpec
 
@@ -54,6 +56,7 @@ dump_option = option(
 @plan_options("fault_scale", "lock_delays", "interleaving", defaults=SIMULATED)
 @output("--out", metavar="DIR", type=a_file, default=RUNS, help="Where findings go, and the run of --seed.")
 @verbose
+@settings.no_config()
 def simulate(
     seeds: int | None,
     first: int | None,
@@ -87,6 +90,9 @@ def simulate(
         raise click.BadParameter("--story is for one run: name it with --seed")
     if seed is None and (dump_at or values["coverage"]):
         raise click.BadParameter("--dump-at and --coverage are for one run: name it with --seed")
+    settings.note_unread(target, settings.is_typed("target"))
+    if settings.is_from_file("target"):
+        target = simulated_store(target)
     plan = make_plan(target=simulated_target(target), **values)
     if seed is not None:
         return run_one(with_seed(plan, seed), out, story, dump_at, verbose)
@@ -107,6 +113,8 @@ def simulate(
             print(f"kept in {directory}")
     if found.failed and not found.counting:
         raise HarnessError(f"{found.failed.total()} of {found.runs} seeds could not be run")
+    print(layout.folded(f"target: {found.tested or plan.target}", width, indent="    "))
+    settings.print_notes()
     if found.counting:
         print(f"INVALID: {counted(len(found.counting), 'finding')}")
         return FOUND
@@ -159,7 +167,9 @@ def run_one(
         print(*lines[1:], f"DIVERGED: {lines[0]}", sep="\n")
         return UNDECIDED
     if directory is None:  # the cluster did not come up
+        print(f"target       {describe_target(plan.target, (), plan.mutant)}")
         print(f"repeat with  {plan.command()}")
+        settings.print_notes()
         print(f"{outcome.verdict.value.upper()}: {outcome}")
         return FOUND
     rows = [("simulated", f"{outcome.seconds:.3f} virtual seconds, hash {outcome.digest}")]
@@ -170,7 +180,7 @@ def run_one(
         rows += [("goroutines", str(near(file))) for file in dumps]
     result = RunResult(directory, directory.read_results())
     tidy(result)
-    show_result(Console(), result, verbose, rows)
+    show_result(Console(), result, verbose, rows, settings.notes())
     if any(plan.strict or not each.known for each in outcome.symptoms):
         return FOUND
     return 0 if outcome.verdict is Verdict.VALID else UNDECIDED

@@ -30,6 +30,7 @@ class HuntResult:
     page: Path
     patch: Sequence[str]
     cut_short: bool
+    passed_over: Sequence[str] = ()
 
     @property
     def verdict(self) -> Verdict:
@@ -60,7 +61,9 @@ class HuntResult:
         if late := search.unexamined:
             more = f"gauntlet hunt --out {near(directory.path)} --for 10m"
             yield command(more, width, f"{counted(len(late), 'finding')} not shrunk: ", "    ")
+        yield folded(f"target: {directory.tested}", width, indent="    ")
         yield f"report: {near(self.page)}"
+        yield from (folded(note, width, indent="    ") for note in self.passed_over)
         yield folded(f"{self.verdict.upper()}: {counts(findings)} in {directory.seconds:.0f} s", width)
 
     def as_json(self) -> str:
@@ -75,6 +78,8 @@ class HuntResult:
             "findings": [self._finding(each) for each in findings],
             "coverage": [directory.coverage.summary(), *self.patch] if directory.coverage.reached else [],
             "report": str(self.page),
+            "tested": directory.tested,
+            "passed_over": self.passed_over,
         }
         return json.dumps(OUTPUT_FORMAT.stamped(result), indent=2)
 

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import IO
 
 from gauntlet.harness.errors import printable
+from gauntlet.harness.redaction import redact
 
 WIDEST = 100  # columns; longer lines are hard to read
 
@@ -80,4 +81,4 @@ def _with_values(words: list[str]) -> list[str]:
 
 def say(line: str) -> None:
     """Prints a message about progress."""
-    print(*map(printable, line.split("\n")), sep="\n", file=sys.stderr, flush=True)
+    print(*map(printable, redact(line).split("\n")), sep="\n", file=sys.stderr, flush=True)

@@ -21,6 +21,7 @@ from gauntlet.harness.cli.terminal.layout import near
 from gauntlet.harness.engine.observer import Observer, View
 from gauntlet.harness.errors import printable
 from gauntlet.harness.plan import Plan
+from gauntlet.harness.redaction import redact
 from rich.console import Console, Group
 from rich.live import Live
 from rich.progress_bar import ProgressBar
@@ -70,7 +71,7 @@ class Display(Observer):
         self._thread = threading.Thread(target=self._draw, name="display", daemon=True)
 
     def __enter__(self) -> Self:
-        self.say(title(self.view.plan))
+        self.say(title(self.view.plan.redacted()))
         self.phase(self.view)
         self._thread.start()
         return self
@@ -113,13 +114,16 @@ class Display(Observer):
     def standing(self, variables: Mapping[str, str]) -> None:
         self.announce("the cluster is up; press Ctrl-C for the verdict")
         for name, value in variables.items():
-            if not (self.view.plan.foreign and name == "ETCDCTL_PASSWORD"):  # that one is a secret
+            if not (self.view.plan.foreign and name == "ETCDCTL_PASSWORD"):  # that one is the user's
                 self.announce(f"export {name}={shlex.quote(value)}")
 
     def say(self, message: str) -> None:
         with suppress(BrokenPipeError):  # nobody reads any more; the run goes on
             self.console.print(
-                printable(message), markup=False, highlight=False, soft_wrap=not self.console.is_terminal
+                printable(redact(message)),
+                markup=False,
+                highlight=False,
+                soft_wrap=not self.console.is_terminal,
             )
 
     @property

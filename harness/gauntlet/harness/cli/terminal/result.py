@@ -30,16 +30,19 @@ _LABEL: Final = 13  # columns before what a line says
 Rows = Sequence[tuple[str, str]]
 
 
-def show_result(console: Console, result: RunResult, verbose: bool = False, extra: Rows = ()) -> None:
-    """extra: labels and texts of further rows."""
+def show_result(
+    console: Console, result: RunResult, verbose: bool = False, extra: Rows = (), notes: Sequence[str] = ()
+) -> None:
+    """extra: labels and texts of further rows. notes: of settings that were passed over."""
     width = width_of(console.file)
-    for line in body(result, width, verbose, extra):
+    for line in body(result, width, verbose, extra, notes):
         console.print(line, markup=False, highlight=False, soft_wrap=True)
     console.print(Text(folded(headline(result), width), f"bold {COLOURS[result.verdict]}"), soft_wrap=True)
 
 
-def show_json(result: RunResult) -> None:
-    more = {"headline": headline(result), "report": str(result.report)}
+def show_json(result: RunResult, notes: Sequence[str] = ()) -> None:
+    more: dict[str, Any] = {"headline": headline(result), "report": str(result.report)}
+    more |= {"tested": result.tested, "passed_over": notes}
     print(json.dumps(OUTPUT_FORMAT.stamped({**result.results, **more}), indent=2))
 
 
@@ -61,12 +64,15 @@ def _verdict(result: RunResult) -> str:
     return f"VALID: {all_valid(result.record.checks)}"
 
 
-def body(result: RunResult, width: int | None, verbose: bool = False, extra: Rows = ()) -> list[str]:
+def body(
+    result: RunResult, width: int | None, verbose: bool = False, extra: Rows = (), notes: Sequence[str] = ()
+) -> list[str]:
     """The lines above the verdict."""
     plan = result.directory.read_plan()
-    rows = [*_outcome(result), *(_details if verbose else _summary)(result, plan)]
+    rows = [("target", result.tested), *_outcome(result), *(_details if verbose else _summary)(result, plan)]
     rows += [*_instrumented(result, plan), *extra]
     lines = _lines(*(_row(label, text, width) for label, text in rows), *_where_next(result, width))
+    lines += _lines(*(folded(note, width, indent="    ") for note in notes))
     evidence = _lines(*_evidence(result, width))
     room = max(SCREEN - len(lines) - len(_lines(folded(headline(result), width))) - 1, _LEAST_EVIDENCE)
     if len(evidence) > room and not verbose:

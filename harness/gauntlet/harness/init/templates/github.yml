@@ -1,4 +1,4 @@
-# Runs the tests in chaos/ and one of Gauntlet's suites. The target is in chaos/pytest.ini.
+# Runs the tests in chaos/ and one of Gauntlet's suites. The store is named in pyproject.toml.
 name: etcd under faults
 on:
   pull_request:
@@ -22,7 +22,7 @@ jobs:
         uses: actions/cache@v4
         with:
           path: ~/.cache/gauntlet
-          key: gauntlet-${{ runner.os }}-${{ runner.arch }}-${{ hashFiles('chaos/pytest.ini') }}
+          key: gauntlet-${{ runner.os }}-${{ runner.arch }}-${{ hashFiles('pyproject.toml') }}
       - name: Install strace, for the disk faults
         run: command -v strace || { sudo apt-get update && sudo apt-get install -y strace; }
       - name: Install Gauntlet

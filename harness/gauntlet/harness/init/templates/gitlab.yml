@@ -1,4 +1,4 @@
-# Runs the tests in chaos/ and one of Gauntlet's suites. The target is in chaos/pytest.ini.
+# Runs the tests in chaos/ and one of Gauntlet's suites. The store is named in pyproject.toml.
 gauntlet:
   image: python:3.13
   timeout: 45 minutes
@@ -10,7 +10,7 @@ gauntlet:
     key:
       files:
         - chaos/requirements.txt
-        - chaos/pytest.ini
+        - pyproject.toml
     paths:
       - .cache/pip
       - .cache/gauntlet

@@ -1,0 +1,60 @@
+"""Adds settings to [tool.gauntlet], and leaves every other byte of a pyproject.toml as it is."""
+
+from __future__ import annotations
+
+import json
+import re
+import tomllib
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from gauntlet.harness.config import FILE, TABLE, Config
+from gauntlet.harness.errors import HarnessError
+
+_HEADER = re.compile(rf"(?m)^\ufeff?[ \t]*\[ *tool\.{TABLE} *\][^\n]*\n")
+
+
+@dataclass(frozen=True, slots=True)
+class Edit:
+    """`text`: all of the new file. `added`: its new settings, in a line."""
+
+    path: Path
+    text: str
+    added: str
+
+    def write(self) -> None:
+        """In one step. HarnessError."""
+        path = self.path.resolve()
+        partial = path.with_name(f"{path.name}.partial")
+        try:
+            partial.write_bytes(self.text.encode())
+            if path.exists():
+                partial.chmod(path.stat().st_mode)
+            partial.replace(path)
+        except OSError as error:
+            raise HarnessError(f"cannot write {self.path}: {error.strerror}") from error
+
+
+def with_settings(config: Config, repository: Path, wanted: Mapping[str, Any]) -> Edit | None:
+    """The repository's file, whose table is `config`, with the settings that it lacks. None if it lacks none.
+    HarnessError if they cannot be added."""
+    missing = {name: value for name, value in wanted.items() if name not in config.values}
+    if not missing:
+        return None
+    path = repository / FILE
+    lines = [f"{name} = {json.dumps(value, ensure_ascii=False)}" for name, value in missing.items()]
+    with suppress(OSError, ValueError, KeyError):
+        old = path.read_bytes().decode() if path.exists() else ""
+        end = "\r\n" if "\r\n" in old else "\n"
+        old += end * (bool(old) and not old.endswith("\n"))
+        new = "".join(line + end for line in lines)
+        if header := _HEADER.search(old):
+            text = old[: header.end()] + new + old[header.end() :]
+        else:
+            text = f"{old}{end * bool(old)}[tool.{TABLE}]{end}{new}"
+        if tomllib.loads(text.removeprefix("\ufeff"))["tool"][TABLE] == config.values | missing:
+            return Edit(path, text, ", ".join(lines))
+    raise HarnessError(f"cannot add to {path}; put this into its [tool.{TABLE}]: {', '.join(lines)}")

@@ -1,0 +1,202 @@
+"""The settings of the pytest plugin, and which of them count for a test.
+
+The mark takes every field of a plan (plan.py). What it says counts, then the command line (--gauntlet-target
+and the others of `OPTIONS`), then the ini options of the same names, then the project's `store` (project.py).
+--gauntlet-override-marks puts the command line first. The summary names every setting that did not apply.
+"""
+
+from __future__ import annotations
+
+from argparse import ArgumentTypeError
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+if TYPE_CHECKING:
+    from gauntlet.harness.config import Config
+
+
+def _duration(text: str) -> float:
+    from gauntlet.harness.config import seconds
+
+    try:
+        return seconds(text)
+    except ValueError as error:
+        raise ArgumentTypeError(str(error)) from error
+
+
+OPTIONS = {
+    "target": (
+        "TARGET",
+        "reference, simulated, [simulated:]etcd:VERSION, etcd:/path/to/etcd or endpoints:HOST:PORT,...",
+    ),
+    "workload": ("NAME", "what clients do in tests that do not say it; mixed when not given"),
+    "faults": ("NAMES", "faults, or groups of them, in tests that do not say it; all when not given"),
+    "nodes": ("N", "members of the cluster in tests that do not say it; 3 when not given"),
+    "duration": ("TIME", "of the load, such as 90s or 2m, in tests that do not say it; 10s when not given"),
+    "rate": ("N", "steps a second at most in tests that do not say it; less suits a small or busy machine"),
+    "suite": ("NAME", "of gauntlet.workloads.suites: smoke (2 minutes, the default), standard (20) or long"),
+    "seed": ("N", "seed of every run; random by default"),
+    "toxiproxy": ("SERVER", "auto, real, embedded or http://HOST:PORT"),
+    "prefix": ("PREFIX", "of all keys that are used on an endpoints: cluster; /gauntlet when not given"),
+    "write_budget": ("MIB", "that one run may write to an endpoints: cluster; 64 when not given"),
+    "known": ("CODES", "of findings that the store is known to have, with commas; they do not count"),
+    "bugs_of": ("VERSION", "apply this etcd's known bugs to a store that is not identified as etcd"),
+    "out": ("DIR", "keep run directories here, not in the test's tmp_path, with a page that links them"),
+}
+NUMBERS: dict[str, Callable[[str], Any]] = {
+    "nodes": int,
+    "duration": _duration,
+    "rate": float,
+    "seed": int,
+    "write_budget": float,
+}
+SWITCHES = {
+    "disposable": "the endpoints: cluster may be changed at will, and its data destroyed",
+    "allow_missing_faults": "leave out named faults that cannot be injected",
+    "allow_used_prefix": "use the prefix even if it is another client's lock, or an API server's",
+    "fail_unseen": "fail a test that never reads a verdict that is not valid, or whose rerun replaces one",
+    "override_marks": "options on the command line take precedence over the mark gauntlet",
+}
+OF_THE_TARGET = ("disposable", "credentials")  # what a mark grants for its own target, and for no other
+
+
+def option_name(name: str) -> str:
+    return f"--gauntlet-{name.replace('_', '-')}"
+
+
+def over(below: dict[str, Any], above: Mapping[str, Any]) -> dict[str, Any]:
+    """`faults` and `phases` exclude each other, so either replaces both."""
+    either = {"faults", "phases"}
+    return {name: value for name, value in below.items() if name not in either or not either & {*above}} | {
+        **above
+    }
+
+
+def passed_over_by(
+    request: pytest.FixtureRequest, target: str | None, named: bool = False, ini_counts: bool = True
+) -> list[str]:
+    """The project's settings that do not apply to a test of this target. named: by the test or its caller."""
+    from gauntlet.harness import project
+    from gauntlet.harness.config import read_config
+
+    config, table, target = request.config, project_table(request.config), target or "reference"
+    notes, read = [], (project.STORE, project.FAIL_UNSEEN, "target")
+    if not named and "target" in table.values and table.values["target"] != target:
+        notes += project.passed_over(table.path, ["target"], project.USE_STORE)
+    if not named and project.store_of(table) not in (None, target):
+        notes += project.passed_over(table.path, [project.STORE], "gauntlet_target comes first")
+    notes += project.passed_over(
+        table.path, (key for key in table.values if key not in read), project.ONLY_RUNS
+    )
+    if not ini_counts and _ini(config, "target"):
+        notes += project.passed_over(config.inipath, ["gauntlet_target"], project.USE_STORE)
+    nearest = read_config((config.rootpath / request.node.location[0]).resolve().parent)
+    if not named and nearest.path != table.path and project.store_of(nearest) not in (None, target):
+        notes += project.passed_over(nearest.path, [project.STORE], "it is below pytest's root directory")
+    below_root = (each for each in Path(request.node.location[0]).parents if ".." not in each.parts)
+    for path, settings in project.pytest_files(config.rootpath / each for each in below_root):
+        names = [name for name in settings if name != "gauntlet_out" and config.getoption(name, None) is None]
+        if path != config.inipath:
+            notes += project.passed_over(path, names, f"pytest did not read that file; {project.USE_STORE}")
+    return notes
+
+
+def merged(config: pytest.Config, marked: dict[str, Any]) -> tuple[dict[str, Any], list[str]]:
+    """The values for a test with these marks, and a sentence for each setting that does not apply to it."""
+    typed, defaults = command_line(config), configured(config)
+    if not setting(config, "override_marks"):
+        given = over(defaults, marked)
+        ignored = [
+            f"a mark overrides {option_name(name)}; --gauntlet-override-marks reverses that"
+            for name, value in typed.items()
+            if given.get(name) != value
+        ]
+        elsewhere = "target" in defaults and given["target"] != defaults["target"]
+        if elsewhere and defaults["disposable"] and "disposable" not in marked:
+            given["disposable"] = False
+            ignored.append("--gauntlet-disposable does not carry over to the target of a mark")
+        return given, ignored
+    own_target = marked.get("target", _own_target(config))
+    redirected = typed.get("target", own_target) != own_target
+    dropped = [name for name in OF_THE_TARGET if redirected and marked.get(name) and name not in typed]
+    kept = {name: value for name, value in marked.items() if name not in dropped}
+    return over(over(defaults, kept), typed), [
+        f"{name} of a mark does not carry over to --gauntlet-target {typed['target']}" for name in dropped
+    ]
+
+
+def command_line(config: pytest.Config) -> dict[str, Any]:
+    given = configured(config)
+    return {name: value for name, value in given.items() if config.getoption(f"gauntlet_{name}") is not None}
+
+
+def is_redirected(config: pytest.Config) -> bool:
+    """Does only the ini file say disposable, and of another target than that of the command line?"""
+    own = _own_target(config)
+    inherited = config.getini("gauntlet_disposable") and not config.getoption("gauntlet_disposable")
+    return bool(inherited and own and config.getoption("gauntlet_target") not in (None, own))
+
+
+def configured(config: pytest.Config) -> dict[str, Any]:
+    """What the command line and the ini options say, by the names of a plan's values."""
+    given: dict[str, Any] = {"disposable": bool(setting(config, "disposable")) and not is_redirected(config)}
+    for name in OPTIONS.keys() - {"suite", "out"}:
+        if (value := setting(config, name)) is not None:
+            given[name] = value
+            with suppress(ValueError, ArgumentTypeError):  # the plan says what is wrong with it
+                given[name] = NUMBERS.get(name, str)(value)
+    if target := config.getoption("gauntlet_target") or _own_target(config):
+        given["target"] = target
+    if "known" in given:
+        given["known"] = given["known"].replace(",", " ").split()
+    return given | {
+        name: True for name in ("allow_missing_faults", "allow_used_prefix") if setting(config, name)
+    }
+
+
+def _own_target(config: pytest.Config) -> str | None:
+    """That of the ini file, or else the project's store. HarnessError."""
+    from gauntlet.harness.project import store_of, target_from
+
+    if target := _ini(config, "target"):
+        return target_from(config.inipath.parent, target) if config.inipath else str(target)
+    return store_of(project_table(config))
+
+
+def project_table(config: pytest.Config) -> Config:
+    """[tool.gauntlet], from pytest's root upwards, or else from where it was started. HarnessError."""
+    from gauntlet.harness.config import read_config
+
+    found = read_config(config.rootpath)
+    return found if found.path else read_config(config.invocation_params.dir)
+
+
+def may_name_a_store(config: pytest.Config) -> bool:
+    """Without loading more of Gauntlet."""
+    for folder in (config.invocation_params.dir, config.rootpath, *config.rootpath.parents):
+        with suppress(OSError):
+            if b"tool.gauntlet" in (folder / "pyproject.toml").read_bytes():
+                return True
+    return False
+
+
+def _ini(config: pytest.Config, name: str) -> Any:
+    """pytest 9 refuses a number or a list in its native TOML, where a setting is declared as text."""
+    try:
+        return config.getini(f"gauntlet_{name}")
+    except TypeError:
+        from gauntlet.harness.project import pytest_settings
+
+        if name in SWITCHES or config.inipath is None:
+            raise
+        value = pytest_settings(config.inipath).get(f"gauntlet_{name}")
+        return ",".join(map(str, value)) if isinstance(value, list) else str(value)
+
+
+def setting(config: pytest.Config, name: str) -> Any:
+    given = config.getoption(f"gauntlet_{name}")
+    return given if given is not None else _ini(config, name) or None

@@ -1,0 +1,93 @@
+"""Tokens that clients share. A login costs a member 50 ms of CPU or more, even if its caller has given up.
+
+Rules:
+1. A user has one token at each member, and one login there at a time. Whoever needs it waits for that login.
+2. A login outlives those who wait for it, and gets LOGIN_SECONDS whatever their timeout.
+3. The next login waits as long as the last one took, and after failures ever longer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+from typing import Final
+
+from gauntlet.api.errors import AUTH_NOT_ENABLED, Code, RpcError
+
+LOGIN_SECONDS: Final = 20.0
+FIRST_PAUSE: Final = 0.05  # seconds; doubled with each failure
+LONGEST_PAUSE: Final = 5.0
+LONGEST_PAUSE_UNSERVED: Final = 0.5  # after a failure that checked no password
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Token:
+    """`number` stands for it in the history."""
+
+    value: str | None = field(repr=False)
+    number: int = 0
+
+
+NO_TOKEN: Final = Token(None)
+Authenticate = Callable[[], Awaitable[Token]]
+
+
+class Login:
+    """Of one user at one member."""
+
+    def __init__(self) -> None:
+        self._token: Token | None = None
+        self._attempt: asyncio.Task[Token] | None = None
+        self._backoff = 0.0
+        self._not_before = 0.0
+
+    async def token(self, authenticate: Authenticate) -> Token:
+        """The current one, or else a new one; NO_TOKEN while authentication is off. RpcError."""
+        try:
+            return self._token or await self.new_token(authenticate)
+        except RpcError as error:
+            if error != AUTH_NOT_ENABLED:
+                raise
+            return NO_TOKEN
+
+    async def new_token(self, authenticate: Authenticate) -> Token:
+        """RpcError."""
+        if self._attempt is None or self._attempt.done():
+            self._attempt = asyncio.create_task(self._log_in(authenticate), name="login")
+            self._attempt.add_done_callback(lambda task: task.cancelled() or task.exception())
+        return await asyncio.shield(self._attempt)
+
+    def forget(self, refused: Token | None = None) -> None:
+        """The token; if one is given, only that one."""
+        if refused in (None, self._token):
+            self._token = None
+
+    async def close(self) -> None:
+        """Cancels a login that is under way."""
+        if self._attempt is not None and self._attempt.cancel():
+            await asyncio.wait([self._attempt])
+
+    async def _log_in(self, authenticate: Authenticate) -> Token:
+        now, longest = asyncio.get_running_loop().time, LONGEST_PAUSE
+        await asyncio.sleep(max(0.0, self._not_before - now()))
+        began = now()
+        try:
+            self._token, self._backoff = await authenticate(), 0.0
+            return self._token
+        except RpcError as error:
+            self._token = NO_TOKEN if error == AUTH_NOT_ENABLED else None
+            if error == AUTH_NOT_ENABLED or error.code is Code.UNAVAILABLE:
+                longest = LONGEST_PAUSE_UNSERVED
+            self._backoff = min(longest, 2 * self._backoff or FIRST_PAUSE)
+            raise
+        finally:
+            self._not_before = now() + min(longest, max(now() - began, self._backoff))
+
+
+class Logins(defaultdict[tuple[str, str, str], Login]):
+    """By user, password and member."""
+
+    def __init__(self) -> None:
+        super().__init__(Login)
