@@ -53,7 +53,8 @@ def test_a_run_opens_whole(files: Path, verdict: str, capsys: Capture) -> None:
     assert now["format_version"] == 2
     assert now.keys() >= then.keys()
     assert now["stats"]["operations"] == then["stats"]["operations"]
-    assert {name: now["faults"][name] for name in then["faults"]} == then["faults"]
+    same = then["faults"].keys() - {"cost"}  # the time and memory of that check
+    assert {name: now["faults"][name] for name in same} == {name: then["faults"][name] for name in same}
     verdicts = [{(each["name"], each["verdict"]) for each in results["checks"]} for results in (then, now)]
     assert verdicts[0] <= verdicts[1]
     del before[run.results_file]

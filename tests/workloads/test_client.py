@@ -229,8 +229,8 @@ def test_a_login_that_failed_is_tried_again_before_the_next_call(make_client: Ma
     assert history.lines[-1]["user"] == "ann"
 
 
-def test_a_login_that_is_cancelled_keeps_the_user(make_client: Make) -> None:
-    answers = iter([None, pb.AuthenticateResponse(token="t"), pb.RangeResponse()])
+def test_a_login_outlives_the_call_that_waits_for_it(make_client: Make) -> None:
+    answers = iter([pb.AuthenticateResponse(token="t"), pb.RangeResponse()])
     etcd, _, history = make_client(lambda _path, _request: next(answers))
     etcd.be("ann", "secret")
 

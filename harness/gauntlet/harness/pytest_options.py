@@ -188,7 +188,7 @@ def _ini(config: pytest.Config, name: str) -> Any:
     """pytest 9 refuses a number or a list in its native TOML, where a setting is declared as text."""
     try:
         return config.getini(f"gauntlet_{name}")
-    except TypeError:
+    except (TypeError, pytest.UsageError):
         from gauntlet.harness.project import pytest_settings
 
         if name in SWITCHES or config.inipath is None:

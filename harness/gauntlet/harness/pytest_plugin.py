@@ -111,13 +111,12 @@ def pytest_configure(config: pytest.Config) -> None:
 
 def pytest_report_header(config: pytest.Config) -> str | None:
     """What will be done to an external cluster. Each run says it too, but pytest captures that."""
+    if not (setting(config, "target") or may_name_a_store(config)):
+        return None
     from gauntlet.harness.errors import HarnessError
+    from gauntlet.harness.plan import Plan
 
     try:
-        if not setting(config, "target") and not may_name_a_store(config):
-            return None
-        from gauntlet.harness.plan import Plan
-
         plan = Plan().changed(configured(config))
     except HarnessError:  # the first test that needs it says so
         return None
@@ -190,6 +189,7 @@ def gauntlet_shared_run(
 def gauntlet_campaign(request: pytest.FixtureRequest) -> Findings:
     """What the seeds of the mark gauntlet_seeds came to; `check()` fails the test with what they found, each
     finding made small and with the command that repeats it."""
+    from gauntlet.harness.errors import counted
     from gauntlet.harness.hunt.simulate import campaign
     from gauntlet.harness.plan import SIMULATED
     from gauntlet.harness.project import simulated_store, store_of
@@ -210,13 +210,14 @@ def gauntlet_campaign(request: pytest.FixtureRequest) -> Findings:
         return campaign(SIMULATED.changed(plan_values(changes)), range(first, first + count), say=print)
 
     found = seeds(*mark.args, **mark.kwargs)
+    seeds_run = counted(found.runs, "seed")
     verdict = "invalid" if found.counting else "unknown" if found.failed or found.proves_little else "valid"
     vars(request.node)[_CAMPAIGN] = [
         verdict,
-        f"{found.runs} seeds on {found.tested or 'a target that failed'}",
+        f"{seeds_run} on {found.tested or 'a target that failed'}",
     ]
     with _ledger(request.node).open():
-        return found if verdict == "valid" else watched(found, f"{verdict.upper()} in {found.runs} seeds")
+        return found if verdict == "valid" else watched(found, f"{verdict.upper()} in {seeds_run}")
 
 
 def _ledger(item: pytest.Item) -> Ledger:

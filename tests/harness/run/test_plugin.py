@@ -398,17 +398,19 @@ def test_sessions_without_a_cluster_load_nothing_else(pytester: pytest.Pytester)
         """
         import sys
 
+        PLUGIN = {"pytest_plugin", "pytest_options", "unseen"}
+
         def loaded():
-            return sorted(name for name in sys.modules if name.startswith("gauntlet."))
+            ours = {name for name in sys.modules if name.startswith("gauntlet.")} - {"gauntlet.harness"}
+            return {name.removeprefix("gauntlet.harness.") for name in ours}
 
         def test_fails():
-            assert loaded() == ["gauntlet.harness", "gauntlet.harness.pytest_plugin"]
+            global before
+            before = loaded()
             assert False
 
         def test_after_it():
-            assert loaded() == [
-                "gauntlet.harness", "gauntlet.harness.errors", "gauntlet.harness.pytest_plugin",
-            ]
+            assert (before, loaded()) == (PLUGIN, PLUGIN | {"errors", "redaction"})
         """
     )
     result = pytester.runpytest_subprocess("-p", "no:cacheprovider")

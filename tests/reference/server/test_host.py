@@ -12,10 +12,12 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+import bcrypt
 import pytest
-from gauntlet.api.errors import RpcError
+from gauntlet.api.errors import CANCELED, RpcError
 from gauntlet.api.wire.http1_client import HttpClientConnection, HttpResponse
 from gauntlet.api.wire.origin import Origin
+from gauntlet.api.wire.types import Context
 from gauntlet.reference.server.config import build
 from gauntlet.reference.server.flags import parse
 from gauntlet.reference.server.host import Clock
@@ -99,6 +101,21 @@ class Inline:
         then()
 
     async def close(self) -> None: ...
+
+
+def test_the_password_of_a_cancelled_call_is_not_computed(monkeypatch: pytest.MonkeyPatch) -> None:
+    queued: list[Any] = []
+    worker = Inline()
+    monkeypatch.setattr(worker, "submit", lambda *job: queued.append(job))
+    passwords, call, found = BcryptPasswords(4, random.Random(1), lambda: worker), Context(), []
+    hashed = bcrypt.hashpw(b"a", bcrypt.gensalt(4))
+    passwords.compare("a", hashed, found.append, Context())
+    passwords.compare("a", hashed, found.append, call)
+    passwords.hash("a", found.append, call)
+    call.cancel()
+    for job in queued:
+        Inline().submit(*job)
+    assert found == [True, False, CANCELED]
 
 
 def test_passwords_follow_from_what_is_drawn() -> None:

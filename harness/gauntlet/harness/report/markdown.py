@@ -10,12 +10,13 @@ from gauntlet.harness.report.shell import document
 from markdown_it import MarkdownIt
 
 # What can begin markup within a line, in CommonMark or on GitHub; and what can at the start of one.
-_MARKUP: Final = re.compile(r"[\\`*\[\]<>&|~$#]|(?<![^\W_])_|_(?![^\W_])|^[-+=]|(?<=^\d)[.)](?= )")
+_MARKUP: Final = re.compile(r"[\\`*\[\]<>&|~$#]|(?<![^\W_])_|_(?![^\W_])|^[-+=]")
 
 
 def as_text(text: str) -> str:
     """Markdown for one line that shows exactly this."""
-    return _MARKUP.sub(r"\\\g<0>", printable(text).strip())
+    escaped = _MARKUP.sub(r"\\\g<0>", printable(text).strip())
+    return re.sub(r"^(\d+)([.)](?!\S))", r"\1\\\2", escaped)  # no item of a numbered list
 
 
 def as_code(text: str) -> str:

@@ -1,0 +1,133 @@
+"""Which store pytest tests, and verdicts that could pass unseen."""
+
+import pytest
+from gauntlet.harness.cli import call
+
+pytest_plugins = ["pytester"]
+
+OPTIONS = ["-p", "no:cacheprovider", "-p", "no:hypothesispytest", "-p", "no:xdist", "-W", "default"]
+LOAD = "workload='register', faults='none', duration=0.5, rate=400"
+WARNING = "*UnseenVerdictWarning: INVALID on fake:stale*"
+
+
+def run(pytester, fixture, body, *options, target="'fake:stale'", more=""):
+    pytester.makepyfile(
+        f"import pytest\nfrom gauntlet.harness.testing import *\n{more}\n"
+        f"@pytest.mark.gauntlet({LOAD}, target={target})\ndef test_it({fixture}):\n    {body}\n"
+    )
+    return pytester.runpytest_inprocess(*OPTIONS, *options)
+
+
+@pytest.mark.parametrize(
+    ("fixture", "body"),
+    [
+        ("gauntlet_run", "gauntlet_run.check"),
+        ("gauntlet_run", "print(gauntlet_run, gauntlet_run.report, gauntlet_run.describe())"),
+        ("gauntlet_shared_run", "assert gauntlet_shared_run.results['stats']['operations']"),
+        ("gauntlet_cluster", "assert gauntlet_cluster.run()"),
+        ("tmp_path", f"run_once(Settings(Plan('fake:stale', {LOAD})), tmp_path)"),
+    ],
+)
+def test_a_verdict_that_is_never_read_gives_a_warning(pytester, fakes, fixture, body):
+    result = run(pytester, fixture, body)
+    result.assert_outcomes(passed=1)
+    result.stdout.fnmatch_lines([f"{WARNING}the test never read this verdict"])
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        "assert isinstance(gauntlet_run, RunResult) and gauntlet_run.verdict == 'invalid'",
+        "assert gauntlet_run.results['exit_code'] == 1",
+        "pytest.raises(RunFailed, gauntlet_run.check)",
+    ],
+)
+def test_one_that_is_read_gives_none(pytester, fakes, body):
+    run(pytester, "gauntlet_run", body, "--gauntlet-fail-unseen").assert_outcomes(passed=1)
+
+
+def test_a_fixture_may_read_it_after_the_test(pytester, fakes):
+    fixture = "@pytest.fixture\ndef mine(gauntlet_run):\n    yield\n    assert gauntlet_run.exit_code == 1"
+    run(pytester, "mine", "pass", "--gauntlet-fail-unseen", more=fixture).assert_outcomes(passed=1)
+
+
+def test_init_makes_it_a_failure(pytester, fakes):
+    assert call(["init", "--install-from", "."]) == 0
+    result = run(pytester, "gauntlet_run", "gauntlet_run.check", "--ignore", "chaos")
+    assert result.ret == pytest.ExitCode.TESTS_FAILED
+    result.stdout.fnmatch_lines(["INVALID on fake:stale*: the test never read this verdict"])
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_a_rerun_does_not_hide_a_violation(pytester, fakes, fails):
+    body = f"run_once(Settings(Plan(next(TARGETS, 'fake'), {LOAD})), tmp_path).check()"
+    options = ["--reruns", "1", *["--gauntlet-fail-unseen"] * fails]
+    result = run(pytester, "tmp_path", body, *options, more="TARGETS = iter(['fake:stale'])")
+    assert result.ret == fails
+    result.stdout.fnmatch_lines(["*INVALID on fake:stale*: a rerun replaced this verdict*"])
+
+
+def test_the_summary_lists_each_attempt_once_with_its_target(pytester, fakes):
+    result = run(pytester, "gauntlet_run", "gauntlet_run.check()", "--reruns", "1")
+    summary = result.stdout.str().partition("gauntlet runs")[2]
+    assert summary.count("\nINVALID ") == summary.count("        target: fake:stale (") == 2
+
+
+@pytest.mark.chaos
+def test_a_campaign_that_is_never_read_gives_a_warning(pytester):
+    pytester.makepyfile(
+        """
+        import pytest
+
+        @pytest.mark.gauntlet_seeds(1, workload="register", faults="none", calls="Lease/LeaseLeases")
+        def test_it(gauntlet_campaign):
+            gauntlet_campaign.check
+        """
+    )
+    result = pytester.runpytest_subprocess(*OPTIONS)
+    result.stdout.fnmatch_lines(
+        ["*UnseenVerdictWarning: UNKNOWN in 1 seed*", "UNKNOWN *1 seed on simulated*"]
+    )
+
+
+@pytest.mark.parametrize("where", [[], ["chaos"], ["-c", "chaos/pytest.ini", "chaos"]])
+def test_pytest_finds_the_store_that_init_wrote(pytester, where):
+    assert call(["init", "--target", "etcd:./gone/etcd", "--install-from", "."]) == 0
+    result = pytester.runpytest_inprocess(*OPTIONS, "-k", "registers", *where)
+    result.assert_outcomes(errors=1)
+    result.stdout.fnmatch_lines([f"{pytester.path}/gone/etcd does not exist"])
+
+
+@pytest.mark.parametrize(
+    ("file", "text", "key"),
+    [
+        ("pyproject.toml", '[tool.gauntlet]\ntarget = "etcd:./gone"', "target"),
+        ("chaos/pytest.ini", "[pytest]\ngauntlet_target = etcd:./gone", "gauntlet_target"),
+        ("chaos/pyproject.toml", '[tool.gauntlet]\nstore = "etcd:./gone"', "store"),
+    ],
+)
+def test_the_summary_names_a_target_that_was_passed_over(pytester, fakes, file, text, key):
+    test = (
+        f"import pytest\n@pytest.mark.gauntlet({LOAD})\ndef test_it(gauntlet_run):\n    gauntlet_run.check()"
+    )
+    pytester.makepyfile(**{"chaos/test_it": test})
+    (pytester.path / file).write_text(text)
+    result = pytester.runpytest_inprocess(*OPTIONS, "-o", "gauntlet_target=fake")
+    result.stdout.fnmatch_lines([f"*: passed over {key} in {file}: *", "*target: fake (*"])
+
+
+@pytest.mark.skipif(pytest.version_tuple < (9,), reason="pytest has native TOML since version 9")
+def test_numbers_and_lists_in_native_toml(pytester):
+    pytester.makepyprojecttoml(
+        '[tool.pytest]\ngauntlet_seed = 7\ngauntlet_rate = 2.5\ngauntlet_known = ["a", "b"]'
+    )
+    pytester.makepyfile(
+        """
+        from gauntlet.harness.pytest_plugin import _settings
+
+        def test_it(request):
+            plan = _settings(request).plan
+            assert (plan.seed, plan.rate, plan.known) == (7, 2.5, ("a", "b"))
+        """
+    )
+    pytester.runpytest_inprocess(*OPTIONS).assert_outcomes(passed=1)
