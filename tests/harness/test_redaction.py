@@ -29,7 +29,13 @@ SECRET = "s3cr3t,Xy"
         "host=db password={} dbname=kine",
         "https://db/?access_token={}&x=1",
         *("ETCD_ROOT_PASSWORD={}", "m2:MYSQL_PWD={}", "AWS_SECRET_ACCESS_KEY={} run", "DB_PASS='{}'"),
-        *("MY_AUTH_TOKEN={}", "ETCDCTL_USER=root:{}", 'password = "{}"'),
+        *(
+            "MY_AUTH_TOKEN={}",
+            "TLS_PRIVATE_KEY={}",
+            "X-Vault-Token: {}",
+            "ETCDCTL_USER=root:{}",
+            'password = "{}"',
+        ),
         *("etcdctl --user root:{} get a", "etcdctl --user=root:{}", "curl -u 'root:{}' x"),
         *("app --password {} --v", 'app --db-password "{}"', "app --api-key={}; true"),
         '{{"msg":"deleted a simple token","token":"{}"}}',
@@ -50,7 +56,7 @@ def test_so_is_a_token(token):
     "text",
     [
         "--auth-token=jwt,sign-method=HS256,priv-key=/keys/a --auth-token-ttl=3 --initial-cluster-token=x",
-        "ETCD_AUTH_TOKEN=simple ALLOW_EMPTY_PASSWORD=yes PWD=/home --bypass=cache --password-file /run/pw",
+        "ETCD_AUTH_TOKEN=simple ALLOW_EMPTY_PASSWORD=yes PWD=/home MAX_PASS=3 --bypass=cache --password-file /run/pw",
         'sh -c "app --password $DB_PASSWORD" --token {name} --password --verbose',
         "docker run --user 1000:1000 etcd:3.7@sha256:abc",
         "proxy:grpc@3.7.4:endpoints:http://a:2379,http://b:2379",
@@ -59,7 +65,29 @@ def test_so_is_a_token(token):
 )
 def test_what_only_looks_like_one_stays(text):
     assert redact(text) == text
-    assert redact_arguments(text.split()) == tuple(text.split())
+    assert "$" in text or redact_arguments(text.split()) == tuple(text.split())
+
+
+@pytest.mark.parametrize("secret", ["$ecret-1", "-secret-1", "simple,secret", "123/secret"])
+def test_how_a_secret_begins_does_not_matter(secret):
+    assert redact_arguments([f"A_TOKEN={secret}", "--password", secret])[::2] == (
+        "A_TOKEN=REDACTED",
+        "REDACTED",
+    )
+
+
+def test_nor_how_a_shell_quotes_it():
+    line = r"a --password '$ecret' --token=-x -uadmin:pw B_PASS=two\ words endpoints:http://u:1/x@h:1"
+    assert redact(line) == (
+        "a --password 'REDACTED' --token=REDACTED -uadmin:REDACTED B_PASS=REDACTED"
+        " endpoints:http://u:REDACTED@h:1"
+    )
+
+
+def test_an_exported_secret_is_known_to_whoever_starts_a_target(monkeypatch, tmp_path):
+    monkeypatch.setenv("MY_PASSWORD", SECRET)
+    prepare(Plan(), tmp_path)
+    assert redact(f"it is {SECRET}") == "it is REDACTED"
 
 
 def test_an_argument_is_a_secret_as_a_whole_and_is_known_from_then_on():
@@ -107,6 +135,17 @@ def test_a_hunt_saves_no_secret_and_goes_on_when_it_is_given_again(tmp_path):
     for again, plan in ((None, PLAN.redacted()), (given, PLAN)):
         (hunt := HuntDirectory(tmp_path, again)).close()
         assert (hunt.asked["given"]["target"], hunt.outcomes[0].plan) == (plan.target, plan)
+
+
+def test_a_hunt_of_an_earlier_release_keeps_the_secret_that_it_has(tmp_path):
+    asked = {"given": {"target": PLAN.target, "env": PLAN.env, "first": 1}, "seconds": 1, "settings": []}
+    (tmp_path / "hunt.json").write_text(json.dumps(asked))
+    for _ in range(2):
+        hunt = HuntDirectory(tmp_path)
+        hunt.extend(1)
+        hunt.note(Outcome(PLAN))
+        hunt.close()
+    assert (hunt.asked["given"]["target"], hunt.outcomes[0].plan) == (PLAN.target, PLAN)
 
 
 def test_the_history_keeps_what_checks_need_of_a_secret(tmp_path):

@@ -22,12 +22,12 @@ from porcupine.jsonl import read_records
 NEMESIS = ("nemesis", ":nemesis")
 
 _COLOUR = re.compile(r"\x1b\[[\d;]*m")
-_LOGGER = re.compile(r"\bjepsen\.(?:util|print)(?:\s+-|:)\s+(?=\S+\s+:)")
+_LOGGER = re.compile(r"\bjepsen\.(?:util|print)(?:\s+-|:)?\s+(?=\S+\s+:)")
 _BARE = re.compile(r"\s*(?::?[\w-]+ *\t:|\d+\s+(?::\w+\s+:|:?(?i:invoke|ok|fail|info)\s+:|:(?:invoke|ok)\b))")
 _COLUMNS = re.compile(r"\s*(:?[\w-]+)\s+:(\w+)\s+(?:nil|:([^\s,{}\[\]()]+))(?:\s+|$)")
 _ANOTHER_EVENT = re.compile(r"\s:(?:invoke|ok|fail|info)\t:")
 _ABBREVIATED = re.compile(r" \.\.\.[\])}]")
-_NEW_TEST = re.compile(r"\bjepsen\.core(?:\s+-|:) Running test:")
+_NEW_TEST = re.compile(r"\bjepsen\.core(?:\s+-|:)? Running test:")
 
 
 class Event(NamedTuple):

@@ -387,7 +387,7 @@ def describe_target(target: str, versions: Iterable[str], mutant: str = "") -> s
     """`reference (3.7.4), mutant stale-reads`; `etcd:3.7.4` needs no more words."""
     spec, reported = TargetSpec.parse(redact(target)), sorted({str(each) for each in versions if each})
     named = reported and set(reported) == {*spec.programs} and all(each in spec.text for each in reported)
-    version = "" if named else f" ({', '.join(reported) or 'version unknown'})"
+    version = f" ({', '.join(reported)})" if reported and not named else ""
     return f"{spec.short}{version}{mutant and f', mutant {mutant}'}"
 
 

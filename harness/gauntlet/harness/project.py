@@ -10,6 +10,7 @@ from __future__ import annotations
 import configparser
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from dataclasses import fields
 from pathlib import Path
 from typing import Any, Final
 
@@ -20,13 +21,19 @@ from gauntlet.harness.config import (
     ConfigError,
     command_from,
     path_from,
+    read_config,
     read_toml,
     shown,
 )
+from gauntlet.harness.plan import Plan, option_of
 from gauntlet.harness.spec import Kind, TargetSpec
 
 STORE: Final = "store"
 FAIL_UNSEEN: Final = "fail-unseen"
+KEYS: Final = (
+    *(STORE, FAIL_UNSEEN, "out", "ui", "ui-listen", "verbose", "json"),
+    *(option_of(field.name)[2:] for field in fields(Plan) if field.name not in ("application", "standing")),
+)
 SUITE: Final = "chaos"  # the folder that `gauntlet init` writes
 USE_STORE: Final = f"`{STORE}` in [tool.{TABLE}] of {FILE} names the store for every command and for pytest"
 ONLY_RUNS: Final = "only run, up and cleanup read that"
@@ -41,10 +48,35 @@ _PYTEST_FILES: Final = {  # in pytest's order, with the places of its settings
 }
 
 
+def check_table(config: Config) -> Config:
+    """ConfigError for a key that no entry point has: it may be `store`, misspelt."""
+    config.check(KEYS)
+    fails_unseen(config)
+    return config
+
+
+def _defining(config: Config, key: str) -> Config:
+    """The nearest table that has this key: a folder with defaults of its own still belongs to its project."""
+    while config.path and key not in config.values and config.folder != config.folder.parent:
+        try:
+            config = read_config(config.folder.parent)
+        except ConfigError:  # some other project's
+            break
+    return config
+
+
 def store_of(config: Config) -> str | None:
     """ConfigError for a value that is no text."""
+    config = _defining(config, STORE)
     store = config.get(STORE, str)
     return None if store is None else target_from(config.folder, store)
+
+
+def fails_unseen(config: Config) -> bool:
+    """ConfigError for a value that is no boolean."""
+    config = _defining(config, FAIL_UNSEEN)
+    value = config.values.get(FAIL_UNSEEN)
+    return bool(value == "true" or (value != "false" and config.get(FAIL_UNSEEN, bool)))
 
 
 def simulated_store(store: str) -> str:
@@ -97,10 +129,12 @@ def pytest_files(folders: Iterable[Path]) -> Iterator[tuple[Path, dict[str, Any]
             yield path, settings
 
 
-def other_pytest_targets(target: str) -> list[str]:
-    """What a command says that tests `target`, if pytest's settings in or above this folder name another."""
-    here = Path.cwd()
+def other_pytest_targets(target: str, folder: Path | None = None, read: Path | None = None) -> list[str]:
+    """What an entry point says that tests `target`, if pytest's settings in or above the folder name another.
+    read: a file of those that has been read."""
+    here = (folder or Path.cwd()).absolute()
     for path, settings in pytest_files((here, here / SUITE, *here.parents)):
-        if (named := settings.get("gauntlet_target")) and target_from(path.parent, str(named)) != target:
+        named = path != read and settings.get("gauntlet_target")
+        if named and target_from(path.parent, str(named)) != target:
             return passed_over(path, ["gauntlet_target"], USE_STORE)
     return []

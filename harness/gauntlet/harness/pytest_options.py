@@ -92,17 +92,18 @@ def passed_over_by(
     notes += project.passed_over(
         table.path, (key for key in table.values if key not in read), project.ONLY_RUNS
     )
-    if not ini_counts and _ini(config, "target"):
-        notes += project.passed_over(config.inipath, ["gauntlet_target"], project.USE_STORE)
+    if not named:
+        notes += project.other_pytest_targets(target, config.rootpath, config.inipath if ini_counts else None)
     nearest = read_config((config.rootpath / request.node.location[0]).resolve().parent)
     if not named and nearest.path != table.path and project.store_of(nearest) not in (None, target):
         notes += project.passed_over(nearest.path, [project.STORE], "it is below pytest's root directory")
     below_root = (each for each in Path(request.node.location[0]).parents if ".." not in each.parts)
     for path, settings in project.pytest_files(config.rootpath / each for each in below_root):
         names = [name for name in settings if name != "gauntlet_out" and config.getoption(name, None) is None]
-        if path != config.inipath:
-            notes += project.passed_over(path, names, f"pytest did not read that file; {project.USE_STORE}")
-    return notes
+        for name in names if path != config.inipath else ():
+            why = project.USE_STORE if name == "gauntlet_target" else "pytest did not read that file"
+            notes += project.passed_over(path, [name], why)
+    return list(dict.fromkeys(notes))
 
 
 def merged(config: pytest.Config, marked: dict[str, Any]) -> tuple[dict[str, Any], list[str]]:
@@ -146,9 +147,19 @@ def configured(config: pytest.Config) -> dict[str, Any]:
     given: dict[str, Any] = {"disposable": bool(setting(config, "disposable")) and not is_redirected(config)}
     for name in OPTIONS.keys() - {"suite", "out"}:
         if (value := setting(config, name)) is not None:
-            given[name] = value
-            with suppress(ValueError, ArgumentTypeError):  # the plan says what is wrong with it
+            try:
                 given[name] = NUMBERS.get(name, str)(value)
+            except (ValueError, ArgumentTypeError):
+                from gauntlet.harness.config import ConfigError
+
+                due = (
+                    "a time"
+                    if name == "duration"
+                    else "a number"
+                    if NUMBERS[name] is float
+                    else "a whole number"
+                )
+                raise ConfigError(f"gauntlet_{name} takes {due}, not {value!r}") from None
     if target := config.getoption("gauntlet_target") or _own_target(config):
         given["target"] = target
     if "known" in given:
@@ -170,9 +181,10 @@ def _own_target(config: pytest.Config) -> str | None:
 def project_table(config: pytest.Config) -> Config:
     """[tool.gauntlet], from pytest's root upwards, or else from where it was started. HarnessError."""
     from gauntlet.harness.config import read_config
+    from gauntlet.harness.project import check_table
 
     found = read_config(config.rootpath)
-    return found if found.path else read_config(config.invocation_params.dir)
+    return check_table(found if found.path else read_config(config.invocation_params.dir))
 
 
 def may_name_a_store(config: pytest.Config) -> bool:

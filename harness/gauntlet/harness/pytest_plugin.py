@@ -135,8 +135,7 @@ def gauntlet_run(request: pytest.FixtureRequest, tmp_path: Path) -> Generator[Ru
     """The judged run that the mark gauntlet describes; `check()` fails the test unless it is valid."""
     from gauntlet.harness.testing import run_once
 
-    with _ledger(request.node).open():
-        result = run_once(_settings(request), _directory(request, tmp_path))
+    result = run_once(_settings(request), _directory(request, tmp_path))
     _note(request.node, result)
     yield result
     _tidy(request, result.directory.members)
@@ -151,8 +150,7 @@ def gauntlet_cluster(
 
     with ClusterUnderTest(_settings(request), _directory(request, tmp_path)) as cluster:
         cluster.on_result = lambda result: _note(request.node, result)
-        with _ledger(request.node).open():  # also for the user's fixtures that make runs on it
-            yield cluster
+        yield cluster
     _tidy(request, cluster.target.options.directory)
 
 
@@ -175,8 +173,7 @@ def gauntlet_shared_run(
 
     settings = _settings(request, keep_data=False)
     try:
-        with _ledger(request.node).open():
-            result = _gauntlet_shared_cluster.run(settings, _directory(request, tmp_path))
+        result = _gauntlet_shared_cluster.run(settings, _directory(request, tmp_path))
     except FaultUnavailable:
         raise
     except NotPossible as reason:
@@ -216,13 +213,23 @@ def gauntlet_campaign(request: pytest.FixtureRequest) -> Findings:
         verdict,
         f"{seeds_run} on {found.tested or 'a target that failed'}",
     ]
-    with _ledger(request.node).open():
-        return found if verdict == "valid" else watched(found, f"{verdict.upper()} in {seeds_run}")
+    return found if verdict == "valid" else watched(found, f"{verdict.upper()} in {seeds_run}")
 
 
-def _ledger(item: pytest.Item) -> Ledger:
-    ledger: Ledger = vars(item).setdefault(_LEDGER, Ledger())
+def _ledger(owner: object) -> Ledger:
+    """Of an item's attempt; or of the session, for the fixtures of wider scope that have just ended."""
+    ledger: Ledger = vars(owner).setdefault(_LEDGER, Ledger())
     return ledger
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_fixture_setup(request: pytest.FixtureRequest) -> Generator[None, Any, None]:
+    """Any of the tests that share a fixture may read its results."""
+    ledger = _ledger(request.node) if request.scope == "function" else Ledger()
+    with ledger.open():
+        yield
+    if ledger.entries and request.scope != "function":
+        request.addfinalizer(lambda: _ledger(request.session).entries.extend(ledger.entries))
 
 
 @pytest.hookimpl(hookwrapper=True)
@@ -235,16 +242,17 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
 @pytest.hookimpl(trylast=True)
 def pytest_runtest_teardown(item: pytest.Item) -> None:
     """After the fixtures, which may check the result too. A rerun uses the same item again."""
-    entries, replaced = vars(item).pop(_LEDGER, Ledger()).entries, vars(item).setdefault(_REPLACED, [])
+    entries = [entry for each in (item, item.session) for entry in vars(each).pop(_LEDGER, Ledger()).entries]
+    replaced = vars(item).setdefault(_REPLACED, [])
     problems = [f"{entry.summary}: the test never read this verdict" for entry in entries if not entry.seen]
     problems += [f"{summary}: a rerun replaced this verdict, but it is not flakiness" for summary in replaced]
     failed = vars(item).pop(_FAILED, False)
     replaced += [entry.summary for entry in entries if failed or not entry.seen]
     if failed or not problems:
         return
-    from gauntlet.harness.project import FAIL_UNSEEN
+    from gauntlet.harness.project import fails_unseen
 
-    if setting(item.config, "fail_unseen") or project_table(item.config).get(FAIL_UNSEEN, bool):
+    if setting(item.config, "fail_unseen") or fails_unseen(project_table(item.config)):
         pytest.fail("\n".join(problems), pytrace=False)
     for problem in problems:
         item.warn(UnseenVerdictWarning(problem))
@@ -303,7 +311,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: p
     reports = [report for found in terminalreporter.stats.values() for report in found]
     _report_ignored(terminalreporter, reports)
     runs = {  # the report of a rerun has those of the earlier attempts again
-        run["directory"]: (report.nodeid, run)
+        (report.nodeid, *run.values()): (report.nodeid, run)
         for report in reports
         if getattr(report, "when", "") == "teardown"
         for run in _runs(report)

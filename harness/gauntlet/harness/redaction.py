@@ -11,6 +11,7 @@ A credential is known by its form, or because this process was given it:
 from __future__ import annotations
 
 import json
+import os
 import re
 import threading
 from collections.abc import Iterable, Iterator, Sequence
@@ -25,19 +26,22 @@ SHORTEST: Final = 6  # characters of a secret that is looked for on its own; `ro
 _CHUNK: Final = 1 << 20  # bytes of a log at a time
 
 _NAME: Final = (
-    r"(?:pass(?:word|wd|phrase)|secret|token(?<!cluster.token)|[-_](?:pass|pwd)"
-    r"|(?:api|secret|access)[-_]?key)"
+    r"(?:pass(?:word|wd|phrase)|secret|token(?<!cluster.token)|(?:[-_]|pg)pass|[-_]pwd"
+    r"|(?:api|secret|access|private)[-_]?key)"
+    r"(?!(?<=auth.token)[= \0](?:simple|jwt)\b)"  # etcd's --auth-token names a kind of token
 )
-_USER: Final = r"(?:--(?:dest-)?user(?:name)?[= ]|(?<!\S)-u |ETCDCTL_USER=)"
-_VALUE: Final = r"""(?:'([^'\n]*)'|\\?"([^"\n]*?)\\?"|([^\s'"&;\\]+))"""
-# Switches, references to a variable or a field, and the kinds of token that etcd's --auth-token names.
-_HARMLESS: Final = r"(?i)|true|false|yes|no|on|off|[01]|\$[\w{(].*|\{\w+\}|(simple|jwt)(,.*)?|-.*"
+_USER: Final = r"(?:--(?:dest-)?user(?:name)?[= ]|(?<!\S)-u ?|ETCDCTL_USER=)"
+# In a shell's text, where $NAME is a reference unless it stands in single quotes.
+_VALUE: Final = r"""(?:'([^'\n]*)'|\\?"(?!\$)([^"\n]*?)\\?"|(?!\$)((?:\\ |[^\s'"&;\\])+))"""
+_HARMLESS: Final = r"(?i)|true|false|yes|no|on|off|(en|dis)abled|\d{1,3}|\{\w+\}"  # switches, counts, fields
 _FORMS: Final = (  # in each, the last group that matched is the secret
-    r"""(?:://|endpoints:(?!https?://))[^\s:/@'"]*:(?!\d+[/,])([^\s'"]+)@""",
+    r"""://[^\s:/@'"]*:(?!\d+[/,])([^\s'"]+)@""",
+    r"endpoints:(?:https?://)?+[^\s:@]*:(\S+)@",
     rf"(?i){_NAME}={_VALUE}",
-    rf"(?i)--[\w-]*?{_NAME} +{_VALUE}",
+    rf"(?i)--[\w-]*?{_NAME} +(?!--){_VALUE}",
     rf"""(?i){_NAME}(?:\\?":| =) ?\\?"([^"\\\n]*)""",
-    rf"""{_USER}(?!\d+:\d)(?:'[^'\n:]+:([^'\n]*)|"[^"\n:]+:([^"\n]*)|[^\s'":]+:([^\s'";]+))""",
+    rf"(?i)(?:password|-token|api-key): +{_VALUE}",
+    rf"""{_USER}(?!\d+:\d)(?:'[^'\n:]+:([^'\n]*)|"[^"\n:]+:(?!\$)([^"\n]*)|[\w.@-]+:{_VALUE})""",
     r"(?i)authorization: *(?:bearer |basic )?([\w.~+/=-]{8,})",
     r"-----BEGIN [A-Z ]*PRIVATE KEY-----(?:\s|\\n)*((?s:.)*?)(?:\s|\\n)*(?:-----END|\Z)",
     r"(eyJ[\w-]+\.eyJ[\w-]+\.[\w-]+)",
@@ -99,10 +103,15 @@ def remember_arguments(words: Sequence[str]) -> None:
         remember(_whole_value(before, word), *(word[start:end] for start, end in _by_form(word)))
 
 
+def remember_environment() -> None:
+    """The secrets among the variables that programs inherit."""
+    remember(*(_whole_value("", f"{name}={value}") for name, value in os.environ.items()))
+
+
 def _whole_value(before: str, word: str) -> str:
     """Where an argument is a secret or ends in one, that may hold spaces and quotes."""
     found = re.fullmatch(
-        rf"(?s)(?:(?i:--[\w-]*{_NAME}\0|[^\0]*\0[\w:.-]*{_NAME}=)"
+        rf"(?s)(?:(?i:--[\w-]*{_NAME}\0(?!--)|[^\0]*\0[\w:.-]*{_NAME}=)"
         r"|(?:(?:-u|--user)\0|[^\0]*\0(?:--user|ETCDCTL_USER)=)(?!\d+:\d)[^:]+:)(.+)",
         f"{before}\0{word}",
     )

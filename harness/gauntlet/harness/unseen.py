@@ -51,17 +51,21 @@ def watched(result: T, summary: str) -> T:
     if not _open:
         return result
     _open[-1].entries.append(entry := Entry(summary))
-    return cast(T, _Watched(result, entry))
+    fields = {"__dataclass_fields__": getattr(result, "__dataclass_fields__", {})}  # for dataclasses.replace
+    return cast(T, type(type(result).__name__, (_Watched,), fields)(result, entry))
 
 
 def unwatched(result: T) -> T:
     """The result itself, for Gauntlet's own use."""
-    return cast(T, object.__getattribute__(result, "_result")) if type(result) is _Watched else result
+    return (
+        cast(T, object.__getattribute__(result, "_result")) if issubclass(type(result), _Watched) else result
+    )
 
 
 class _Watched:
     def __init__(self, result: Any, entry: Entry) -> None:
         self._result, self._entry = result, entry
+        self._results = _Results(getattr(result, "results", {}), entry)
 
     def __getattribute__(self, name: str) -> Any:
         result, entry = (object.__getattribute__(self, each) for each in ("_result", "_entry"))
@@ -72,7 +76,12 @@ class _Watched:
             entry.seen = True
             value()
 
-        return check if name in _CHECKS else _Results(value, entry) if name == "results" else value
+        if name == "results":
+            return object.__getattribute__(self, "_results")
+        return check if name in _CHECKS else value
+
+    def __eq__(self, other: object) -> bool:
+        return bool(unwatched(self).__eq__(unwatched(other)) is True)
 
     def __iter__(self) -> Iterator[Any]:
         yield from self.found.values()

@@ -124,6 +124,7 @@ def test_up_records_each_process_beside_a_workload(cluster):
 def test_a_block_that_raises_leaves_the_cluster_usable(cluster, error):
     with pytest.raises(error), cluster.up(faults="client-cut"):
         raise error
+    assert error is KeyboardInterrupt or cluster.results[-1].verdict == "unknown"
     assert cluster.call(cluster.target.members["m1"].is_healthy(through_link=True))
 
 

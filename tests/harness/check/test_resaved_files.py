@@ -21,7 +21,7 @@ def test_a_plan_in_another_encoding(tmp_path, encoding, end):
     assert fault.params["undo"] == "true"
 
 
-@pytest.mark.parametrize(("start", "piece"), [("a = ", "["), ("a", ".a"), ("", "#" * 99)])
+@pytest.mark.parametrize(("start", "piece"), [("a = ", "["), ("a", ".a"), ("", "#" * 999)])
 def test_a_plan_beyond_a_limit(tmp_path, start, piece):
     (tmp_path / "plan").write_text(start + piece * 20_000)
     with pytest.raises(FaultSpecError, match="than the limit of"):

@@ -21,15 +21,17 @@ def test_nothing_is_overwritten(tmp_path: Path, capsys: Capture) -> None:
     assert cli.call(["init", str(tmp_path)]) == 0
     with zipfile.ZipFile(next(tmp_path.glob("chaos/*.whl"))) as wheel:
         assert not [name for name in wheel.namelist() if name.endswith((".pyc", ".pth", "direct_url.json"))]
-    missing, link, *changed = sorted(path for path in tmp_path.rglob("*") if path.is_file())
+    missing, link, *changed, project = sorted(path for path in tmp_path.rglob("*") if path.is_file())
     missing.unlink()
     link.unlink()
     link.symlink_to(tmp_path / "elsewhere")
     for path in changed:
         path.write_text("mine")
+    project.write_text(settings := "[tool.gauntlet]\nstore = 'simulated'\nfail-unseen = false")
     capsys.readouterr()
 
     assert cli.call(["init", str(tmp_path)]) == 0
+    assert project.read_text() == settings
     assert {path.read_text() for path in changed} == {"mine"}
     assert not (tmp_path / "elsewhere").exists()
     assert missing.read_bytes() == (EXAMPLES / "github.yml").read_bytes()
@@ -46,7 +48,7 @@ def test_a_pipeline_means_gitlab(tmp_path: Path, capsys: Capture) -> None:
 
 def test_target_and_source(tmp_path: Path) -> None:
     assert init(tmp_path, "--target", "docker:mine") == 0
-    assert "gauntlet_target = docker:mine\n" in (tmp_path / "chaos/pytest.ini").read_text()
+    assert 'store = "docker:mine"\n' in (tmp_path / "pyproject.toml").read_text()
     assert {SOURCE, "testcontainers"} < set((tmp_path / "chaos/requirements.txt").read_text().split())
     assert not list(tmp_path.rglob("*.whl"))
     assert "tools install toxiproxy" in (tmp_path / ".github/workflows/gauntlet.yml").read_text()

@@ -60,7 +60,7 @@ def planned(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Planned:
 
 
 def test_the_table_gives_the_defaults(planned: Planned) -> None:
-    assert planned("") == (PROJECTS, Path("runs/last"))
+    assert planned("") == (PROJECTS, Path("../../runs/last"))
 
 
 def test_the_command_line_beats_it(planned: Planned) -> None:
@@ -90,7 +90,7 @@ def test_the_command_that_repeats_a_run_needs_no_file(planned: Planned) -> None:
             "Invalid value for '--nodes': 'three' is not a whole number (in ",
         ),
         ("[tool.gauntlet\n", "cannot read"),
-        ("# caf\udce9", "save it as UTF-8"),
+        ("# caf\udce9", "save the file as UTF-8"),
     ],
 )
 def test_what_is_wrong_with_it(

@@ -12,7 +12,7 @@ from gauntlet.harness.config import read_config
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults.plan_file import read_plan
 from gauntlet.harness.plan import Plan, describe_target
-from gauntlet.harness.project import target_from
+from gauntlet.harness.project import KEYS, target_from
 from gauntlet.harness.transport.credentials import Credentials
 
 GONE = "etcd:./gone/etcd"
@@ -90,6 +90,7 @@ def test_faults_replace_a_plan_in_python_too():
     [
         *("nodes = true", "nodes = 3.7", "rate = true", "duration = true", "seed = [1]", "tls = 2"),
         *('env = {A = "b"}', "flag = [1]", "target = 3.7", "store = true", "prefix = 2026-01-01"),
+        *('prefix = ["a", "b"]', "fail-unseen = 3"),
     ],
 )
 def test_a_value_of_the_wrong_type_is_an_error_that_names_its_key(line, capsys):
@@ -150,6 +151,33 @@ def test_no_command_passes_on_a_store_that_does_not_exist(command, capsys):
     assert "gone/etcd" in capsys.readouterr().err
 
 
+@pytest.mark.parametrize("command", ["run", "hunt", "simulate", "conformance", "bench"])
+def test_a_misspelt_store_is_an_error_everywhere(command, capsys):
+    table('stoer = "simulated"')
+    assert call([command]) == 3
+    assert "did you mean store?" in capsys.readouterr().err
+
+
+def test_the_keys_are_the_options_of_a_run():
+    options = {param.opts[-1][2:] for param in run_command.run.params if param.expose_value}
+    assert {*KEYS} == {*options, "store", "fail-unseen"}
+
+
+def test_a_folder_with_defaults_of_its_own_keeps_the_store(planned, monkeypatch):
+    table('store = "etcd:./etcd"')
+    Path("sub").mkdir()
+    monkeypatch.chdir("sub")
+    table("keys = 2")
+    assert planned()[0].target == "etcd:../etcd"
+
+
+def test_init_does_not_put_its_default_beside_a_target_of_the_project(capsys):
+    (path := Path("pyproject.toml")).write_text(f'[tool.pytest.ini_options]\ngauntlet_target = "{GONE}"')
+    assert call(["init", "--install-from", "."]) == 0
+    assert "passed over gauntlet_target in pyproject.toml" in capsys.readouterr().out
+    assert "store" not in path.read_text()
+
+
 def test_a_store_that_cannot_be_simulated_is_not_replaced_by_the_node(capsys):
     table('store = "docker:mine"')
     assert call(["simulate"]) == 3
@@ -193,7 +221,7 @@ def test_a_run_says_that_it_passes_over_the_target_of_pytest(capsys):
 def test_a_version_is_said_once():
     assert describe_target("etcd:3.7.4", ["3.7.4"] * 3) == "etcd:3.7.4"
     assert describe_target("etcd:3.7", ["3.7.4"]) == "etcd:3.7 (3.7.4)"
-    assert describe_target("command:kine", [""]) == "command:kine (version unknown)"
+    assert describe_target("command:kine", [""]) == "command:kine"
 
 
 @pytest.mark.parametrize(

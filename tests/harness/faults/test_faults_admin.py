@@ -130,7 +130,9 @@ def test_a_store_that_answers_without_a_login_is_invalid(
 def test_what_the_workload_changes_is_left_to_it(
     fault: str, workload: str, what: str, tmp_path: Path
 ) -> None:
-    (refused,) = simulate(tmp_path, [{"name": fault}], workload=workload).results["faults"]["refused"]
+    result = simulate(tmp_path, [{"name": fault}], workload=workload)
+    (refused,) = result.results["faults"]["refused"]
+    assert result.verdict == "unknown"
     assert refused["reason"] == f"the workload changes the {what}"
 
 
@@ -201,4 +203,5 @@ def test_a_torn_file_is_no_excuse_for_a_member_that_has_served(
     monkeypatch.setattr(TornFile, "took_effect", crash)
     phases = written(tmp_path, [{"name": "torn-file", "file": "database", "seconds": 0.5}])
     result = run_once(Settings(replace(QUIET, target="reference", phases=phases, nodes=1)), tmp_path)
+    assert result.verdict == "invalid"
     assert "died with signal 9" in result.describe()

@@ -75,7 +75,7 @@ def test_a_script_has_the_same_statements(text):
     [
         ('"\\xN"', 1),
         (script("a").replace("import grpc", "import no_grpc"), 2),
-        (script("a").replace("timeout=10", "timeout=0.1"), 2),
+        (script("a").replace("float = 10", "float = 0.1"), 2),
     ],
     ids=["syntax error", "no grpcio", "no member"],
 )

@@ -153,6 +153,7 @@ def test_runs_of_xdists_workers_are_summed_up(pytester: pytest.Pytester) -> None
                     ("gauntlet_seed", number), ("gauntlet_directory", "/nowhere"),
                     ("gauntlet_verdict", verdict), ("gauntlet_command", f"gauntlet run --seed {number}"),
                     ("gauntlet_suppressed", ""), ("gauntlet_faults_left_out", "power"),
+                    ("gauntlet_target", "reference"), ("gauntlet_warning", ""),
                 ]
         """
     )
@@ -346,7 +347,7 @@ def test_the_load_can_be_set_for_all_tests(pytester: pytest.Pytester, fakes: lis
     )
     pytester.runpytest_inprocess(*OPTIONS, "--gauntlet-nodes=2").assert_outcomes(passed=1)
     refused = pytester.runpytest_inprocess(*OPTIONS, "-o", "gauntlet_rate=fast")
-    refused.stdout.fnmatch_lines(["*rate is 'fast'*"])
+    refused.stdout.fnmatch_lines(["gauntlet_rate takes a number, not 'fast'"])
 
 
 @pytest.mark.parametrize(

@@ -51,6 +51,18 @@ def test_a_fixture_may_read_it_after_the_test(pytester, fakes):
     run(pytester, "mine", "pass", "--gauntlet-fail-unseen", more=fixture).assert_outcomes(passed=1)
 
 
+@pytest.mark.parametrize("scope", ["function", "module"])
+@pytest.mark.parametrize("last", ["assert mine.verdict", "assert dataclasses.replace(mine) == mine"])
+def test_the_result_of_a_users_fixture(pytester, fakes, scope, last):
+    made = f"run_once(Settings(Plan('fake:stale', {LOAD})), tmp_path_factory.mktemp('run'))"
+    more = (
+        f"import dataclasses\n@pytest.fixture(scope={scope!r})\ndef mine(tmp_path_factory): return {made}\n"
+    )
+    more += "def test_first(mine): assert mine.results is mine.results" * (scope == "module")
+    result = run(pytester, "mine", last, "--gauntlet-fail-unseen", more=more)
+    assert result.ret == ("verdict" not in last)
+
+
 def test_init_makes_it_a_failure(pytester, fakes):
     assert call(["init", "--install-from", "."]) == 0
     result = run(pytester, "gauntlet_run", "gauntlet_run.check", "--ignore", "chaos")
@@ -70,7 +82,7 @@ def test_a_rerun_does_not_hide_a_violation(pytester, fakes, fails):
 def test_the_summary_lists_each_attempt_once_with_its_target(pytester, fakes):
     result = run(pytester, "gauntlet_run", "gauntlet_run.check()", "--reruns", "1")
     summary = result.stdout.str().partition("gauntlet runs")[2]
-    assert summary.count("\nINVALID ") == summary.count("        target: fake:stale (") == 2
+    assert summary.count("\nINVALID ") == summary.count("        target: fake:stale") == 2
 
 
 @pytest.mark.chaos
@@ -113,7 +125,7 @@ def test_the_summary_names_a_target_that_was_passed_over(pytester, fakes, file, 
     pytester.makepyfile(**{"chaos/test_it": test})
     (pytester.path / file).write_text(text)
     result = pytester.runpytest_inprocess(*OPTIONS, "-o", "gauntlet_target=fake")
-    result.stdout.fnmatch_lines([f"*: passed over {key} in {file}: *", "*target: fake (*"])
+    result.stdout.fnmatch_lines([f"*: passed over {key} in {file}: *", "*target: fake*"])
 
 
 @pytest.mark.skipif(pytest.version_tuple < (9,), reason="pytest has native TOML since version 9")

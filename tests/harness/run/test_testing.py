@@ -27,9 +27,9 @@ def test_data_of_a_cluster_goes_when_all_was_valid(
     fakes: list[Any], tmp_path: Path, changes: dict[str, Any], stays: bool
 ) -> None:
     with ClusterUnderTest(Settings.of({**QUICK, **changes}), tmp_path) as cluster:
-        cluster.run()
+        valid = cluster.run().verdict == "valid"
         assert left(tmp_path)
-    assert left(tmp_path) is stays
+    assert left(tmp_path) is stays is (not valid or "keep_data" in changes)
 
 
 def test_data_of_a_cluster_stays_after_an_error(fakes: list[Any], tmp_path: Path) -> None:

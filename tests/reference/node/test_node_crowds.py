@@ -137,7 +137,7 @@ def test_passwords_of_who_has_gone_are_not_looked_at(cluster: Any) -> None:
     """Each takes a twentieth of a second, and anybody may ask for a hundred thousand."""
     node = cluster.leader().node
     asked: list[str] = []
-    passwords = SimpleNamespace(hash=lambda password, then: asked.append(password))
+    passwords = SimpleNamespace(hash=lambda password, then, call: asked.append(password))
     service = AuthService(node, Guard(node), passwords)  # type: ignore[arg-type]  # all that is asked of it here
     waiting: list[Any] = []
     for number in range(3):

@@ -19,6 +19,7 @@ from gauntlet.harness.project import (
     ONLY_RUNS,
     STORE,
     USE_STORE,
+    check_table,
     other_pytest_targets,
     passed_over,
     store_of,
@@ -49,7 +50,7 @@ def _read_store(context: click.Context, _param: click.Parameter, ignored: bool) 
     """`store` becomes the default of --target."""
     if ignored or context.resilient_parsing:
         return
-    config = context.meta[_CONFIG] = read_config()
+    config = context.meta[_CONFIG] = check_table(read_config())
     context.default_map = {}
     if (store := store_of(config)) is not None:
         target = next(param for param in context.command.params if _key(param) == "target")
@@ -63,7 +64,6 @@ def read_all(command: Callable[[], click.Command]) -> Callback:
         _read_store(context, param, ignored)
         if (config := context.meta.get(_CONFIG)) and context.default_map is not None:
             options = {_key(each): each for each in command().params if each.expose_value}
-            config.check([*options, STORE, FAIL_UNSEEN])
             for key in config.values.keys() & options.keys():
                 context.default_map[str(options[key].name)] = _value(config, key, options[key])
 
@@ -78,7 +78,8 @@ def _value(config: Config, key: str, param: click.Parameter) -> Any:
         return config.get(key, int, str)
     if isinstance(param.type, click.types.FloatParamType | Duration):
         return config.get(key, float, int, str)
-    value = config.get(key, str, list, *(int, float) * (key in _NUMERIC_TEXT))
+    listed = param.multiple or key in ("target", "lock-delays")
+    value = config.get(key, str, *[list] * listed, *(int, float) * (key in _NUMERIC_TEXT))
     values = list(map(str, value if isinstance(value, list) else [value]))
     if param.callback is joined or not param.multiple:
         values = [",".join(values)]

@@ -35,9 +35,14 @@ async def look_at_prefix(session: Session, prefix: str, allowed: bool) -> str:
     unless it is allowed. RpcError."""
     chosen = chosen_prefix(prefix)
     names = [chosen[: slash.start()] for slash in re.finditer("/", f"{chosen}/") if slash.start()]
-    harm, keys = "", []
+    harm, keys, hidden = "", [], ""
     for name in names:
-        keys = await _foreign_keys(session, name, name.encode() + b"/", prefix_end(name.encode() + b"/"))
+        try:
+            keys = await _foreign_keys(session, name, name.encode() + b"/", prefix_end(name.encode() + b"/"))
+        except RpcError as error:
+            if error != PERMISSION_DENIED and not not_offered(error):
+                raise
+            keys, hidden = [], f"cannot list {name}/, so a lock or an API server there would go unnoticed"
         if keys and await _is_lock(session, name):
             harm = f"{name} is the name of a lock or an election in use, which a run's keys would block"
         elif (name == chosen or "/" in name.strip("/")) and await _any(session, keys, _is_api_object):
@@ -45,7 +50,7 @@ async def look_at_prefix(session: Session, prefix: str, allowed: bool) -> str:
     if harm and not allowed:
         raise TargetError(f"{harm}; choose another --prefix, or confirm this one with {ALLOW_USED_PREFIX}")
     if harm or not keys:
-        return harm
+        return harm or hidden
     count = f"{'at least ' * (len(keys) >= SAMPLE)}{counted(len(keys), 'key')}"
     return (
         f"{chosen}/ holds {count} of other clients; whoever lists or watches it will see the run's keys too"
@@ -53,20 +58,16 @@ async def look_at_prefix(session: Session, prefix: str, allowed: bool) -> str:
 
 
 async def _foreign_keys(session: Session, name: str, start: bytes, end: bytes) -> list[bytes]:
-    """The first ones of a range below a name. None of a range that the user may not read."""
+    """The first ones of a range below a name."""
     found: list[bytes] = []
-    try:
-        for _ in range(PAGES):
-            request = pb.RangeRequest(key=start, range_end=end, limit=SAMPLE, keys_only=True)
-            response = await session.call("KV/Range", request)
-            runs = [_run_of(name, kv.key) for kv in response.kvs]
-            found += (kv.key for kv, run in zip(response.kvs, runs, strict=True) if not run)
-            if len(found) >= SAMPLE or not (response.more and runs):
-                break
-            start = runs[-1] + b"0" if runs[-1] else response.kvs[-1].key + b"\0"
-    except RpcError as error:
-        if error != PERMISSION_DENIED and not not_offered(error):
-            raise
+    for _ in range(PAGES):
+        request = pb.RangeRequest(key=start, range_end=end, limit=SAMPLE, keys_only=True)
+        response = await session.call("KV/Range", request)
+        runs = [_run_of(name, kv.key) for kv in response.kvs]
+        found += (kv.key for kv, run in zip(response.kvs, runs, strict=True) if not run)
+        if len(found) >= SAMPLE or not (response.more and runs):
+            break
+        start = runs[-1] + b"0" if runs[-1] else response.kvs[-1].key + b"\0"
     return found
 
 

@@ -18,7 +18,7 @@ from gauntlet.harness.conformance.arena import Arena
 from gauntlet.harness.conformance.case import Case
 from gauntlet.harness.conformance.runner import Result, run_case
 from gauntlet.harness.plan import Plan, describe_target
-from gauntlet.harness.project import USE_STORE, other_pytest_targets, passed_over, store_of
+from gauntlet.harness.project import USE_STORE, check_table, other_pytest_targets, passed_over, store_of
 from gauntlet.harness.pytest_options import configured
 from gauntlet.harness.tasks import run_until_interrupted
 
@@ -67,7 +67,7 @@ def conformance_bench(
 ) -> Iterator[Bench]:
     option = request.config.getoption
     spec = option("--gauntlet-target", None) or os.environ.get("GAUNTLET_TARGET")
-    table, notes = read_config(request.config.invocation_params.dir), []
+    table, notes = check_table(read_config(request.config.invocation_params.dir)), []
     if not spec:
         spec = store_of(table) or "reference"
         notes = passed_over(table.path, table.values.keys() & {"target"}, USE_STORE) + other_pytest_targets(

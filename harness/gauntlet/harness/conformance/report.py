@@ -34,7 +34,8 @@ def as_text(outcome: Outcome, passed_over: Sequence[str] = ()) -> str:
     """The table of areas, then every case that needs a look."""
     shown = [status for status in _COLUMNS if outcome.count(status)]
     width = max(len(area) for area in (*AREAS, "total"))
-    lines = ["  ".join([" " * width, *(status.value for status in shown)])]
+    lines = [head(outcome), ""]
+    lines.append("  ".join([" " * width, *(status.value for status in shown)]))
     rows = counts(outcome)
     rows["total"] = {status: outcome.count(status) for status in _COLUMNS}
     for area, row in rows.items():

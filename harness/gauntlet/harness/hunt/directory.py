@@ -106,10 +106,6 @@ def _write(path: Path, value: Mapping[str, Any]) -> None:
     write_lines(path, (json.dumps(HUNT_FORMAT.stamped(value), indent=2), "\n"))
 
 
-def _write_asked(path: Path, asked: Mapping[str, Any]) -> None:
-    _write(path / HUNT, {**asked, "given": redacted_values(asked["given"])})
-
-
 def _secrets(given: Mapping[str, Any]) -> dict[str, str]:
     """The values and list items that hold a secret, by the form in which they are saved."""
     pairs = (
@@ -130,8 +126,10 @@ class HuntDirectory:
     def __init__(self, path: Path, given: Mapping[str, Any] | None = None) -> None:
         """HarnessError for a directory that holds no hunt. given: options, with the secrets that it lacks."""
         self.path = path.resolve()
-        self._secrets = _secrets(given or {})
-        self.asked: Mapping[str, Any] = self._with_secrets(read_asked(path))
+        saved = read_asked(path)
+        self._saved: dict[str, Any] = saved["given"]  # earlier releases saved their secrets
+        self._secrets = _secrets(self._saved) | _secrets(given or {})
+        self.asked: Mapping[str, Any] = self._with_secrets(saved)
         self.outcomes: list[Outcome] = []
         self.spent = 0.0
         self._runs = self.path / "runs"
@@ -150,13 +148,15 @@ class HuntDirectory:
             path.mkdir(parents=True, exist_ok=True)
         except OSError as error:
             raise HarnessError(f"cannot make {path}: {error.strerror}") from error
-        _write_asked(path, asked)
+        _write(path / HUNT, {**asked, "given": redacted_values(asked["given"])})
         return cls(path, asked["given"])
 
     def extend(self, seconds: float) -> None:
         """The hunt is to go on for so long from now, also after another interruption."""
         self.asked = {**self.asked, "seconds": self.spent + seconds}
-        _write_asked(self.path, self.asked)
+        given = self.asked["given"]
+        changed = {name: value for name, value in given.items() if self._saved.get(name) != value}
+        _write(self.path / HUNT, {**self.asked, "given": given | redacted_values(changed)})
 
     def close(self) -> None:
         self._log.close()

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import queue
+import socket
 import sys
 import threading
 import time
@@ -72,16 +73,24 @@ def listen(channel: Any, path: str, response: Any, told: list[str]) -> Any:
     return asked
 
 
+def listens(endpoint: str, seconds: float = 10) -> bool:
+    host, _, port = endpoint.rpartition(":")
+    deadline = time.monotonic() + seconds
+    while time.monotonic() < deadline:
+        with contextlib.suppress(OSError), socket.create_connection((host.strip("[]"), int(port)), 5):
+            return True
+        time.sleep(0.1)
+    return False
+
+
 def main(endpoint: str) -> int:
     """Sends the requests to a member that has just begun. 1: what it said last, or on a stream, was wrong."""
+    if not listens(endpoint):
+        print(f"no member at {endpoint}: nothing was tried")
+        return 2
     known, said, streams = classes(MESSAGES), "", {}
     told: list[str] = []
     with grpc.insecure_channel(endpoint) as channel:
-        try:
-            grpc.channel_ready_future(channel).result(timeout=10)
-        except grpc.FutureTimeoutError:
-            print(f"no member at {endpoint}: nothing was tried")
-            return 2
         for path, request, response, text, stream in REQUESTS:
             print(path, text[:1000])
             asked = text_format.Parse(text, known[request]())

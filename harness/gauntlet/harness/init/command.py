@@ -13,7 +13,7 @@ from gauntlet.harness.config import FILE, Config, read_config
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.init import wheel
 from gauntlet.harness.init.settings import with_settings
-from gauntlet.harness.project import FAIL_UNSEEN, STORE, USE_STORE, passed_over
+from gauntlet.harness.project import FAIL_UNSEEN, STORE, USE_STORE, other_pytest_targets, passed_over
 from gauntlet.harness.redaction import redact
 from gauntlet.harness.spec import Kind, TargetSpec
 from gauntlet.harness.targets import TargetOptions, create_target
@@ -54,8 +54,9 @@ def init(repository: Path, given: str | None, ci: str | None, source: str | None
     toxiproxy = "IMAGE" if TargetSpec.parse(target).kind is Kind.DOCKER else "auto"
     create_target(target, TargetOptions(Path(), toxiproxy=toxiproxy))
     ci = ci or ("gitlab" if (repository / PIPELINE).exists() else "github")
-    names_store = given or "target" not in config.values  # that one keeps its scope
-    wanted = {STORE: target} if names_store else {}
+    others = passed_over(config.path, {"target"} & config.values.keys(), USE_STORE) * (not store)
+    others += other_pytest_targets(target, repository)
+    wanted = {STORE: target} if given or not others else {}  # the default must not pass for a choice
     settings = with_settings(config, repository, wanted | {FAIL_UNSEEN: True})
     for name, content in dict(_files(target, ci, source)).items():
         path = repository / name
@@ -71,8 +72,8 @@ def init(repository: Path, given: str | None, ci: str | None, source: str | None
         print(f"For {target}, the job needs {needs}.")
     else:
         print(f"The target {target} is Gauntlet's own node. Name yours as `{STORE}` in {FILE}.")
-    if not (names_store or store):
-        print(*passed_over(config.path, ["target"], USE_STORE))
+    for note in others:
+        print(note)
     return 0
 
 

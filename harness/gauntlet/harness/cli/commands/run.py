@@ -96,6 +96,7 @@ def run_with(
     own = (click.get_current_context().default_map or {}).get("target", values["target"])
     if values["disposable"] and settings.is_from_file("disposable") and own != values["target"]:
         say(f"disposable in {settings.config().path} does not carry over to another --target")
+        settings.pass_over(["disposable"], "it is for the file's own target")
         values["disposable"] = False
     plan = make_plan(**values)
     settings.note_other_targets(values["target"], settings.is_typed("target"))

@@ -69,8 +69,8 @@ def body(
 ) -> list[str]:
     """The lines above the verdict."""
     plan = result.directory.read_plan()
-    rows = [("target", result.tested), *_outcome(result), *(_details if verbose else _summary)(result, plan)]
-    rows += [*_instrumented(result, plan), *extra]
+    rows = [*_outcome(result), *(_details if verbose else _summary)(result, plan)]
+    rows += [*_instrumented(result, plan), *extra, ("target", result.tested)]
     lines = _lines(*(_row(label, text, width) for label, text in rows), *_where_next(result, width))
     lines += _lines(*(folded(note, width, indent="    ") for note in notes))
     evidence = _lines(*_evidence(result, width))
