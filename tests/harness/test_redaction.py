@@ -56,7 +56,8 @@ def test_so_is_a_token(token):
     "text",
     [
         "--auth-token=jwt,sign-method=HS256,priv-key=/keys/a --auth-token-ttl=3 --initial-cluster-token=x",
-        "ETCD_AUTH_TOKEN=simple ALLOW_EMPTY_PASSWORD=yes PWD=/home MAX_PASS=3 --bypass=cache --password-file /run/pw",
+        "ETCD_AUTH_TOKEN=simple ALLOW_EMPTY_PASSWORD=yes PWD=/home MAX_PASS=3",
+        "--bypass=cache --password-file /run/pw",
         'sh -c "app --password $DB_PASSWORD" --token {name} --password --verbose',
         "docker run --user 1000:1000 etcd:3.7@sha256:abc",
         "proxy:grpc@3.7.4:endpoints:http://a:2379,http://b:2379",
