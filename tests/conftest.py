@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import signal
 from importlib.util import find_spec
@@ -12,6 +13,8 @@ import support
 from gauntlet.harness import redaction
 from hypothesis import HealthCheck, settings
 from porcupine.kernel import MODULE, VARIABLE
+
+pytest_plugins = ["support.tiers"]
 
 # How long one example takes says more about the machine than about the code.
 settings.register_profile(
@@ -25,6 +28,12 @@ os.environ["GAUNTLET_MIRROR"] = "off"
 # A shell starts what runs in its background with SIGINT ignored, and so would be every process of a test.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+def pytest_collection_finish() -> None:
+    """Else every full collection of garbage goes through all tests and modules."""
+    gc.freeze()
+    gc.set_threshold(20_000)  # as `gauntlet run` does
 
 
 @pytest.fixture(params=["python", "native"] if find_spec(MODULE) else ["python"])

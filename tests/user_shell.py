@@ -7,6 +7,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+from support.tiers import retried
+
 SECONDS = 900.0  # for one command; nothing takes so long
 
 
@@ -30,5 +32,6 @@ def shell(command: str, folder: Path, programs: Path = Path(sys.executable).pare
         print(f"$ {command}\n{done.stdout}", flush=True)
         if done.returncode == 0 or "\nUNKNOWN " not in done.stdout or "\nINVALID " in done.stdout:
             break
+        retried(f"{command} was inconclusive")
     assert done.returncode == 0, f"{command!r} ended with {done.returncode}"
     return done.stdout

@@ -1,7 +1,6 @@
 """The default run on three members with TLS, which a real kube-apiserver is using and compacting."""
 
 import base64
-import shutil
 import subprocess
 import sys
 from contextlib import contextmanager, suppress
@@ -13,8 +12,8 @@ from gauntlet.api.errors import RpcError
 from support.bystander import SECRET, Bystander, leaks, real_etcd
 
 pytestmark = [
-    pytest.mark.campaign,
-    pytest.mark.skipif(not shutil.which("kube-apiserver"), reason="no kube-apiserver on PATH"),
+    pytest.mark.nightly,
+    pytest.mark.needs("kube-apiserver"),
 ]
 
 

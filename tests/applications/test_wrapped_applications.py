@@ -2,7 +2,6 @@
 
 import json
 import os
-import shutil
 import subprocess
 import sys
 from importlib.util import find_spec
@@ -11,7 +10,7 @@ from pathlib import Path
 import pytest
 from gauntlet.harness.records.rundir import read_lines
 
-pytestmark = pytest.mark.campaign
+pytestmark = pytest.mark.nightly
 STORES = pytest.mark.parametrize(
     ("store", "verdict"),
     [
@@ -40,7 +39,7 @@ def wrapped(script, store, verdict, out, *options):
 
 
 @STORES
-@pytest.mark.skipif(not shutil.which("kube-apiserver"), reason="no kube-apiserver on PATH")
+@pytest.mark.needs("kube-apiserver")
 def test_kube_apiserver(store, verdict, tmp_path):
     lines = wrapped(
         "kubernetes_load.py", store, verdict, tmp_path / "run", "--tls", "--ready=output:^serving"
@@ -50,9 +49,8 @@ def test_kube_apiserver(store, verdict, tmp_path):
 
 
 @STORES
-@pytest.mark.skipif(
-    not (find_spec("patroni") and shutil.which("pg_config")), reason="needs Patroni and PostgreSQL"
-)
+@pytest.mark.needs("postgresql")
+@pytest.mark.skipif(not find_spec("patroni"), reason="needs Patroni: tox -e nightly installs it")
 def test_patroni(store, verdict, tmp_path):
     try:
         subprocess.run(["patroni", "--version"], user="nobody" if os.getuid() == 0 else None, check=True)

@@ -8,21 +8,21 @@ import sys
 from pathlib import Path
 
 import pytest
-import support
 import yaml
 from gauntlet.harness import cli
 from gauntlet.harness.tools.find import etcd_version
 from gauntlet.harness.tools.releases import release_of
 from gauntlet.harness.tools.watchdog import scratch
+from support.needs import need
 from support.release_mirror import publish, serving
 
 NOBODY = {"user": 65534, "group": 65534, "extra_groups": []}
 
 
-@pytest.mark.campaign
-@pytest.mark.skipif(shutil.which("strace") is None, reason="needs strace")
+@pytest.mark.nightly
+@pytest.mark.needs("strace")
 def test_the_job_injects_power_loss(tmp_path):
-    etcd = support.find_etcd() or pytest.skip("needs an etcd")
+    etcd = need("etcd")
     version = etcd_version(etcd)
     release = release_of("etcd", version)
     archive = tmp_path / release.repository / f"releases/download/v{version}" / release.archive

@@ -206,12 +206,12 @@ async def campaign(folder: Path, kills: int, seed: int) -> None:
         member.kill()
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 def test_no_acknowledged_write_is_lost(tmp_path: Path) -> None:
-    print(f"seed {SEED}: GAUNTLET_SEED={SEED} GAUNTLET_KILLS={KILLS} tox -e kills")
+    print(f"seed {SEED}: GAUNTLET_SEED={SEED} GAUNTLET_KILLS={KILLS} pytest {__file__}")
     asyncio.run(campaign(tmp_path, KILLS, SEED))
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 def test_no_acknowledged_write_is_lost_in_ten_kills(tmp_path: Path) -> None:
     asyncio.run(campaign(tmp_path, 10, SEED))

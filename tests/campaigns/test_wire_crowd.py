@@ -110,7 +110,7 @@ def port(tmp_path: Path) -> Iterator[int]:
     process.wait(20)
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_a_thousand_idle_and_a_thousand_busy(port: int) -> None:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     needed = 2 * CROWD + 100

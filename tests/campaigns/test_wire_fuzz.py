@@ -297,12 +297,12 @@ def report(
     assert found["all together"] < P99_TOGETHER
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 def test_good_clients_are_not_disturbed(tmp_path: Path) -> None:
-    print(f"seed {SEED}: GAUNTLET_SEED={SEED} GAUNTLET_FUZZ_SECONDS={SECONDS:g} tox -e fuzz")
+    print(f"seed {SEED}: GAUNTLET_SEED={SEED} GAUNTLET_FUZZ_SECONDS={SECONDS:g} pytest {__file__}")
     asyncio.run(fuzz(tmp_path, SECONDS, SEED, KINDS, P99))
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_good_clients_are_not_disturbed_for_ten_seconds(tmp_path: Path) -> None:
     asyncio.run(fuzz(tmp_path, 10.0, SEED, KINDS, P99))

@@ -162,6 +162,7 @@ def test_a_search_that_gives_up_names_the_operations_that_were_too_many() -> Non
     assert result.stats.peak_bytes > 100 * result.stats.peak_configurations > 0
 
 
+@pytest.mark.integration
 def test_partitions_may_be_searched_in_other_processes() -> None:
     rng = random.Random("apart")
     operations = []

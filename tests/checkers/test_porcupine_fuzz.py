@@ -287,7 +287,7 @@ def _campaign_chunk(task: tuple[int, int]) -> tuple[int, int, str]:
     return CHUNK, possible, ""
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 def test_a_million_histories() -> None:
     def tasks() -> Iterator[tuple[int, int]]:
         for chunk in range(-(-MILLION // (CHUNK * len(MODELS)))):

@@ -59,6 +59,7 @@ def test_valid_and_unknown() -> None:
     assert str(unknown).startswith("UNKNOWN: not decided: ")
 
 
+@pytest.mark.integration
 def test_the_sample_of_the_documentation() -> None:
     """It is run, and prints what is shown below it."""
     text = PAGE.read_text(encoding="utf-8")

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 import support
+from support.needs import need
 
 SESSION_SECONDS = 120.0
 
@@ -129,8 +130,7 @@ def prepare(
     def run(
         sources: Path, command: list[str], seconds: float
     ) -> tuple[Path, subprocess.CompletedProcess[str]]:
-        if shutil.which(command[0]) is None:
-            pytest.skip(f"{command[0]} is not installed")
+        need(command[0])
         folder = tmp_path_factory.mktemp(sources.name)
         shutil.copytree(sources, folder, dirs_exist_ok=True)
         done = subprocess.run(

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-pytestmark = [pytest.mark.upstream, pytest.mark.slow]
+pytestmark = pytest.mark.nightly
 
 SOURCES = Path(__file__).with_name("go")
 BUILD_SECONDS = 600.0

@@ -10,7 +10,7 @@ from typing import Any
 import gauntlet.api
 import pytest
 
-pytestmark = [pytest.mark.upstream, pytest.mark.slow]
+pytestmark = pytest.mark.nightly
 
 SOURCES = Path(__file__).with_name("node")
 PROTOS = Path(gauntlet.api.__path__[0]) / "proto"

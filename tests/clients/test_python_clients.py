@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 import requests
 
-pytestmark = [pytest.mark.upstream, pytest.mark.slow]
+pytestmark = pytest.mark.nightly
 
 SESSIONS = Path(__file__).with_name("sessions")
 # The module, the distribution it comes from, and how many lines its session has at least.

@@ -56,6 +56,7 @@ def test_python_names_and_signatures(release: Path) -> None:
     assert not known - broken, f"compatible again: remove them from {listed}"
 
 
+@pytest.mark.integration
 def test_flags_fixtures_and_routes() -> None:
     now = set(interface["other_names"](TOP))
     for release in RELEASES:

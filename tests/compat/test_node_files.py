@@ -91,6 +91,7 @@ def leave_empty_database() -> None:
 # Every release.
 
 
+@pytest.mark.integration
 @every_release
 @pytest.mark.parametrize("sample", ["log", "snapshots", "cluster"])
 def test_data_directories_open_whole(release: str, sample: str) -> None:
@@ -106,6 +107,7 @@ def test_data_directories_open_whole(release: str, sample: str) -> None:
         assert "kvs" not in members[-1].call("kv/range", key=b"leased/1")
 
 
+@pytest.mark.integration
 @every_release
 def test_a_saved_snapshot_is_restored_whole(release: str) -> None:
     expected = samples(release)["snapshots"]["content"]
@@ -162,6 +164,7 @@ def test_the_empty_database_alone_is_not_restored() -> None:
     assert "has no keys" not in run_utl(f"{RESTORE} {max(SNAP.glob('*.snap'))} --skip-hash-check")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("end", ["trimmed", "cut", "zeroed"])
 def test_an_unusual_end_of_the_log_is_never_passed_over_silently(end: str) -> None:
     expected = samples(FORMAT_1, SEGMENT)["log"]["content"]
@@ -193,6 +196,7 @@ def test_the_directory_of_a_running_member_is_not_read() -> None:
     disk.close()
 
 
+@pytest.mark.integration
 def test_defrag_backup_and_migrate(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(commands, "SEGMENT_BYTES", SEGMENT)
     expected, before = samples(FORMAT_1, SEGMENT)["snapshots"]["content"], tree()

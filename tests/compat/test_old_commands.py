@@ -115,6 +115,7 @@ def test_an_undecided_counter_is_unknown(tmp_path: Path, monkeypatch: pytest.Mon
     assert run(f"gauntlet check {write(tmp_path / 'h', counter(2000, 3999))} --model counter") == 2
 
 
+@pytest.mark.integration
 def test_a_counter_takes_jobs(tmp_path: Path) -> None:
     assert run(f"gauntlet check {write(tmp_path / 'h', counter(3, 6))} --model counter --jobs 2") == 0
 

@@ -45,7 +45,7 @@ def test_a_written_plan_splits_three_members(tmp_path: Path) -> None:
     assert [each.name for each in read_plan(path, MEMBERS, "7", [PEER_NETWORK]).faults] == ["split"]
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 @pytest.mark.parametrize("name", [*ALIASES, "split", "bridge"])
 def test_it_takes_effect(name: str, tmp_path: Path) -> None:
     given = {"faults": name, "workload": "register", "duration": 6, "clients": 6, "rate": 100, "seed": 1}

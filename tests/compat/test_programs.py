@@ -25,7 +25,7 @@ def test_example(program: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert "valid" in capsys.readouterr().out.lower()
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 @pytest.mark.parametrize("suite", SUITES, ids=name)
 def test_suite(suite: Path, tmp_path: Path) -> None:
     shutil.copytree(suite, tmp_path, dirs_exist_ok=True)
@@ -34,16 +34,15 @@ def test_suite(suite: Path, tmp_path: Path) -> None:
     assert " passed in " in shell(f"pytest --strict-config {target}", tmp_path)
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 def test_the_mutant_in_the_readme_of_00ec67c_is_caught(tmp_path: Path) -> None:
     target = f"etcd:{TOP}/tests/mutants/stale_reads.py"
     command = f"gauntlet run --target {target} --faults isolate,isolate-leader,pause"
     assert "INVALID" in shell(f"{command} || test $? = 1", tmp_path)
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
+@pytest.mark.needs("go")
 def test_the_benchmark_in_the_readme_of_00ec67c(tmp_path: Path) -> None:
-    if shutil.which("go") is None:
-        pytest.skip("no Go to build etcd's benchmark tool")
     options = "--etcd 3.7.4 --total 500 --rounds 1 --nodes 1"
     assert "ratio" in shell(f"{sys.executable} {TOP}/benchmarks/throughput.py {options}", tmp_path)

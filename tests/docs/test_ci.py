@@ -10,7 +10,7 @@ import pytest
 import yaml
 from user_shell import shell
 
-pytestmark = [pytest.mark.newcomer, pytest.mark.xdist_group("ci-jobs")]
+pytestmark = [pytest.mark.integration, pytest.mark.xdist_group("ci-jobs")]
 
 
 @pytest.fixture(scope="module")

@@ -7,7 +7,7 @@ how-to pages begin in an empty folder, with that installation. How a page is rea
 - `sh` is run command by command. Each must succeed, or end as its comment `# exit code N` says.
 - `python` without a title is run; `toml` without one are settings that pytest or a run must take.
 - `text` is what the commands before it printed (see `is_printed`).
-- `<!-- slow -->` on the line before a block leaves it to `tox -e upstream`, which runs the whole page.
+- `<!-- slow -->` on the line before a block leaves it to `tox -e nightly`, which runs the whole page.
 - Commands in the running text count too. What is run in another way, or not at all, stands in INSTEAD.
 - Every port of 127.0.0.1 is replaced by a free one.
 """
@@ -30,6 +30,8 @@ from typing import NamedTuple
 
 import pytest
 import support
+from support.needs import need
+from support.tiers import retried
 
 TOP = Path(__file__).resolve().parents[2]
 HOW_TO = sorted(str(path.relative_to(TOP)) for path in TOP.glob("docs/how-to/**/*.md"))
@@ -58,7 +60,6 @@ DEFAULT_PORTS = (
 VENV = "python3 -m venv .venv && . .venv/bin/activate"
 SAMPLE = "test_sample.py"
 NEEDS_GO = "builds with Go, for minutes"
-NEEDS_ETCD = "needs a real etcd; tox -e upstream"
 NEWEST = "$(ls -d gauntlet-runs/*/ | tail -n 1)"  # a run that was tried again has left one more
 
 # What is run in place of a command (nothing, if empty), and why.
@@ -68,29 +69,26 @@ INSTEAD: dict[str, tuple[str, str]] = {
         "CI runs it before this test",
     ),
     "tox": ("", "CI runs it before this test"),
-    "tox -e newcomer": ("", "it is this test"),
-    "tox -e simulator": ("", "CI runs it"),
-    "tox -e docs": ("", "tox runs it"),
+    "tox -e integration": ("", "it has this test"),
+    "tox -e nightly": ("", "more than an hour"),
+    "tox -e docs": ("", "CI runs it"),
     "pip install /path/to/gauntlet pytest": ("pip install --quiet $PWD pytest", "the path is any clone"),
-    "tox -e upstream": ("", NEEDS_ETCD),
     **{
-        command: (f"{command} --help", "needs a checkout of etcd; tox -e simulated-etcd")
+        command: (f"{command} --help", "needs a checkout of etcd; tox -e nightly")
         for command in (
             "gauntlet hunt --target simulated:etcd:./etcd --since main --for 10m --out hunt",
             "gauntlet replay hunt/runs/NAME --dump-at 3.25s",
         )
     },
-    "tox -e compat": ("", "many minutes, and builds etcd; tox runs its quick tests"),
-    "tox -e clusters": ("", "minutes"),
-    "tox -e mutants": ("", "many minutes"),
-    "tox -e traces": ("", "needs TLC"),
-    "tox -e kills": ("", "many minutes"),
-    "pytest tests/reference": ("pytest -q tests/reference/formats/test_formats_wal.py", "tox runs the rest"),
+    "pytest --tier unit tests/reference": (
+        "pytest -q tests/reference/formats/test_formats_wal.py",
+        "tox runs the rest",
+    ),
     "gauntlet tools install etcd@3.7.4": ("", NEEDS_GO),
     "gauntlet tools install toxiproxy": ("", NEEDS_GO),
     "gauntlet bench --target reference --target etcd:3.7.4": (
         "gauntlet bench --target reference --load put --in-flight 1 --rates none --rounds 1",
-        f"{NEEDS_GO}; tox -e upstream runs the README's benchmark as it is",
+        f"{NEEDS_GO}; tox -e nightly runs the README's benchmark as it is",
     ),
     "gauntlet recheck DIR": (f"gauntlet recheck {NEWEST}", "DIR is any run"),
     "gauntlet check FILE...": (
@@ -171,6 +169,7 @@ class Newcomer:
             status, output = self._run(command)
             if status == exit_code or "inconclusive" not in output or "INVALID" in output:
                 break
+            retried(f"{command} was inconclusive")
         assert status == exit_code, f"{command!r} ended with {status}"
         return output
 
@@ -237,9 +236,9 @@ def pages() -> Iterator[object]:
     for document in DOCUMENTS:
         name = Path(document).stem
         shared = [] if document == "CONTRIBUTING.md" else [pytest.mark.xdist_group("pages")]
-        yield pytest.param(document, False, id=name, marks=[pytest.mark.newcomer, *shared])
+        yield pytest.param(document, False, id=name, marks=[pytest.mark.integration, *shared])
         if any(piece.slow for piece in pieces(document)):
-            yield pytest.param(document, True, id=f"{name}-whole", marks=[pytest.mark.upstream, *shared])
+            yield pytest.param(document, True, id=f"{name}-whole", marks=[pytest.mark.nightly, *shared])
 
 
 @pytest.mark.parametrize(("document", "slow"), list(pages()))
@@ -248,8 +247,8 @@ def test_a_newcomer_can_follow(
 ) -> None:
     if shutil.which("git") is None or not (TOP / ".git").exists():
         pytest.skip("this is not a clone")
-    if slow and support.find_etcd() is None:
-        pytest.skip(NEEDS_ETCD)
+    if slow:
+        need("etcd")
     with closing(Newcomer(tmp_path, tmp_path / "output")) as newcomer:
         if document != "CONTRIBUTING.md":  # which makes an environment of its own
             programs = request.getfixturevalue("environment") / "bin"
@@ -264,6 +263,7 @@ def test_a_newcomer_can_follow(
             newcomer.follow(page, slow)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("page", "complaint"),
     [
@@ -310,6 +310,7 @@ def test_every_environment_named_exists() -> None:
         assert not missing, f"{path.name} names {missing}"
 
 
+@pytest.mark.integration
 def test_nothing_is_tracked_that_is_ignored() -> None:
     listed = subprocess.run(
         ["git", "ls-files", "-ci", "--exclude-standard"], cwd=TOP, capture_output=True, text=True, check=False

@@ -11,9 +11,9 @@ import shutil
 from pathlib import Path
 
 import pytest
-import support
 from gauntlet.harness.tools import cache
 from support.docker_daemon import docker_daemon, import_image
+from support.needs import need
 from user_shell import shell
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
@@ -33,33 +33,27 @@ def test_every_example_is_listed_and_tested() -> None:
     assert folders == {"ci", "container", "go-service", "local-etcd", "simulated", "sqlite-bank"}
 
 
+@pytest.mark.integration
 def test_sqlite_bank(tmp_path: Path) -> None:
     printed = shell(copy("sqlite-bank", tmp_path), tmp_path)
     assert " 2 passed in " in printed
     assert "It contradicts deposit(5) by client 2" in printed
 
 
+@pytest.mark.integration
 def test_simulated(tmp_path: Path) -> None:
     assert " 3 passed in " in shell(copy("simulated", tmp_path), tmp_path)
 
 
-def any_etcd() -> Path:
-    """Of any release, such as Debian's: building one takes minutes. Skips the test if there is none."""
-    found = support.find_etcd() or shutil.which("etcd")
-    if found is None:
-        pytest.skip("no etcd in the cache or on PATH; Debian's package is etcd-server")
-    return Path(found)
-
-
-@pytest.mark.newcomer
+@pytest.mark.integration
 def test_local_etcd(tmp_path: Path) -> None:
-    etcd = any_etcd()
+    etcd = need("any etcd")
     folder = tmp_path / "example"
     printed = shell(copy("local-etcd", folder), folder, PYTEST_ADDOPTS=f"--gauntlet-target etcd:{etcd}")
     assert " 2 passed in " in printed
 
 
-@pytest.mark.newcomer
+@pytest.mark.integration
 def test_container(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     image = f"gauntlet-example-{secrets.token_hex(4)}"  # the daemon may have a my-etcd of its owner's
     commands = copy("container", tmp_path).replace("my-etcd", image)
@@ -73,7 +67,7 @@ def test_container(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         try:
             if not any(f"etcd@{version}\n" in commands for version in cache.versions("etcd")):
                 # The README's other way: bring an image, and leave out the commands that make one.
-                import_image(any_etcd(), "etcd", image)
+                import_image(need("any etcd"), "etcd", image)
                 toxiproxy, _etcd, _image, tests = commands.splitlines()
                 commands = f"{toxiproxy}\n{tests}"
             seed = "--gauntlet-seed 1"  # draws a flag that has another name before 3.6
@@ -82,6 +76,7 @@ def test_container(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
             shell(f"docker image rm --force {image}", tmp_path)
 
 
+@pytest.mark.integration
 def test_the_container_suite_is_collected(tmp_path: Path) -> None:
     """For machines without Docker: collecting checks the settings and the marks."""
     copy("container", tmp_path)

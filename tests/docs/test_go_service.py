@@ -3,13 +3,13 @@
 import json
 import os
 import re
-import shutil
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+from support.needs import need
 
 EXAMPLE = Path(__file__).resolve().parents[2] / "examples" / "go-service"
 # With an empty cache the build takes longer than the runs, so it leaves out what it can.
@@ -18,8 +18,7 @@ QUICK_BUILD = ["-tags=grpcnotrace", "-gcflags=all=-N -l -dwarf=false", "-ldflags
 
 @pytest.fixture(scope="module")
 def service(tmp_path_factory):
-    if shutil.which("go") is None:
-        pytest.skip("the example needs Go")
+    need("go")
     fetched = subprocess.run(
         ["go", "mod", "download"], cwd=EXAMPLE, capture_output=True, text=True, check=False
     )
@@ -53,7 +52,7 @@ def run(folder, options, *command):
     return done, application, len(set(issued)) < len(issued)
 
 
-@pytest.mark.newcomer
+@pytest.mark.integration
 def test_the_bug_is_shown_and_the_fix_passes(service, tmp_path):
     options = "--nodes 1 --faults app-pause --duration 16 --seed 1"
     with ThreadPoolExecutor() as pool:
@@ -72,7 +71,7 @@ def test_the_bug_is_shown_and_the_fix_passes(service, tmp_path):
     assert (done.returncode, application["verdict"], duplicate) == (0, "valid", False)
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 @pytest.mark.parametrize("seed", range(1, 11))
 def test_the_fix_passes_ten_seeds(service, seed, tmp_path):
     faults = "app-pause" if seed % 2 else "app,kill,isolate"

@@ -14,6 +14,7 @@ from gauntlet.harness.plan import Plan
 from gauntlet.harness.tools.cache import ToolError
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("command", "words"),
     [
@@ -68,6 +69,7 @@ def test_a_replay_that_diverges_says_where(tmp_path, monkeypatch, capsys):
     assert "history.jsonl, line " in said
 
 
+@pytest.mark.integration
 def test_lines_of_a_patch_that_no_run_reached(tmp_path):
     def profile(*counts):
         blocks = zip(("1.10,3.7 2", "3.7,6.3 1", "7.2,7.7 1", "7.7,7.14 1"), counts, strict=True)

@@ -132,8 +132,8 @@ def noticed(lines, checks):
 @pytest.mark.parametrize(
     ("seeds", "seconds", "tries"),
     [
-        pytest.param([1], 3, 2, marks=pytest.mark.slow),
-        pytest.param([2, 3, 4], 10, 10, marks=pytest.mark.campaign),
+        pytest.param([1], 3, 2, marks=pytest.mark.integration),
+        pytest.param([2, 3, 4], 10, 10, marks=pytest.mark.nightly),
     ],
 )
 def test_impossible_responses_are_caught(seeds, seconds, tries, tmp_path):

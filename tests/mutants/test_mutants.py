@@ -29,6 +29,7 @@ from gauntlet.harness import plan
 from gauntlet.harness.analysis.pipeline import MEMBER_CHECKS
 from gauntlet.harness.testing import Settings, run_once
 from gauntlet.reference import mutants
+from support.tiers import retried
 
 HERE = Path(__file__).resolve().parent
 LIMIT = 60.0  # seconds for a whole run, by the issue that asked for it
@@ -169,6 +170,8 @@ def check_mutant(name: str, seed: int, directory: Path, tries: int = 1) -> float
     """The mutant is caught; each further try lasts twice as long. Returns the seconds of the last."""
     faults, seconds = MUTANTS[name]
     for number in range(tries):
+        if number:
+            retried(f"for {seconds << number} s")
         out = directory / f"run{number}"
         status, results, took = gauntlet_run(name, faults, seconds << number, seed, out)
         if status == 1:
@@ -246,13 +249,13 @@ def test_a_simulated_mutant_ends_with_its_cluster(tmp_path: Path) -> None:
     run_once(Settings(sound), tmp_path / "b").check()
 
 
-@pytest.mark.chaos
-@pytest.mark.parametrize("name", ["stale-reads", pytest.param("lost-apply", marks=pytest.mark.campaign)])
+@pytest.mark.integration
+@pytest.mark.parametrize("name", ["stale-reads", pytest.param("lost-apply", marks=pytest.mark.nightly)])
 def test_a_mutant_is_caught(name: str, tmp_path: Path) -> None:
     check_mutant(name, SEEDS[0], tmp_path, tries=4)
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 @pytest.mark.parametrize("check", RULES)
 def test_a_check_finds_a_broken_rule(check: str, tmp_path: Path) -> None:
     """In simulated time, for some seconds."""
@@ -269,7 +272,7 @@ def test_every_check_of_a_run_has_three_mutants() -> None:
     assert {check for check, names in mutants_of.items() if len(names) >= 3} == of_the_store
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 @pytest.mark.parametrize(("check", "name"), [(check, name) for check in RULES for name in RULES[check]])
 def test_every_check_finds_all_its_broken_rules(check: str, name: str, tmp_path: Path) -> None:
     assert (
@@ -277,7 +280,7 @@ def test_every_check_finds_all_its_broken_rules(check: str, name: str, tmp_path:
     )
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("check", "name"), [(check, name) for check, (_, names) in OF_MEMBERS.items() for name in names]
 )
@@ -291,10 +294,12 @@ def test_every_check_of_members_finds_its_mutants(check: str, name: str, tmp_pat
 @pytest.mark.parametrize(
     ("name", "options"),
     [
-        *(pytest.param(name, (), id=name, marks=pytest.mark.slow) for name in QUICK),
-        pytest.param("short-log-vote", ("--faults=stale-candidate",), id="told", marks=pytest.mark.slow),
+        *(pytest.param(name, (), id=name, marks=pytest.mark.integration) for name in QUICK),
+        pytest.param(
+            "short-log-vote", ("--faults=stale-candidate",), id="told", marks=pytest.mark.integration
+        ),
         *(
-            pytest.param(name, (), id=name, marks=pytest.mark.campaign)
+            pytest.param(name, (), id=name, marks=pytest.mark.nightly)
             for name in REASONS
             if name not in QUICK
         ),
@@ -314,21 +319,21 @@ def test_the_simulator_finds_a_mutant(name: str, options: tuple[str, ...], tmp_p
     assert not STALE_PATCH.search(done.stdout), done.stdout
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("name", MUTANTS)
 def test_every_mutant_is_caught_with_every_seed(name: str, seed: int, tmp_path: Path) -> None:
     assert check_mutant(name, seed, tmp_path) < LIMIT
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("name", MUTANTS)
 def test_the_node_passes_what_the_mutants_fail(name: str, seed: int, tmp_path: Path) -> None:
     check_control(*MUTANTS[name], seed, tmp_path)
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 @pytest.mark.parametrize("seed", CONTROL_SEEDS)
 def test_the_control_passes_twenty_seeds(seed: int, tmp_path: Path) -> None:
     check_control("all", 15, seed, tmp_path)

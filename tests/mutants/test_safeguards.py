@@ -16,7 +16,6 @@ from pathlib import Path
 import pytest
 
 TOP = Path(__file__).resolve().parents[2]
-QUICK = "not slow and not upstream and not chaos and not campaign"
 
 SAFEGUARDS: dict[str, list[tuple[str, str, str, str]]] = {
     "test_disk_power test_disk": [
@@ -176,8 +175,8 @@ def run(tests: str, copy: Path) -> subprocess.CompletedProcess[str]:
             "-qx",
             "--tb=line",
             "-pno:cacheprovider",
-            "-m",
-            QUICK,
+            "--tier=unit",
+            "--tier=integration",
             *files_of(tests),
         ],
         cwd=copy,
@@ -195,14 +194,14 @@ def test_the_table_fits_the_code() -> None:
             assert source(TOP, file).read_text(encoding="utf-8").count(old) == 1, name
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 @pytest.mark.parametrize("tests", SAFEGUARDS)
 def test_control(tests: str, copy: Path) -> None:
     done = run(tests, copy)
     assert done.returncode == pytest.ExitCode.OK, done.stdout
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 @pytest.mark.parametrize(("tests", "file", "old", "new"), ROWS)
 def test_a_missing_safeguard_is_noticed(tests: str, file: str, old: str, new: str, copy: Path) -> None:
     path = source(copy, file)

@@ -12,7 +12,7 @@ MUTANTS = runpy.run_path(PROGRAM)["MUTANTS"]
 
 
 def cases(names, *quick):
-    return [pytest.param(name, marks=() if name in quick else pytest.mark.campaign) for name in names]
+    return [pytest.param(name, marks=() if name in quick else pytest.mark.nightly) for name in names]
 
 
 def run(mutant, workload, folder):
@@ -21,6 +21,7 @@ def run(mutant, workload, folder):
     return subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=300, check=False)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", cases(MUTANTS, "txn-cuts-at-64k", "put-drops-nul"))
 def test_the_mutant_is_found(name, tmp_path):
     done = run(name, MUTANTS[name][0], tmp_path)
@@ -29,6 +30,7 @@ def test_the_mutant_is_found(name, tmp_path):
     assert "Traceback" not in done.stdout + done.stderr
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "workload", cases(["edges", "kubernetes", "bulk", "watchers", "overload", "contention"], "edges")
 )

@@ -1,9 +1,8 @@
-"""Real etcd in the simulator. CI runs the slow tests, and `tox -e simulated-etcd` the campaigns."""
+"""Real etcd in the simulator."""
 
 import asyncio
 import json
 import re
-import shutil
 import subprocess
 import sys
 from dataclasses import replace
@@ -26,7 +25,8 @@ from gauntlet.simulation.etcd.disk import copy_out
 from porcupine.search import Verdict
 
 pytestmark = [
-    pytest.mark.skipif(not shutil.which("go") or sys.platform != "linux", reason="needs Go and Linux"),
+    pytest.mark.needs("go"),
+    pytest.mark.skipif(sys.platform != "linux", reason="needs Linux"),
     pytest.mark.xdist_group("real etcd"),
 ]
 TARGET = "simulated:etcd:3.7.4"
@@ -41,20 +41,20 @@ PLANTED = """
 """
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_the_go_files_are_formatted():
     root = subprocess.check_output(["go", "env", "GOROOT"], text=True).strip()
     assert subprocess.check_output([Path(root, "bin/gofmt"), "-l", SOURCES]) == b""
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 def test_the_go_files_are_vetted():
     with Build("3.7.4", simulated=True).module() as (go, flags):
         go("vet", *flags, "./...")
         go("vet", *flags, *(f"hooks/{name}.go" for name in ("realtime", "locks", "coverage")))
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_a_seed_replays_and_a_dump_does_not_change_it(tmp_path, capsys):
     options = f"--target {TARGET} --seed 1 -w kv --faults power,clock,stalled-disk --lock-delays 30%"
     assert call(["simulate", *options.split(), "--out", str(tmp_path / "a")]) == 0
@@ -66,7 +66,7 @@ def test_a_seed_replays_and_a_dump_does_not_change_it(tmp_path, capsys):
     assert (dump.parent / "m1.log").read_bytes() == (run / "members/m1.log").read_bytes()
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_the_simulated_disk_sees_every_write(tmp_path):
     def content(folder):
         return {path.relative_to(folder): path.is_file() and path.read_bytes() for path in folder.rglob("*")}
@@ -89,7 +89,7 @@ def test_the_simulated_disk_sees_every_write(tmp_path):
     asyncio.run(work())
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 @pytest.mark.parametrize(("flags", "kept"), [([], 1), (["--unsafe-no-fsync"], 0)])
 def test_power_loss_keeps_a_write_only_if_etcd_syncs(flags, kept):
     async def survives(seed):
@@ -106,7 +106,7 @@ def test_power_loss_keeps_a_write_only_if_etcd_syncs(flags, kept):
     assert all(asyncio.run(survives(seed)) for seed in range(4)) == kept
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 @pytest.mark.parametrize("release", ["3.7.4", "3.6.17", "3.5.36"])
 def test_twenty_seeds_repeat_in_another_directory_on_busy_cores(release, tmp_path):
     plan = replace(SIMULATED, target=f"simulated:etcd:{release}", faults="all")
@@ -129,14 +129,14 @@ def test_twenty_seeds_repeat_in_another_directory_on_busy_cores(release, tmp_pat
     assert len({digest for digest, _ in first}) == 20
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 @pytest.mark.gauntlet_seeds(200, target=TARGET)
 def test_two_hundred_seeds_find_nothing_new(gauntlet_campaign):
     gauntlet_campaign.check()
     assert gauntlet_campaign.runs == 200
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 @pytest.mark.parametrize("programs", ["3.6.17,3.7.4,reference", "3.5.36,3.5.36,3.5.36,3.6.17"])
 def test_mixed_members_are_upgraded(programs, tmp_path):
     plan = replace(SIMULATED, target=f"simulated:etcd:{programs}", workload="kv", faults="upgrade")
@@ -145,7 +145,7 @@ def test_mixed_members_are_upgraded(programs, tmp_path):
     assert " went from " in (tmp_path / "a/faults.jsonl").read_text()
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 def test_locks_are_delayed_in_real_time(tmp_path):
     plan = Plan("etcd:3.6.17", workload="kv", faults="kill", duration=4, clients=6, lock_delays="30%")
     assert attempt(plan, tmp_path).verdict is Verdict.VALID
@@ -167,7 +167,7 @@ def checkout(tmp_path_factory):
     return root
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 @pytest.mark.parametrize("key", [b"loop", b"poll"])
 def test_a_goroutine_that_spins_is_reported_with_its_stack(checkout, key, monkeypatch):
     monkeypatch.setattr(protocol, "SPIN_SECONDS", 2.0)
@@ -183,7 +183,7 @@ def test_a_goroutine_that_spins_is_reported_with_its_stack(checkout, key, monkey
     assert "(*EtcdServer).Put" in logs[0].partition("fatal error: a goroutine spins")[2]
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 def test_a_hunt_lists_the_lines_of_a_patch_that_it_missed(checkout, tmp_path, capsys):
     options = "--since HEAD --for 1s --first 1 -w kv --faults kill --nodes 1 --rate 30"
     assert (

@@ -57,13 +57,14 @@ def digests(hash_seed: int, seeds: range, python: str = sys.executable) -> list[
     return done.stdout.splitlines()
 
 
+@pytest.mark.integration
 def test_a_seed_repeats_in_another_process() -> None:
     first, again = digests(0, range(1, 4)), digests(4711, range(1, 4))
     assert first == again
     assert len({line.split()[1] for line in first}) == 3
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 def test_fifty_seeds_repeat() -> None:
     """GAUNTLET_OTHER_PYTHON is another version of Python with this project installed, for the second run."""
     other = os.environ.get("GAUNTLET_OTHER_PYTHON", sys.executable)
@@ -90,7 +91,7 @@ def test_the_plan_repeats_itself_by_its_command() -> None:
     assert with_seed(plan, 3) == plan
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 def test_a_finding_is_made_small_and_repeats(tmp_path: Path) -> None:
     """On a mutant that answers reads without asking the leader."""
     command = [sys.executable, "-m", "gauntlet.harness", "simulate"]
@@ -107,6 +108,7 @@ def test_a_finding_is_made_small_and_repeats(tmp_path: Path) -> None:
     assert again.returncode == 1, again.stdout + again.stderr
 
 
+@pytest.mark.integration
 def test_seeds_that_cannot_be_run_are_no_pass(tmp_path: Path) -> None:
     (tmp_path / "broken.py").write_text(BROKEN)
     command = [sys.executable, "-m", "gauntlet.harness", "simulate", "--workload", "broken:Broken"]
@@ -142,6 +144,7 @@ def test_runs_that_prove_nothing_are_no_pass() -> None:
         found.check()
 
 
+@pytest.mark.integration
 @pytest.mark.gauntlet_seeds(3, first=7, workload="register", duration=4.0)
 def test_a_mark_tries_seeds(gauntlet_campaign: Findings) -> None:
     gauntlet_campaign.check()
@@ -151,8 +154,8 @@ def test_a_mark_tries_seeds(gauntlet_campaign: Findings) -> None:
 @pytest.mark.parametrize(
     "seeds",
     [
-        pytest.param(10, marks=[pytest.mark.slow, pytest.mark.gauntlet_seeds(10)]),
-        pytest.param(100, marks=[pytest.mark.campaign, pytest.mark.gauntlet_seeds(100)]),
+        pytest.param(10, marks=[pytest.mark.integration, pytest.mark.gauntlet_seeds(10)]),
+        pytest.param(100, marks=[pytest.mark.nightly, pytest.mark.gauntlet_seeds(100)]),
     ],
 )
 def test_many_seeds_find_nothing(seeds: int, gauntlet_campaign: Findings) -> None:

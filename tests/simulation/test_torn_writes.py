@@ -88,7 +88,7 @@ def test_twenty_losses(torn: float) -> None:
     assert fates["torn"] >= 20 * torn, fates
 
 
-@pytest.mark.upstream
+@pytest.mark.nightly
 @pytest.mark.parametrize("seed", range(1, 21))
 def test_a_thousand_losses_with_bbolt_check(seed: int, torn: float, tmp_path: Path) -> None:
     def check(database: bytes) -> None:

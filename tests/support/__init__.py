@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import os
-import shutil
 import sys
 import time
 from collections.abc import Callable, Coroutine
 from dataclasses import replace
-from functools import cache
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -17,12 +14,14 @@ import pytest
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.run import RunResult
 from gauntlet.harness.testing import Settings, run_once
-from gauntlet.harness.tools.cache import cached, versions
-from gauntlet.harness.tools.find import etcd_version
+from gauntlet.harness.tools.cache import versions
 from gauntlet.harness.tools.ports import PortPool
 from porcupine import Verdict
 
-RELEASE = "3.7"  # what the reference node follows
+from support.needs import find_etcd as find_etcd
+from support.needs import need
+from support.tiers import retried
+
 REFERENCE = [sys.executable, "-m", "gauntlet.reference.server.main"]
 # Seconds. Nothing takes so long: only a machine with much else to do comes near it.
 DEADLINE = 60.0
@@ -73,6 +72,8 @@ def conclusive_run(
     """A run of the plan, judged. Where the machine is too slow for it to prove anything, or to get a hundred
     answers and whatever else is enough, it is run again for longer."""
     for factor in (1, 2, 4, 8):
+        if factor > 1:
+            retried(f"for {factor * plan.duration:g} s")
         result = run_once(Settings(replace(plan, duration=factor * plan.duration)), folder)
         answers = sum(count["ok"] for count in result.results["stats"]["counts"].values())
         if result.verdict is Verdict.INVALID:
@@ -103,10 +104,7 @@ def pass_time(seconds: float) -> None:
 
 def etcd() -> Path:
     """A real etcd of the release, with etcdctl beside it if it came so; the test is skipped without one."""
-    found = find_etcd()
-    if found is None:
-        pytest.skip(f"no etcd {RELEASE} in GAUNTLET_TEST_ETCD, in the cache or on PATH")
-    return found
+    return need("etcd")
 
 
 def public(name: str) -> Path:
@@ -125,23 +123,9 @@ def etcdctl() -> Path:
     return beside
 
 
-@cache
-def find_etcd() -> Path | None:
-    if named := os.environ.get("GAUNTLET_TEST_ETCD"):
-        return Path(named)  # whoever names one means that one, whatever its release
-    for version in reversed(versions("etcd")):
-        if version.startswith(f"{RELEASE}.") and (path := cached("etcd", version, "etcd")) is not None:
-            return path
-    on_path = shutil.which("etcd")
-    if on_path is not None and (etcd_version(Path(on_path)) or "").startswith(f"{RELEASE}."):
-        return Path(on_path)
-    return None
-
-
 def releases() -> dict[str, str]:
     """The cached etcd of each release, by names like `3.6`. Skips the test unless 3.6 and 3.7 are there: they
     are built by Go, for minutes."""
-    found = {each[:3]: each for each in versions("etcd")}
-    if not found.keys() >= {"3.6", "3.7"}:
-        pytest.skip("there is no etcd of 3.6 and of 3.7 in the cache")
-    return found
+    need("etcd")
+    need("etcd 3.6")
+    return {each[:3]: each for each in versions("etcd")}

@@ -2,11 +2,9 @@
 
 import asyncio
 import base64
-import shutil
 import threading
 from contextlib import AsyncExitStack, suppress
 
-import pytest
 from gauntlet.api.errors import RpcError
 from gauntlet.api.keys import prefix_end
 from gauntlet.api.messages import authpb, services
@@ -18,6 +16,7 @@ from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
 from gauntlet.workloads.client import PATHS
 
 import support
+from support.needs import need
 
 SECRET = b"the-applications-secret"
 TICK = b"/app/tick/" + SECRET
@@ -35,10 +34,7 @@ PASSWORD = "pw"
 
 def real_etcd():
     """The target of a real etcd of any release. Skips the test without one."""
-    found = support.find_etcd() or shutil.which("etcd")
-    if found is None:
-        pytest.skip("no etcd in the cache or on PATH")
-    return f"etcd:{found}"
+    return f"etcd:{need('any etcd')}"
 
 
 def leaks(folder):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import base64
 import http.client
 import json
-import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
@@ -15,18 +14,18 @@ from typing import Any
 from urllib.parse import urlencode
 
 import pytest
-from gauntlet.harness.tools.find import etcd_version
 from gauntlet.harness.transport.http import HttpAnswer
 
 import support
+from support.needs import need
 
 
 @cache
 def witness(program: str = "etcd") -> list[str]:
     """etcd 3.4 on PATH, or the program beside it. The test is skipped without it."""
-    etcd = Path(shutil.which("etcd") or "/usr/bin/etcd")
-    if not etcd.with_name(program).exists() or not (etcd_version(etcd) or "").startswith("3.4."):
-        pytest.skip(f"no {program} 3.4 on PATH; Debian has etcd-server and etcd-client")
+    etcd = need("etcd 3.4")
+    if not etcd.with_name(program).exists():
+        pytest.skip(f"needs {program} beside {etcd}: apt-get install etcd-client")
     return [str(etcd.with_name(program))]
 
 

@@ -3,7 +3,10 @@
 import subprocess
 import sys
 
+import pytest
 import support
+
+pytestmark = pytest.mark.integration
 
 MACOS = """
 import fcntl, os, re, resource, select, selectors, signal, socket, sys, sysconfig, time, urllib.request

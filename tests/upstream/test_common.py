@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-pytestmark = [pytest.mark.upstream, pytest.mark.xdist_group("fixed ports")]
+pytestmark = [pytest.mark.nightly, pytest.mark.xdist_group("fixed ports")]
 
 # What etcd 3.7.1 passes: test[:subtests passed[:subtests that skip themselves]].
 PASSES = """

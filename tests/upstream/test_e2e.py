@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-pytestmark = [pytest.mark.upstream, pytest.mark.slow, pytest.mark.xdist_group("fixed ports")]
+pytestmark = [pytest.mark.nightly, pytest.mark.xdist_group("fixed ports")]
 
 NAMES = [
     "TestBootstrapDefragFlag",

@@ -2,7 +2,7 @@
 
 import pytest
 
-pytestmark = [pytest.mark.upstream, pytest.mark.slow, pytest.mark.xdist_group("fixed ports")]
+pytestmark = [pytest.mark.nightly, pytest.mark.xdist_group("fixed ports")]
 SCENARIOS = 8
 
 

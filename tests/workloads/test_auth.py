@@ -12,6 +12,7 @@ from gauntlet.harness.hunt.attempt import attempt
 from gauntlet.harness.plan import SIMULATED
 from gauntlet.harness.records.rundir import read_lines
 from gauntlet.workloads.auth import USERS, Auth
+from gauntlet.workloads.workload import Swarm
 from porcupine.search import Verdict
 
 
@@ -39,7 +40,8 @@ def test_users_are_made_although_an_answer_is_lost(tmp_path: Path, monkeypatch: 
 
 def test_clients_go_on_while_authentication_is_switched_off_and_on(tmp_path: Path) -> None:
     """Until a run has switched: a seed decides that."""
-    for seed in range(1, 30):
+    switching = (seed for seed in range(1, 30) if Swarm(seed).share("switch authentication", (0.0, 0.0, 1.0)))
+    for seed in switching:
         plan = replace(SIMULATED, workload="auth", faults="none", duration=20.0, seed=seed)
         assert attempt(plan, tmp_path / str(seed)).verdict is Verdict.VALID
         lines = [each for each in read_lines(tmp_path / str(seed) / "history.jsonl") if "outcome" in each]

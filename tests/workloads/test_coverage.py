@@ -14,6 +14,7 @@ from gauntlet.workloads.register import Register
 SCRIPT = Path(__file__).resolve().parents[2] / "scripts" / "document_coverage.py"
 
 
+@pytest.mark.integration
 def test_every_field_is_asked_for_and_the_page_is_current() -> None:
     """If not: a step for the field, or a reason in the script; then python scripts/document_coverage.py"""
     subprocess.run([sys.executable, SCRIPT, "--check"], timeout=300, check=True)

@@ -42,8 +42,7 @@ def test_members_are_added_promoted_and_removed(tmp_path: Path) -> None:
     pytest.fail(f"only {done} in {seed} runs")
 
 
-@pytest.mark.chaos
-@pytest.mark.campaign
+@pytest.mark.nightly
 def test_processes_join_a_cluster(tmp_path: Path) -> None:
     """By a seed that starts the members it adds, at once. A slow machine takes its time to start one."""
     seed = next(seed for seed in count(1) if at_once(Swarm(seed)) and not in_vain(Swarm(seed)))
@@ -56,8 +55,7 @@ def test_processes_join_a_cluster(tmp_path: Path) -> None:
     pytest.fail("no member that was added answered")
 
 
-@pytest.mark.chaos
-@pytest.mark.campaign
+@pytest.mark.nightly
 def test_one_member_grows_to_five_and_back(tmp_path: Path) -> None:
     for seed in range(1, 20):
         plan = replace(

@@ -98,7 +98,7 @@ def test_the_open_ones_are_these() -> None:
     }
 
 
-@pytest.mark.upstream
+@pytest.mark.nightly
 def test_codes_and_texts_are_upstreams() -> None:
     cache = os.environ.get("GOMODCACHE")
     gopath = Path(os.environ.get("GOPATH") or Path.home() / "go")

@@ -45,6 +45,7 @@ def generator() -> ModuleType:
 # ---- currency ----
 
 
+@pytest.mark.integration
 @needs_compiler
 def test_committed_code_is_current() -> None:
     done = subprocess.run(
@@ -267,7 +268,7 @@ def values(enum: descriptor_pb2.EnumDescriptorProto, scope: str = "") -> Iterato
         yield f"{scope}{enum.name}", value.number, value.name
 
 
-@pytest.mark.upstream
+@pytest.mark.nightly
 @pytest.mark.parametrize("name", sorted(UPSTREAM))
 def test_every_number_and_type_is_upstreams(name: str) -> None:
     module, path = UPSTREAM[name]

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from gauntlet.api.wire.server import Limits
 
-pytestmark = pytest.mark.upstream
+pytestmark = pytest.mark.nightly
 
 
 def find_h2spec() -> str | None:

@@ -278,7 +278,7 @@ def test_a_defect_in_a_handler_costs_one_call(run_server: Any) -> None:
     server.errors.clear()
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_a_thousand_idle_and_a_thousand_busy_connections(
     server: Any, frame_clients: Any, eventually: Any
 ) -> None:

@@ -21,7 +21,7 @@ from gauntlet.harness.client import EtcdClient
 from porcupine.history import Operation, Outcome
 from porcupine.search import Verdict
 
-pytestmark = pytest.mark.upstream
+pytestmark = pytest.mark.nightly
 
 PATHS = {
     c.Range: "/etcdserverpb.KV/Range",
@@ -126,7 +126,6 @@ def test_real_etcd_is_judged_valid(seed: int, etcd: str, wire: Any, random_calls
     assert result.verdict is Verdict.VALID, f"seed {seed}: {result.summary} {result.explanation}"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(30))
 def test_leases_that_run_out_and_answers_that_are_lost(
     seed: int, etcd: str, wire: Any, random_calls: Any

@@ -27,6 +27,7 @@ def write(path: Path, lines: list[str]) -> str:
     return str(path)
 
 
+@pytest.mark.integration
 def test_verdicts_and_words(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     good, bad = write(tmp_path / "good", GOOD), write(tmp_path / "bad", BAD)
     assert command.main([good, "--model", "kv"]) == 0
@@ -91,6 +92,7 @@ def alone(tmp_path: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
     )
 
 
+@pytest.mark.integration
 def test_the_readme_runs_with_nothing_else_installed(tmp_path: Path) -> None:
     readme = (CHECKERS / "README.md").read_text(encoding="utf-8")
     examples = re.findall(r"```python\n(.*?)```", readme, re.DOTALL)

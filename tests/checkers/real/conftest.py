@@ -84,7 +84,7 @@ def _spec(kind: str) -> str:
     return f"etcd:{support.etcd()}"
 
 
-@pytest.fixture(params=["reference", pytest.param("etcd", marks=pytest.mark.upstream)])
+@pytest.fixture(params=["reference", pytest.param("etcd", marks=pytest.mark.nightly)])
 def recorded(request: pytest.FixtureRequest, tmp_path: Path) -> Callable[[Play], Run]:
     """What a play on three fresh members left behind."""
 

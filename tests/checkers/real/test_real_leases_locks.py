@@ -21,7 +21,7 @@ from gauntlet.workloads.client import Client, compare, put
 from porcupine.history import Operation
 from porcupine.search import Verdict
 
-pytestmark = pytest.mark.chaos
+pytestmark = pytest.mark.integration
 
 TTL = 2  # seconds: the shortest that a cluster with the default election time-out grants
 LONG = 600

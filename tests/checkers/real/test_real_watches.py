@@ -17,7 +17,7 @@ from gauntlet.checkers.watch.check import check_watch
 from gauntlet.workloads.client import Client, put
 from porcupine.search import Verdict
 
-pytestmark = pytest.mark.chaos
+pytestmark = pytest.mark.integration
 
 WRITERS, WRITES = 4, 60
 REQUESTS: list[dict[str, Any]] = [

@@ -30,7 +30,7 @@ SECONDS = 40.0
 CLIENTS, EACH, KEYS = 8, 40, 4
 
 
-@pytest.fixture(params=["reference", pytest.param("etcd", marks=pytest.mark.upstream)])
+@pytest.fixture(params=["reference", pytest.param("etcd", marks=pytest.mark.nightly)])
 def endpoint(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[str]:
     """A member of one kind, ready to serve."""
     command = support.REFERENCE if request.param == "reference" else [str(support.etcd())]
@@ -188,7 +188,7 @@ def _misplaced(records: list[Record]) -> None:
     one["revision"], other["revision"] = other["revision"], one["revision"]
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 @pytest.mark.parametrize("lists", [True, False], ids=["lists", "registers"])
 def test_recorded_transactions_are_valid_and_altered_ones_are_not(endpoint: str, lists: bool) -> None:
     seed = 7

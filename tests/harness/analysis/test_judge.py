@@ -334,6 +334,7 @@ def test_a_crash_of_the_harness_is_not_blamed_on_the_cluster(tmp_path: Path) -> 
     assert "the harness failed" in found.summary
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("form", ["json", "console"])
 def test_an_exception_that_our_node_survives_is_a_finding(form: str, tmp_path: Path) -> None:
     """Written by the node's own log."""

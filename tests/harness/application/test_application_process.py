@@ -16,6 +16,8 @@ from gauntlet.harness.application.routes import Dialers
 from gauntlet.harness.records.schema import Ending
 from gauntlet.harness.targets.proc import process_state
 
+pytestmark = pytest.mark.integration
+
 VARIABLES = {"ETCDCTL_ENDPOINTS": "first,second", "GAUNTLET_COPY": "2"}
 DAEMON = "trap '' TERM; (setsid sleep 60 >/dev/null 2>&1 & echo pid $!);"
 

@@ -6,6 +6,7 @@ import subprocess
 import sys
 from contextlib import ExitStack, closing
 
+import pytest
 from gauntlet.harness.application.routes import Dialers
 
 CLIENT = """
@@ -18,6 +19,7 @@ sys.stdin.read()
 """
 
 
+@pytest.mark.integration
 def test_a_clients_child_acts_for_it_but_the_tests_children_do_not():
     with (
         socket.create_server(("127.0.0.1", 0)) as server,

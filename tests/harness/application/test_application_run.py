@@ -11,6 +11,8 @@ import pytest
 from gauntlet.harness.cli.root import call
 from gauntlet.harness.testing import ClusterUnderTest, HarnessError, PlanError, RunFailed, Settings
 
+pytestmark = pytest.mark.integration
+
 # Arguments: how many puts, and the exit code. It uses the endpoint that the member advertises.
 CLIENT = """
 import contextlib, http.client, json, os, sys, time
@@ -137,7 +139,7 @@ def test_up_without_a_client_proves_nothing(cluster):
     assert "no application was recorded" in asyncio.run(scenario()).record.undecided.reason
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 def test_gauntlet_up_gives_the_verdict_on_a_signal(tmp_path):
     command = [sys.executable, "-m", "gauntlet.harness", "up", "--nodes=1", "--faults=none"]
     with subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.PIPE, text=True) as up:

@@ -11,7 +11,6 @@ from __future__ import annotations
 import asyncio
 import os
 import re
-import shutil
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import AsyncExitStack
@@ -29,8 +28,9 @@ from gauntlet.harness.targets.links import Toxic
 from gauntlet.harness.tools.cache import ToolError
 from gauntlet.harness.tools.find import find_benchmark
 from gauntlet.harness.toxiproxy.toxics import UPSTREAM
+from support.needs import need
 
-pytestmark = [pytest.mark.upstream, pytest.mark.slow]
+pytestmark = pytest.mark.nightly
 
 TURNS = 21
 SECONDS = 0.5  # of a turn
@@ -51,8 +51,7 @@ def said(command: list[str], pattern: str) -> float:
 
 
 def h2load(folder: Path) -> Tool:
-    if shutil.which("h2load") is None:
-        pytest.skip("there is no h2load")
+    need("h2load")
     message = pb.PutRequest(key=SIZES.key(0), value=bytes(SIZES.value_size)).SerializeToString()
     body = folder / "put"
     body.write_bytes(b"\0" + len(message).to_bytes(4, "big") + message)

@@ -16,7 +16,7 @@ from gauntlet.harness.bench.plan import NONE, BenchPlan
 from gauntlet.harness.bench.text import as_text
 from support.v2_servers import witness
 
-pytestmark = pytest.mark.campaign  # tox -e speed, with nothing beside it
+pytestmark = pytest.mark.integration  # tox runs it first, with nothing beside it
 
 BUSY = 50  # percent of all cores; then a speed says how soon the scheduler wakes a process
 RECORDED = {  # by members, load and callers; one caller's rate is the inverse of its latency

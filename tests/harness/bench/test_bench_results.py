@@ -196,7 +196,7 @@ def test_what_cannot_be_is_said_before_anything_starts(
     assert said in capsys.readouterr().err
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 def test_a_comparison_from_the_command_line(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -264,6 +264,7 @@ def test_the_table_has_saturation_and_the_latency_at_half_of_it() -> None:
     assert "| put at 500 a second | a | 500 | 1,000 |" in as_markdown(found)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("words", "said"),
     [(["--load", "failover"], "needs --nodes 3"), (["--target", "reference --nonsense"], "gauntlet-etcd: ")],
@@ -284,7 +285,7 @@ def test_members_get_even_shares_of_connections(processes: int) -> None:
     assert "".join(sorted(asked)) == "aaaabbbccc"
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     "options",
     [

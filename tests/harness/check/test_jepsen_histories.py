@@ -203,6 +203,7 @@ def test_transactions_need_no_function_and_no_process(check):
     assert check(as_edn("txn [[:w 1 4]]; txn [[:r 1]]").replace(":f :txn, :process 3,", "")) == INVALID
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("module", "name"), [("porcupine", "/dev/stdin"), ("gauntlet.harness check", "-")])
 def test_a_pipe_is_read_whole(module, name):
     data = as_log(STALE + "; write 6" * 2000).encode()
@@ -267,7 +268,7 @@ def test_a_long_search_shows_progress(monkeypatch):
         assert shown.wait(60)
 
 
-@pytest.mark.parametrize("count", [80, pytest.param(5000, marks=pytest.mark.campaign)])
+@pytest.mark.parametrize("count", [80, pytest.param(5000, marks=pytest.mark.nightly)])
 def test_a_damaged_history_gets_one_verdict_or_a_refusal(check, count):
     """The fixture asserts that the commands agree, and that neither crashes or prints control characters."""
     random = Random(count)

@@ -27,7 +27,7 @@ def test_a_sample_with_the_model_inferred(public):
     assert [path for path, model, code in sample if inferred(path, model) != code] == []
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 def test_all_of_them_with_both_commands(public):
     wrong = []
     for path, model, code in rows(public):

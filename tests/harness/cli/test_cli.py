@@ -86,6 +86,7 @@ def test_wrong_words_are_one_line_and_code_3(
     assert list(tmp_path.rglob("plan.json")) == []
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("name", "words"),
     [
@@ -106,6 +107,7 @@ def test_a_workload_from_where_one_stands(name: str, words: str, tmp_path: Path)
     assert words in done.stderr
 
 
+@pytest.mark.integration
 def test_a_toxiproxy_nobody_reaches(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     url = f"http://127.0.0.1:{free_port()}"
     assert cli.call(["run", "--toxiproxy", url, "--out", "out"]) == 3
@@ -198,7 +200,7 @@ def test_a_traceback_finds_a_place_without_a_directory(
     assert str(saved) in capsys.readouterr().err
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_a_signal_leaves_no_process(tmp_path: Path, number: signal.Signals) -> None:
     import psutil

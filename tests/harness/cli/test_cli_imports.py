@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.integration
+
 # Each takes more than the rest of the command line together.
 HEAVY = {
     "pydantic",

@@ -13,6 +13,8 @@ from pathlib import Path
 import pytest
 from gauntlet.harness.records.rundir import COMPLETE, INTERRUPTED, RunDirectory
 
+pytestmark = pytest.mark.integration
+
 CONFTEST = Path(__file__).parents[1] / "conftest.py"
 # The fake members are grpcio's servers in the same process, and print this of a call that their end cuts off.
 OF_THE_FAKE = re.compile(

@@ -116,12 +116,14 @@ def test_tab(typed: str, offered: set[str], monkeypatch: pytest.MonkeyPatch, cap
     assert {line.removeprefix("plain,") for line in lines} == offered
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
 def test_the_script_for_a_shell(shell: str, capsys: Capture) -> None:
     assert cli.call(["completion", shell]) == 0
     assert f"_GAUNTLET_COMPLETE={shell}_complete" in capsys.readouterr().out
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("unbuffered", ["", "1"])
 def test_a_reader_who_has_gone_is_no_verdict(tmp_path: Path, unbuffered: str) -> None:
     """`gauntlet faults | head -1` ends without a word."""

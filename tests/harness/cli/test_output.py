@@ -76,6 +76,7 @@ def test_json_is_all_of_standard_output(invalid, tmp_path, capsys):
     assert json.loads(capsys.readouterr().out)["verdict"] == "valid"
 
 
+@pytest.mark.integration
 def test_a_hunt_as_json(tmp_path, capsys):
     options = "--target simulated --mutant stale-reads -w register --faults isolate --first 2 --jobs 1"
     hunt = ["hunt", *options.split(), "--fail-fast", "--for", "0.01", "--out", str(tmp_path)]

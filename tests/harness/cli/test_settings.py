@@ -141,7 +141,7 @@ def test_a_plan_file_takes_times_with_units():
     assert fault.end - fault.start == 0.5
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "command", ["run", "up", "hunt", "simulate", "conformance --area health", "bench --load put"]
 )
@@ -184,7 +184,7 @@ def test_a_store_that_cannot_be_simulated_is_not_replaced_by_the_node(capsys):
     assert "docker:mine, cannot be simulated" in capsys.readouterr().err
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("command", "target"),
     [

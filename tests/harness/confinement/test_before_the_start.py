@@ -16,6 +16,7 @@ from gauntlet.harness.testing import ClusterUnderTest, Settings
 from support import free_port
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("words", "said"),
     [
@@ -89,7 +90,7 @@ def test_a_plan_knows_whether_its_members_compact(values, compacted):
     assert (plan.others_compact, plan.others_write) == (compacted, False)
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 def test_members_are_told_to_dial_only_reserved_ports(tmp_path):
     calls = "Cluster/MemberList,Cluster/MemberAdd"
     plan = Plan(

@@ -14,7 +14,7 @@ from gauntlet.harness.targets.certificates import Certificates
 from support import DEADLINE, wait_until
 from support.bystander import Bystander
 
-pytestmark = pytest.mark.chaos
+pytestmark = pytest.mark.integration
 
 PASSWORD, OF_A_STORE, OF_A_COMMAND = "planted-login-7Qx", "planted-store-9Zk", "planted-command-4Wv"
 TOKEN = re.compile(rb"(?<![A-Za-z])[A-Za-z]{16}\.[0-9]+|eyJ[\w-]+\.eyJ")

@@ -64,8 +64,8 @@ def test_own_workload(gauntlet_cluster):
     assert result.exit_code == 2
     assert "outside the run's prefix" in result.describe() and "--disposable" in result.describe()
 """
-long = pytest.mark.campaign
-short = pytest.mark.chaos
+long = pytest.mark.nightly
+short = pytest.mark.integration
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ from gauntlet.harness.cli import call
 from gauntlet.harness.confinement.neighbours import SAMPLE
 from support.bystander import PASSWORD, Bystander
 
-pytestmark = pytest.mark.chaos
+pytestmark = pytest.mark.integration
 
 LOAD = "--workload register --faults none --clients 2 --rate 50 --duration 0.5"
 LEASE = 4242

@@ -34,7 +34,7 @@ def checks(result):
     return {each["name"]: each for each in result.results["checks"]}
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 @pytest.mark.parametrize("setting", SETTINGS)
 def test_healthy_etcd_is_valid(setting, tmp_path, monkeypatch):
     with in_setting(setting, real_etcd(), tmp_path, monkeypatch) as used:
@@ -45,7 +45,7 @@ def test_healthy_etcd_is_valid(setting, tmp_path, monkeypatch):
         used.assert_unharmed(compacted=setting == "automatic")
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 @pytest.mark.parametrize("seed", range(1, 6))
 def test_our_own_etcd_may_compact_itself(seed, tmp_path):
     plan = Plan(
@@ -54,7 +54,7 @@ def test_our_own_etcd_may_compact_itself(seed, tmp_path):
     run_once(Settings(plan), tmp_path).check()
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 @pytest.mark.parametrize("setting", SETTINGS)
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_broken_store_is_invalid(name, setting, tmp_path, monkeypatch):
@@ -69,7 +69,7 @@ def test_a_broken_store_is_invalid(name, setting, tmp_path, monkeypatch):
     assert checks(result)[check]["verdict"] == "invalid", result.describe()
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 def test_a_limited_user_at_two_of_three_members_beside_a_compactor(tmp_path, monkeypatch):
     with in_setting("limited", real_etcd(), tmp_path, monkeypatch, compacts=True) as used:
         target = "endpoints:" + ", ".join(f"http://{each}" for each in used.endpoints[1:])

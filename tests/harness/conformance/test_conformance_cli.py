@@ -10,6 +10,7 @@ import pytest
 from gauntlet.harness import cli
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [
@@ -33,7 +34,7 @@ def test_bad_input_is_one_clear_line(arguments: str, words: str, capsys: pytest.
     assert len(shown.err.strip().splitlines()) == 1
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_an_endpoint_that_nobody_serves(capsys: pytest.CaptureFixture[str]) -> None:
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
@@ -50,7 +51,7 @@ def test_the_list_says_since_when(capsys: pytest.CaptureFixture[str]) -> None:
     assert all(line.startswith("watch.") and "(needs 3." in line for line in lines)
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_a_comparison_in_three_forms(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     table, page = tmp_path / "table.json", tmp_path / "table.html"
     command = ["conformance", "--against", "reference", "--case", "kv.put_*", "--toxiproxy", "embedded"]

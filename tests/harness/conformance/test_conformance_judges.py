@@ -14,7 +14,7 @@ from gauntlet.harness.conformance.case import REGISTRY
 from gauntlet.harness.conformance.random.machine import Duel, fight
 from gauntlet.harness.conformance.runner import Status, compare, run_case
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.nightly
 assert cases.__name__
 
 

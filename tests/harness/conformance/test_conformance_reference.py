@@ -62,7 +62,7 @@ def outcome() -> Outcome:
     return asyncio.run(run_suite("reference", REGISTRY.all()))
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 @pytest.mark.xdist_group("the whole suite")
 def test_every_case_passes(outcome: Outcome) -> None:
     assert [f"{r.case.name}: {r.detail}" for r in outcome.results if r.status.bad] == [], outcome.seed
@@ -74,7 +74,7 @@ def test_every_case_passes(outcome: Outcome) -> None:
     assert outcome.count(Status.PASS) == len(REGISTRY.all()) - 3
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 @pytest.mark.xdist_group("the whole suite")
 def test_the_cases_meet_every_other_error(outcome: Outcome) -> None:
     answers = "\n".join(exchange.answer for result in outcome.results for exchange in result.record)

@@ -58,7 +58,7 @@ def results(stage, arena, *globs):
         stage.runner.run(arena.close())
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_each_bug_fails_the_case_of_its_family(stage, tmp_path):
     (tmp_path / "store.py").write_text(STORE)
     arena = Arena(f"command:{sys.executable} {tmp_path}/store.py {{flags}}", tmp_path)
@@ -69,7 +69,7 @@ def test_each_bug_fails_the_case_of_its_family(stage, tmp_path):
     ] * 9
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_a_version_of_its_own_spares_a_store_no_case(stage, tmp_path, monkeypatch):
     async def own(_member):
         return "0.6.1"

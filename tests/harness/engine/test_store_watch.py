@@ -127,7 +127,7 @@ def test_a_compaction_waits_longer_for_a_revision_that_exists(revision: int, wai
     run_with_clock(run())
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 def test_a_watch_past_the_links_takes_many_messages_in_one_turn(tmp_path: Path) -> None:
     """Thirty clients write in each turn. With grpcio it fell half a minute behind, and lost revisions."""
 

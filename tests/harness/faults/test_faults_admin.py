@@ -160,7 +160,7 @@ def test_a_shared_cluster_serves_every_seed(tmp_path: Path) -> None:
     assert len([*(tmp_path / "members").iterdir()]) == 1
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 def test_clients_with_certificates_log_in_when_authentication_comes_on(tmp_path: Path) -> None:
     """They are not asked for a user: their certificate names one, who has no rights."""
     phases = written(tmp_path, [{"name": "switch-auth", "seconds": 3}])
@@ -171,7 +171,7 @@ def test_clients_with_certificates_log_in_when_authentication_comes_on(tmp_path:
     assert any(each.get("token") for each in answered(result, "KV/Put"))
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 def test_a_single_member_keeps_its_writes_through_torn_files(tmp_path: Path) -> None:
     """It repairs its log, and gets the database back that it refuses."""
     torn = ([{"name": "torn-file", "file": file, "seconds": 0.5}] for file in ("log", "database"))
@@ -186,7 +186,7 @@ def test_a_single_member_keeps_its_writes_through_torn_files(tmp_path: Path) -> 
     assert database.endswith("bytes left; m1 ended")
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 def test_a_torn_file_is_no_excuse_for_a_member_that_has_served(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -26,7 +26,6 @@ from gauntlet.harness.faults import FaultPlan, Phase, PlannedFault, known_faults
 from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.base import FEW_FILES, Member
 from gauntlet.harness.targets.data import DATABASE, data_of
-from gauntlet.harness.targets.disk import can_trace
 from gauntlet.harness.targets.links import PEER, Link
 from gauntlet.harness.targets.packets import can_lose_packets
 from gauntlet.harness.targets.unsynced import File
@@ -201,7 +200,7 @@ class Asker:
         self._writer.close()
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 @pytest.mark.skipif(not can_lose_packets(), reason="sockets may not be given a filter here")
 @pytest.mark.parametrize(
     ("name", "way", "answers_lost"),
@@ -237,7 +236,7 @@ def test_faults_of_packets(
     run(main())
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 @pytest.mark.skipif(not can_lose_packets(), reason="sockets may not be given a filter here")
 def test_a_link_loses_packets_by_one_fault_at_a_time(
     run: Run, lines: Any, carried_out: Any, tmp_path: Path
@@ -436,10 +435,10 @@ class Threads:
                     yield thread, f"{os.readlink(process / 'fd' / str(descriptor))} {waits}"
 
 
-@pytest.mark.chaos
-@pytest.mark.skipif(not can_trace(), reason="strace is not here, or may not trace processes")
+@pytest.mark.integration
+@pytest.mark.needs("strace")
 @pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=[pytest.mark.campaign] * (name not in REAL_IN_CI)) for name in REAL]
+    "name", [pytest.param(name, marks=[pytest.mark.nightly] * (name not in REAL_IN_CI)) for name in REAL]
 )
 def test_faults_of_a_real_member(name: str, run: Run, lines: Any, carried_out: Any, tmp_path: Path) -> None:
     told, signs = REAL[name]
@@ -490,8 +489,7 @@ async def sleeps(member: Member) -> bool:
     return False
 
 
-@pytest.mark.upstream
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_faults_that_change_the_release(run: Run, lines: Any, carried_out: Any, tmp_path: Path) -> None:
     versions = support.releases()
     old, new = versions["3.6"], versions["3.7"]
@@ -519,8 +517,8 @@ def test_faults_that_change_the_release(run: Run, lines: Any, carried_out: Any, 
     run(main())
 
 
-@pytest.mark.chaos
-@pytest.mark.skipif(not can_trace(), reason="strace is not here, or may not trace processes")
+@pytest.mark.integration
+@pytest.mark.needs("strace")
 def test_a_member_with_a_slow_disk_can_be_paused(
     run: Run, lines: Any, carried_out: Any, tmp_path: Path
 ) -> None:

@@ -37,6 +37,7 @@ def commanded(run: Any, lines: Any, carried_out: Any, tmp_path: Path) -> Any:
     return carry_out
 
 
+@pytest.mark.integration
 def test_a_member_that_stops_serving_proves_the_effect(commanded: Any) -> None:
     record = commanded(do="kill -STOP PID", undo="kill -CONT PID")
     assert (record["name"], record["words"]) == ("mine", "mine on m1")
@@ -45,6 +46,7 @@ def test_a_member_that_stops_serving_proves_the_effect(commanded: Any) -> None:
     assert record["paused"] == ["m1"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("proves", "took_effect"), [("test -e FILE", True), ("true", False), ("false", False)]
 )
@@ -57,17 +59,20 @@ def test_a_proof_has_to_fail_before(commanded: Any, tmp_path: Path, proves: str,
     assert [each.name for each in tmp_path.glob("m1-*")] == ["m1-127.0.0.1.undone"]
 
 
+@pytest.mark.integration
 def test_a_command_that_fails_is_undone_and_ends_the_schedule(commanded: Any, tmp_path: Path) -> None:
     with pytest.raises(TargetError, match="`do` of mine ended with 7 for m1: no such host"):
         commanded(do="echo no such host; exit 7", undo=f"touch {tmp_path}/undone")
     assert (tmp_path / "undone").exists()
 
 
+@pytest.mark.integration
 def test_a_proof_that_cannot_run_is_an_error(commanded: Any) -> None:
     with pytest.raises(TargetError, match="`proves` of mine ended with 127"):
         commanded(do="true", undo="true", proves="no-such-command")
 
 
+@pytest.mark.integration
 def test_every_member_gets_its_undo_and_one_that_is_gone_does_not_stand_still(
     run: Any, tmp_path: Path
 ) -> None:

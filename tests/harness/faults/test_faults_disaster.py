@@ -73,8 +73,8 @@ def test_a_recovery_has_a_phase_of_its_own(tmp_path):
         read_plan(plan_file(tmp_path, "kill restore"), ["m1"], "1", [LOCAL_FILES, PROCESS])
 
 
-@pytest.mark.chaos
-@pytest.mark.parametrize("program", ["reference", pytest.param("etcd", marks=pytest.mark.campaign)])
+@pytest.mark.integration
+@pytest.mark.parametrize("program", ["reference", pytest.param("etcd", marks=pytest.mark.nightly)])
 def test_a_correct_store_is_valid(program, tmp_path):
     result = recover(tmp_path, f"etcd:{support.etcd()}" if program == "etcd" else program, 2, *BOTH)
     assert result.verdict is Verdict.VALID, result.describe()
@@ -82,7 +82,7 @@ def test_a_correct_store_is_valid(program, tmp_path):
     assert [each["evidence"]["took_effect"] for each in records] == [True, True]
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 @pytest.mark.parametrize("fault", BOTH)
 @pytest.mark.parametrize("loss", LOSSES)
 def test_a_loss_is_invalid(fault, loss, tmp_path):
@@ -96,7 +96,7 @@ def test_a_loss_is_invalid(fault, loss, tmp_path):
     assert check in {each["name"] for each in result.results["checks"] if each["verdict"] == "invalid"}
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 @pytest.mark.parametrize(("fault", "step"), [("restore", "_stop"), *((each, "_serve") for each in BOTH)])
 def test_a_cancelled_recovery_leaves_one_whole_cluster(
     fault, step, run, lines, carried_out, tmp_path, monkeypatch

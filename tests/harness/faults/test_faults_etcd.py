@@ -13,10 +13,9 @@ import support
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.faults import FaultPlan, Phase, PlannedFault, known_faults
 from gauntlet.harness.targets import TargetOptions, create_target
-from gauntlet.harness.targets.disk import can_trace
-from gauntlet.harness.tools.find import find_toxiproxy
+from support.needs import need
 
-pytestmark = [pytest.mark.upstream, pytest.mark.slow]
+pytestmark = pytest.mark.nightly
 
 Run = Callable[[Coroutine[Any, Any, None]], None]
 MEMBERS = ["m1", "m2", "m3", "m4", "m5"]
@@ -36,8 +35,8 @@ MEMBERS = ["m1", "m2", "m3", "m4", "m5"]
 def test_every_fault_takes_effect(
     run: Run, lines: Any, carried_out: Any, tmp_path: Path, program: str, kind: str, toxiproxy: str
 ) -> None:
-    if toxiproxy == "real" and find_toxiproxy() is None:
-        pytest.skip("there is no toxiproxy-server on PATH or in the cache")
+    if toxiproxy == "real":
+        need("toxiproxy")
     options = TargetOptions(
         directory=tmp_path,
         nodes=len(MEMBERS),
@@ -65,7 +64,7 @@ def test_every_fault_takes_effect(
     assert [record for record in lines.lines if not record["evidence"]["took_effect"]] == []
 
 
-@pytest.mark.skipif(not can_trace(), reason="strace is not here, or may not trace processes")
+@pytest.mark.needs("strace")
 def test_a_leader_whose_database_stalls_goes_on_leading(run: Run, tmp_path: Path) -> None:
     """With all of its disk stalled, the others could only write in a new term."""
     target = create_target(f"etcd:{support.etcd()}", TargetOptions(directory=tmp_path, proxied=False))

@@ -23,20 +23,21 @@ from gauntlet.harness.tools import cache
 from gauntlet.harness.tools.build import WITH_FAILPOINTS
 from gauntlet.harness.transport import http
 from porcupine.search import Verdict
+from support.needs import need
 
 Run = Callable[[Coroutine[Any, Any, None]], None]
 POINT = "raftBeforeSave"
 
 
-@pytest.fixture(params=["reference", pytest.param("etcd", marks=pytest.mark.upstream)])
+@pytest.fixture(params=["reference", pytest.param("etcd", marks=pytest.mark.nightly)])
 def spec(request: pytest.FixtureRequest) -> str:
     if request.param == "reference":
         return "reference"
-    if not (built := cache.versions(WITH_FAILPOINTS)):
-        pytest.skip(f"gauntlet tools install {WITH_FAILPOINTS}@3.7.4 builds it")
-    return f"etcd:{built[-1]}"
+    need("etcd with failpoints")
+    return f"etcd:{cache.versions(WITH_FAILPOINTS)[-1]}"
 
 
+@pytest.mark.integration
 def test_the_interface_is_that_of_gofail(spec: str, run: Run, tmp_path: Path) -> None:
     env = {"GOFAIL_FAILPOINTS": 'beforeCommit=sleep("1ms")'}
     target = create_target(spec, TargetOptions(tmp_path, nodes=1, proxied=False, failpoints=True, env=env))
@@ -80,6 +81,7 @@ def test_the_interface_is_that_of_gofail(spec: str, run: Run, tmp_path: Path) ->
     assert check_logs(checkers.Run(notes={FOLDER: tmp_path})).verdict is Verdict.VALID
 
 
+@pytest.mark.integration
 def test_an_armed_member_that_ends_elsewhere_has_died(run: Run, tmp_path: Path) -> None:
     target = create_target("reference", TargetOptions(tmp_path, nodes=1, proxied=False, failpoints=True))
 
@@ -105,7 +107,7 @@ def test_every_plan_has_a_crash_at_a_failpoint() -> None:
         assert {"crash-at", "crash-in-recovery"} & {each.fault.name() for each in plan.faults}, seed
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 def test_each_fault_takes_effect_and_is_healed(
     spec: str, run: Run, lines: Any, carried_out: Any, tmp_path: Path
 ) -> None:

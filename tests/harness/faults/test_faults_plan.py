@@ -205,6 +205,7 @@ def test_parameters_name_members_and_units(name: str, count: int) -> None:
                 ), key
 
 
+@pytest.mark.integration
 def test_the_page_is_current() -> None:
     """If not: python scripts/document_faults.py"""
     script = Path(__file__).parents[3] / "scripts" / "document_faults.py"

@@ -64,6 +64,7 @@ EVERY_CLIENT_FAULT = phases(
 )
 
 
+@pytest.mark.integration
 def test_faults_bite_are_recorded_and_healed(
     run: Run, clock: Any, lines: Any, healthy: Healthy, tmp_path: Path
 ) -> None:
@@ -127,6 +128,7 @@ def test_a_limit_that_nobody_feels_takes_no_effect(
     assert simulated(plan((name, 0.0, 0.0, params)), lines, carried_out) == {name: False}
 
 
+@pytest.mark.integration
 def test_a_cancelled_schedule_heals_and_records(
     run: Run, clock: Any, lines: Any, healthy: Healthy, tmp_path: Path
 ) -> None:
@@ -156,6 +158,7 @@ def test_a_cancelled_schedule_heals_and_records(
     assert all(record["evidence"]["cut short"] for record in lines.lines)
 
 
+@pytest.mark.integration
 def test_what_the_moment_does_not_allow_is_refused_with_the_reason(
     run: Run, clock: Any, lines: Any, healthy: Healthy, tmp_path: Path
 ) -> None:
@@ -171,6 +174,7 @@ def test_what_the_moment_does_not_allow_is_refused_with_the_reason(
     assert record["evidence"]["refused"] == "there is no leader"
 
 
+@pytest.mark.integration
 def test_a_failing_server_fails_the_run_and_the_rest_is_healed(
     run: Run, clock: Any, lines: Any, healthy: Healthy, tmp_path: Path
 ) -> None:
@@ -198,6 +202,7 @@ def test_a_failing_server_fails_the_run_and_the_rest_is_healed(
     assert any("already exists" in record["evidence"].get("error", "") for record in lines.lines)
 
 
+@pytest.mark.integration
 def test_a_cluster_that_stays_ill_fails_the_run(
     run: Run, clock: Any, lines: Any, healthy: Healthy, tmp_path: Path
 ) -> None:

@@ -15,6 +15,8 @@ import support
 from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.targets import TargetOptions, create_target
 
+pytestmark = pytest.mark.integration
+
 MUTANT = Path(__file__).resolve().parents[2] / "mutants" / "simulated.py"
 BROKEN = [sys.executable, str(MUTANT), "write_lost"]  # whatever the seed, a run shows it
 SOUND = [sys.executable, "-m", "gauntlet.harness"]
@@ -80,7 +82,6 @@ class Bad(Slow):
 """
 
 
-@pytest.mark.chaos
 @pytest.mark.parametrize(("fault", "words"), [("Slow", "interrupted"), ("Bad", "`do` of bad ended with 255")])
 def test_a_hunt_that_ends_early_undoes_its_commands(tmp_path: Path, fault: str, words: str) -> None:
     """By Ctrl-C, or because one of them failed."""

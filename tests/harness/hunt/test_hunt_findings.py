@@ -173,6 +173,7 @@ def test_a_bug_that_never_shows_is_not_waited_for_for_ever() -> None:
     assert "etcd#22395" in findings.spoilers
 
 
+@pytest.mark.integration
 def test_later_runs_of_a_hunt_avoid_what_has_ended_an_earlier_one() -> None:
     carried_out = []
 
@@ -189,6 +190,7 @@ def test_later_runs_of_a_hunt_avoid_what_has_ended_an_earlier_one() -> None:
     assert carried_out == [(), ("etcd#9173",)]
 
 
+@pytest.mark.integration
 def test_no_run_follows_a_command_that_failed_while_a_finding_was_made_small() -> None:
     carried_out = []
 

@@ -20,7 +20,7 @@ from gauntlet.harness.records.rundir import RunDirectory
 MUTANTS = Path(__file__).resolve().parents[2] / "mutants"
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 @pytest.mark.filterwarnings("default")  # of what dask itself does
 def test_what_another_machine_finds_comes_back_with_its_files(tmp_path: Path) -> None:
     program = tmp_path / "etcd"
@@ -54,6 +54,7 @@ def test_what_another_machine_finds_comes_back_with_its_files(tmp_path: Path) ->
     assert RunDirectory.open(tmp_path / "run").read_results()["verdict"] == "invalid"
 
 
+@pytest.mark.integration
 @pytest.mark.filterwarnings("default")
 @pytest.mark.parametrize("lost", ["workers", "scheduler"])
 def test_an_error_costs_a_run_and_a_lost_cluster_ends_the_hunt(lost, monkeypatch):

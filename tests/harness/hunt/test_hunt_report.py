@@ -2,6 +2,7 @@
 
 from unittest.mock import Mock
 
+import pytest
 from gauntlet.harness.cli.terminal.hunt_result import HuntResult
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.draw import settable
@@ -37,6 +38,7 @@ def test_each_release_is_installed_by_itself():
     assert [line.split()[-1] for line in lines if "tools install" in line] == ["etcd@3.6.17", "etcd@3.7.4"]
 
 
+@pytest.mark.integration
 def test_members_have_their_settings_behind_a_proxy_too():
     settings = settable("reference", print)
     assert len(settings) > 10

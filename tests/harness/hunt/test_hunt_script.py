@@ -61,6 +61,7 @@ def server(lease: int) -> Iterator[str]:
             served.stop(None).wait()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("lease", "code"), [(0, 1), (7, 0)])
 def test_a_script_tells_the_wrong_answer_from_the_right_one(lease: int, code: int, tmp_path: Path) -> None:
     about = {"text": 'The range said "lease 0"; it is 7.'}
@@ -75,6 +76,7 @@ def test_a_script_tells_the_wrong_answer_from_the_right_one(lease: int, code: in
     assert ("The range said" in done.stdout) == bool(code)
 
 
+@pytest.mark.integration
 def test_a_script_shows_a_wrong_range_stream(tmp_path):
     piece = plain(pb.RangeStreamResponse(range_response=answer(0)))
     shown = Shown(

@@ -69,7 +69,7 @@ def test_a_script_has_the_same_statements(text):
     assert printable(text) in ast.get_docstring(module, clean=False)
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("source", "code"),
     [

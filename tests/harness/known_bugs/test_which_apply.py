@@ -1,16 +1,15 @@
 """Known bugs follow from the program that members run, not from how the target is spelled."""
 
-import shutil
 import sys
 from pathlib import Path
 
 import pytest
-import support
 from gauntlet.harness.known_bugs.matching import affecting, failing
 from gauntlet.harness.records import earlier
 from gauntlet.harness.spec import TargetSpec
 from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.harness.tools.find import etcd_version
+from support.needs import need
 
 
 def versions_of(spec):
@@ -19,14 +18,16 @@ def versions_of(spec):
     return target.etcd_versions
 
 
+@pytest.mark.integration
 def test_a_version_in_a_path_means_nothing(tmp_path, monkeypatch):
-    etcd = support.find_etcd() or shutil.which("etcd") or pytest.skip("needs an etcd")
+    etcd = need("any etcd")
     (folder := tmp_path / "ci-3.5.0").mkdir()
     (folder / "etcd").symlink_to(etcd)
     monkeypatch.chdir(folder)
     assert versions_of(f"etcd:{folder}/etcd") == versions_of("etcd:./etcd") == [etcd_version(etcd)]
 
 
+@pytest.mark.integration
 def test_other_stores_have_none_of_etcds_bugs(tmp_path):
     store = tmp_path / "my-store"
     store.write_text(f'#!/bin/sh\nexec {sys.executable} -m gauntlet.reference.server.main "$@"\n')

@@ -60,6 +60,7 @@ async def member(folder, files=None):
         await process.wait()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("dial", [GrpcChannel, GatewayChannel])
 def test_a_session_is_valid_and_a_compaction_waits(tmp_path, dial):
     before_compaction = []
@@ -95,6 +96,7 @@ def test_a_session_is_valid_and_a_compaction_waits(tmp_path, dial):
     assert judge(run, ["etcd", "watch", "responses"])[0] is Verdict.VALID
 
 
+@pytest.mark.integration
 def test_tls_and_a_login_in_both_protocols_leave_no_secret(tmp_path):
     files, password = make_certificates(tmp_path), "correct horse"
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)

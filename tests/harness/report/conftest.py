@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import re
-import shutil
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from support.needs import need
 
-NAMES = ("chromium", "chromium-browser", "google-chrome", "chrome")
 LEAST_WIDTH = 500  # pixels: no window of Chromium is narrower
 
 # Asked in the page, once everything is drawn.
@@ -28,9 +27,7 @@ document.title = `answers: ${innerWidth} ${wide.length} ${drawn.length} ${who}`;
 @pytest.fixture
 def ask(tmp_path: Path) -> Callable[[Path, int], tuple[int, int, int]]:
     """ask(page, width) -> (width of the window, elements that reach out of it, charts that were drawn)."""
-    browser = next((found for name in NAMES if (found := shutil.which(name))), None)
-    if browser is None:
-        pytest.skip("no Chromium on PATH")
+    browser = str(need("chromium"))
 
     def ask(page: Path, width: int) -> tuple[int, int, int]:
         asked = page.with_name("asked.html")

@@ -312,6 +312,7 @@ def test_an_unknown_verdict_says_what_the_machine_had_to_do(tmp_path: Path) -> N
     assert "The machine: 2 cores, load average 9.5 at the begin." in page_of(run).text
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("width", [500, 1400])
 def test_a_browser_draws_it_all_within_its_window(
     ask: Callable[[Path, int], tuple[int, int, int]], width: int, tmp_path: Path

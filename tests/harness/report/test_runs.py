@@ -104,6 +104,7 @@ def test_the_page_leads_to_every_report(folder: Path) -> None:
     assert not re.search(r"(?:src|@import|url\()|https?://", page)
 
 
+@pytest.mark.integration
 def test_a_browser_shows_the_page_within_its_window(
     folder: Path, ask: Callable[[Path, int], tuple[int, int, int]]
 ) -> None:

@@ -12,7 +12,7 @@ from support import until
 QUICK = {"workload": "register", "faults": "none", "duration": "1s", "rate": 100, "clients": 3, "nodes": 1}
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 def test_a_cluster_in_an_async_test(tmp_path):
     async def main():
         async with ClusterUnderTest(Settings.of(QUICK), tmp_path) as cluster:

@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 from gauntlet.harness.plan import NotPossible, Plan
 from gauntlet.harness.run import RunResult
-from gauntlet.harness.targets.disk import can_trace
 from support import conclusive_run
+from support.needs import need
 
-pytestmark = pytest.mark.chaos
+pytestmark = pytest.mark.integration
 
 SHORT = Plan(duration=8.0, seed=16, rate=400.0)  # at the default rate, one run takes all of a small machine
 
@@ -57,7 +57,7 @@ def test_links_work_on_the_python_of_debian_12(tmp_path: Path, monkeypatch: pyte
     conclusive_run(SHORT.changed(quiet), tmp_path).check()
 
 
-@pytest.mark.upstream
+@pytest.mark.nightly
 def test_real_etcd_under_all_faults(tmp_path: Path, etcd_target: str) -> None:
     check_whole(dataclasses.replace(SHORT, target=etcd_target), tmp_path)
 
@@ -74,8 +74,7 @@ seconds = 10
 
 def with_the_leader_s_log_stalled(target: str, folder: Path) -> dict[str, Any]:
     """What the check `cluster` says of such a run."""
-    if not can_trace():
-        pytest.skip("strace is not here, or may not trace processes")
+    need("strace")
     (phases := folder / "stall.toml").write_text(STALLED_LOG)
     light = {"workload": "register", "clients": 3, "rate": 50, "duration": 3}
     quick = {"flags": ["--election-timeout=500"], "phases": str(phases), "target": target}
@@ -89,12 +88,12 @@ def test_our_leader_steps_down_while_it_waits_for_its_disk(tmp_path: Path) -> No
     assert with_the_leader_s_log_stalled("reference", tmp_path)["findings"] == []
 
 
-@pytest.mark.upstream
+@pytest.mark.nightly
 def test_etcd_s_leader_does_not(tmp_path: Path, etcd_target: str) -> None:
     assert [*with_the_leader_s_log_stalled(etcd_target, tmp_path)["known_bugs"]] == ["etcd#13527"]
 
 
-@pytest.mark.parametrize("nodes", [1, pytest.param(5, marks=pytest.mark.campaign)])
+@pytest.mark.parametrize("nodes", [1, pytest.param(5, marks=pytest.mark.nightly)])
 def test_other_sizes(tmp_path: Path, nodes: int) -> None:
     plan = dataclasses.replace(SHORT, nodes=nodes, faults="client,kill", duration=10.0)
     conclusive_run(plan, tmp_path).check()

@@ -192,7 +192,7 @@ def test_a_run_that_fills_the_disk_is_checked_up_to_there(changes, verdict, tmp_
     assert verdict == "invalid" or result.record.checks[0].verdict == "valid"
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 def test_a_killed_harness_leaves_a_run_that_can_be_checked(tmp_path, capsys):
     options = "-w heavy --clients 3 --rate 3 --nodes 1 --faults none --duration 8h --epoch 2"
     command = [sys.executable, "-m", "gauntlet.harness", "run", *options.split(), "--out", tmp_path]
@@ -210,7 +210,7 @@ def test_a_killed_harness_leaves_a_run_that_can_be_checked(tmp_path, capsys):
     assert results["undecided"]["reason"].startswith("the run was interrupted after ")
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 def test_a_long_run_keeps_to_its_prefix_of_an_external_cluster(tmp_path):
     with Bystander("reference", tmp_path / "etcd", nodes=1) as used:
         plan = Plan(target=used.target, workload="kv,set", faults="none", clients=4, duration=3.0, epoch=1.5)
@@ -226,7 +226,7 @@ class Content(Check):
     promises = ("content",)
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 def test_epochs_are_checked_in_another_process_where_that_can_be_done(tmp_path, monkeypatch):
     here = []
     monkeypatch.setattr(soak, "judge", lambda epoch: here.append(epoch.path.name) or pipeline.judge(epoch))

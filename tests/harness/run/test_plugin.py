@@ -110,6 +110,7 @@ def test_what_the_harness_cannot_do_is_said_in_a_line(
     )
 
 
+@pytest.mark.integration
 def test_a_program_that_does_not_run_shows_what_it_said(pytester: pytest.Pytester) -> None:
     program = pytester.path / "etcd"
     program.write_text("#!/bin/sh\necho no module named gauntlet >&2\nexit 1\n")
@@ -140,6 +141,7 @@ def test_properties_carry_seed_and_directory(
     assert (directory / "results.json").exists()
 
 
+@pytest.mark.integration
 def test_runs_of_xdists_workers_are_summed_up(pytester: pytest.Pytester) -> None:
     """The workers are other processes, which the fakes do not reach: they get what a worker sends."""
     pytester.makepyfile(
@@ -394,6 +396,7 @@ def test_the_marker_is_registered(pytester: pytest.Pytester) -> None:
     result.stdout.fnmatch_lines(["@pytest.mark.gauntlet(workload, faults, nodes, duration, ...)*"])
 
 
+@pytest.mark.integration
 def test_sessions_without_a_cluster_load_nothing_else(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """
@@ -454,6 +457,7 @@ def test_it(gauntlet_run, record_property, _):
 """
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("option", ["--gauntlet-duration=6000ms", "--override-ini=gauntlet_duration=0.1m"])
 def test_classes_units_and_properties_of_the_user(pytester, option):
     pytester.makepyfile(OWN_CLASSES)

@@ -32,6 +32,7 @@ def summary(pytester: pytest.Pytester, mark: str, options: str, holds: str) -> s
     return result.stdout.str().partition(SECTION)[2]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("workers", [0, 1])
 def test_an_overridden_option_is_reported(pytester: pytest.Pytester, workers: int) -> None:
     options = f"--gauntlet-seed 0 --gauntlet-nodes 5 -n {workers}"

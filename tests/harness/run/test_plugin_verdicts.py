@@ -85,7 +85,7 @@ def test_the_summary_lists_each_attempt_once_with_its_target(pytester, fakes):
     assert summary.count("\nINVALID ") == summary.count("        target: fake:stale") == 2
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 def test_a_campaign_that_is_never_read_gives_a_warning(pytester):
     pytester.makepyfile(
         """

@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 import pytest
 import support
 from gauntlet.harness.targets.base import TargetOptions
-from gauntlet.harness.tools.find import find_toxiproxy
+from support.needs import need
 
 T = TypeVar("T")
 
@@ -41,8 +41,8 @@ def etcd() -> str:
 @pytest.fixture(params=["embedded", "real"])
 def toxiproxy(request: pytest.FixtureRequest) -> str:
     kind: str = request.param
-    if kind == "real" and find_toxiproxy() is None:
-        pytest.skip("there is no toxiproxy-server on PATH or in the cache")
+    if kind == "real":
+        need("toxiproxy")
     return kind
 
 

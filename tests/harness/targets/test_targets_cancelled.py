@@ -94,6 +94,7 @@ def test_a_cancelled_kill_ends_with_the_process(run: Run, tmp_path: Path, times:
     run(main())
 
 
+@pytest.mark.integration
 def test_an_answer_that_nobody_waited_for_is_passed_over(run: Run, tmp_path: Path) -> None:
     async def main() -> None:
         board = SwitchboardClient(tmp_path / "log")

@@ -13,8 +13,9 @@ from pathlib import Path
 import pytest
 from gauntlet.harness.targets import clock
 from gauntlet.harness.targets.clock import Clock, can_set_clock
-from gauntlet.harness.targets.disk import Disk, can_trace
+from gauntlet.harness.targets.disk import Disk
 from gauntlet.harness.tools.spawn import spawn
+from support.needs import need
 
 DAY = 86_400.0
 SOURCE = Path(__file__).with_name("clock.s")
@@ -33,11 +34,12 @@ while True:
 """
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(not can_set_clock(), reason="the clocks of processes cannot be changed here")
 @pytest.mark.parametrize("disk_fault", [False, True])
 def test_a_clock_jumps_and_runs_slow_for_one_process(tmp_path: Path, disk_fault: bool) -> None:
-    if disk_fault and not can_trace():
-        pytest.skip("there is no strace, or it may not be used")
+    if disk_fault:
+        need("strace")
     log = tmp_path / "log"
 
     async def says(expected: Callable[[float, float], bool]) -> None:
@@ -78,6 +80,7 @@ def test_a_clock_jumps_and_runs_slow_for_one_process(tmp_path: Path, disk_fault:
     asyncio.run(main())
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(
     not (can_set_clock() and shutil.which("as") and shutil.which("objcopy")), reason="there is no assembler"
 )

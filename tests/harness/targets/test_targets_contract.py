@@ -24,6 +24,7 @@ from gauntlet.harness.targets import (
 )
 from gauntlet.harness.targets.links import PEER
 from support.docker_daemon import docker_daemon
+from support.needs import RELEASE
 
 Run = Callable[[Coroutine[Any, Any, None]], None]
 
@@ -58,9 +59,9 @@ TARGETS: dict[str, tuple[Callable[[], str], bool]] = {  # name -> its words, wit
 
 
 def marked(name: str) -> Any:
-    marks = [] if name == "simulated" else [pytest.mark.chaos]
-    if name in ("etcd", "mixed", "docker", "proxy docker", "gateway", "etcd proxy", "etcd gateway"):
-        marks = [pytest.mark.upstream, pytest.mark.slow]
+    marks = [] if name == "simulated" else [pytest.mark.integration]
+    if name in ("mixed", "proxy docker", "gateway", "etcd proxy", "etcd gateway"):
+        marks = [pytest.mark.nightly]
     return pytest.param(name, marks=marks)
 
 
@@ -83,7 +84,7 @@ def test_a_target(name: str, tmp_path: Path, run: Run, request: pytest.FixtureRe
             assert target.links
         async with target:
             assert list(target.members) == target.member_names == ["m1", "m2", "m3"]
-            assert all(version.startswith(f"{support.RELEASE}.") for version in target.versions.values())
+            assert all(version.startswith(f"{RELEASE}.") for version in target.versions.values())
             assert target.capabilities >= {PEER_NETWORK, PROCESS}
             await every_member_serves(target, b"at first")
             await links_break_and_heal(target)
@@ -97,7 +98,7 @@ def test_a_target(name: str, tmp_path: Path, run: Run, request: pytest.FixtureRe
     run(main())
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 def test_somebodys_cluster(tmp_path: Path, run: Run) -> None:
     """The same, as far as it goes without members of ours."""
 
@@ -169,8 +170,7 @@ async def processes_come_and_go(target: Target) -> None:
     await target.wait_healthy(30.0)
 
 
-@pytest.mark.upstream
-@pytest.mark.slow
+@pytest.mark.integration
 def test_a_run_in_containers(tmp_path: Path, daemon: None) -> None:
     """Between members that have no way to each other but through Toxiproxy's container."""
     plan = Plan(target=f"docker:{support.etcd()}", faults="isolate,kill", duration=6.0, timeout=4.0)
@@ -188,8 +188,7 @@ def test_containers_without_a_toxiproxy(tmp_path: Path, monkeypatch: pytest.Monk
     create_target("docker:etcd", TargetOptions(tmp_path, toxiproxy="mine/toxiproxy"))
 
 
-@pytest.mark.upstream
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_members_are_upgraded_one_after_the_other_and_back(tmp_path: Path, run: Run) -> None:
     """As long as one member is of the older release, all can go back to it."""
     versions = support.releases()

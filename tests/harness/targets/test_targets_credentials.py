@@ -32,7 +32,7 @@ async def turn_auth_on(target: Target) -> None:
             await client.get(b"k")
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 def test_a_run_logs_in_and_tells_nobody_how(tmp_path: Path, run: Run) -> None:
     cheap = ("--bcrypt-cost=4",)  # every client logs in
     ours = TargetOptions(tmp_path / "theirs", nodes=1, toxiproxy="embedded", tls=True, flags=cheap)

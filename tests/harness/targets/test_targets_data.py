@@ -108,12 +108,13 @@ async def get(target: Target, key: bytes) -> bytes:
 
 def targets() -> list[Any]:
     upstream = [
-        pytest.param(f"etcd:{version}", marks=pytest.mark.upstream)
+        pytest.param(f"etcd:{version}", marks=pytest.mark.nightly)
         for version in reversed(cache.versions("etcd"))
     ]
     return ["reference", *upstream]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("spec", targets())
 def test_members_start_again_on_what_is_left(run: Run, tmp_path: Path, spec: str) -> None:
     async def main() -> None:
@@ -129,7 +130,7 @@ def test_members_start_again_on_what_is_left(run: Run, tmp_path: Path, spec: str
     assert sum(path.stat().st_blocks * 512 for path in tmp_path.rglob("*")) < 2_000_000
 
 
-@pytest.mark.upstream
+@pytest.mark.nightly
 @pytest.mark.parametrize("version", cache.versions("etcd"))
 def test_upstreams_tools_read_what_is_left(run: Run, tmp_path: Path, version: str) -> None:
     """`migrate` and, up to 3.5, `backup` read the whole log."""

@@ -13,10 +13,10 @@ from random import Random
 
 import pytest
 import support
-from gauntlet.harness.targets.disk import Disk, can_trace
+from gauntlet.harness.targets.disk import Disk
 from gauntlet.harness.tools.spawn import Child, spawn
 
-pytestmark = pytest.mark.skipif(not can_trace(), reason="strace is not here, or may not trace processes")
+pytestmark = pytest.mark.needs("strace")
 
 # Writes to two files, and says how each write ended.
 PROGRAM = """
@@ -64,6 +64,7 @@ async def writing(
         await child.stop(0)
 
 
+@pytest.mark.integration
 def test_writes_fail_until_they_are_left_alone(tmp_path: Path) -> None:
     async def main() -> None:
         async with writing(tmp_path, tmp_path / "other") as (disk, child, log):
@@ -97,6 +98,7 @@ while True:
 """
 
 
+@pytest.mark.integration
 def test_a_write_that_fails_as_the_disk_is_mended_is_counted(tmp_path: Path) -> None:
     """A member that ends of a write that nobody counted would be blamed for it."""
 
@@ -113,6 +115,7 @@ def test_a_write_that_fails_as_the_disk_is_mended_is_counted(tmp_path: Path) -> 
     asyncio.run(main())
 
 
+@pytest.mark.integration
 def test_of_two_faults_that_come_at_once_the_later_holds(tmp_path: Path) -> None:
     async def main() -> None:
         async with writing(tmp_path) as (disk, child, log):
@@ -123,6 +126,7 @@ def test_of_two_faults_that_come_at_once_the_later_holds(tmp_path: Path) -> None
     asyncio.run(main())
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("held", ["its output", "its syncs"])
 def test_a_process_waits_while_something_is_held(held: str, tmp_path: Path) -> None:
     async def main() -> None:
@@ -139,6 +143,7 @@ def test_a_process_waits_while_something_is_held(held: str, tmp_path: Path) -> N
     asyncio.run(main())
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("named", ["db", "log"])
 def test_only_the_syncs_of_the_file_that_is_named_are_delayed(named: str, tmp_path: Path) -> None:
     async def main() -> None:
@@ -165,6 +170,7 @@ for number in range(10**6):
 """
 
 
+@pytest.mark.integration
 def test_a_loss_of_power_takes_only_what_was_not_synced(tmp_path: Path) -> None:
     missing = []
 

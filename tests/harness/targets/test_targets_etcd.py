@@ -23,7 +23,7 @@ from gauntlet.harness.tools.cache import ToolError
 from gauntlet.harness.tools.find import etcd_version, find_etcd
 from gauntlet.harness.toxiproxy.launch import start_toxiproxy
 
-pytestmark = [pytest.mark.upstream, pytest.mark.slow]
+pytestmark = pytest.mark.nightly
 
 Run = Callable[[Coroutine[Any, Any, None]], None]
 

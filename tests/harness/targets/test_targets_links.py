@@ -16,6 +16,8 @@ from gauntlet.harness.toxiproxy.launch import start_toxiproxy
 from gauntlet.harness.toxiproxy.toxics import InvalidToxic
 from support import DEADLINE
 
+pytestmark = pytest.mark.integration
+
 Run = Callable[[Coroutine[Any, Any, None]], None]
 
 

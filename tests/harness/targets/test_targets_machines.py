@@ -28,6 +28,7 @@ def on_macos(folder, line):
     return subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=120)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("command", ["run", "hunt"])
 def test_what_needs_linux_says_so(command, tmp_path):
     done = on_macos(tmp_path, command)
@@ -35,7 +36,7 @@ def test_what_needs_linux_says_so(command, tmp_path):
     assert "needs Linux" in done.stderr.splitlines()[-1]
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 def test_endpoints_and_check_need_no_linux(tmp_path):
     async def main():
         async with create_target(
@@ -60,6 +61,7 @@ def test_yama_for_a_user_a_container_and_root(capabilities, highest, tmp_path, m
         assert proc.may_trace_children() == (scope <= highest)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("version", ["2.1.4", r'{"version": "git"}\n'])
 def test_an_old_toxiproxy_that_does_not_print_its_version(version, tmp_path, monkeypatch):
     (tmp_path / "version").write_text(version)
@@ -78,7 +80,7 @@ def test_an_old_toxiproxy_that_does_not_print_its_version(version, tmp_path, mon
         asyncio.run(kind("real"))
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 def test_clusters_share_a_toxiproxy(tmp_path):
     async def main():
         server = await start_toxiproxy("embedded", tmp_path / "log")

@@ -21,6 +21,7 @@ from gauntlet.harness.targets.base import POWER
 from gauntlet.harness.targets.data import cut_short, flip_bit
 from gauntlet.harness.targets.trace import Files
 from gauntlet.harness.targets.unsynced import File
+from support.needs import need
 
 Run = Callable[[Coroutine[Any, Any, None]], None]
 
@@ -62,8 +63,8 @@ async def missing(target: Target) -> int:
 @pytest.mark.parametrize(
     "program",
     [
-        pytest.param("reference", marks=pytest.mark.chaos),
-        pytest.param("etcd", marks=[pytest.mark.upstream, pytest.mark.slow]),
+        pytest.param("reference", marks=pytest.mark.integration),
+        pytest.param("etcd", marks=pytest.mark.nightly),
     ],
 )
 def test_only_what_was_not_synced_is_lost(tmp_path: Path, run: Run, program: str, synced: bool) -> None:
@@ -71,8 +72,8 @@ def test_only_what_was_not_synced_is_lost(tmp_path: Path, run: Run, program: str
     flags = () if synced else ("--unsafe-no-fsync",)
     options = TargetOptions(tmp_path, nodes=1, flags=flags, toxiproxy="embedded", start_timeout=200.0)
     target = create_target(spec, options)
-    if not target.can(POWER):
-        pytest.skip("strace is not here, or may not trace processes")
+    need("strace")
+    assert target.can(POWER)
 
     async def main() -> None:
         async with target:
@@ -97,6 +98,7 @@ def hexed(data):
     return "".join(f"\\x{byte:02x}" for byte in bytes(data))
 
 
+@pytest.mark.integration
 def test_a_write_that_strace_tells_again_as_the_process_dies_is_not_done_twice(tmp_path):
     (path := tmp_path / "log").touch()
     write = f'write(3<{hexed(path)}>, "{hexed(b"ab")}", 2'
@@ -107,6 +109,7 @@ def test_a_write_that_strace_tells_again_as_the_process_dies_is_not_done_twice(t
     assert path.read_bytes() == b"ab"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", range(20))
 def test_a_file_on_disk_loses_what_one_in_memory_does(tmp_path, seed):
     random, path = Random(seed), tmp_path / "log"
@@ -131,6 +134,7 @@ def test_a_file_on_disk_loses_what_one_in_memory_does(tmp_path, seed):
     assert list(tmp_path.iterdir()) == [path]
 
 
+@pytest.mark.integration
 def test_faults_of_the_disk_do_not_read_whole_files_into_memory(tmp_path):
     size, random = 16 * 2**20, Random(1)
     log, snapshot = tmp_path / "member/wal/0.wal", tmp_path / "member/snap/1.snap"
@@ -149,6 +153,7 @@ def test_faults_of_the_disk_do_not_read_whole_files_into_memory(tmp_path):
     assert log.read_bytes() == snapshot.read_bytes()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("replacements", range(4))
 def test_a_replaced_file_does_not_get_the_old_ones_content(tmp_path, replacements):
     """File systems use inode numbers again."""

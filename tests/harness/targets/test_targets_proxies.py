@@ -38,7 +38,7 @@ def test_a_cluster_behind_a_proxy_is_still_somebodys() -> None:
     assert prepare(Plan(target="proxy:gateway:endpoints:a:1"), Path()).plan.prefix != Plan().prefix
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 def test_etcds_proxy_before_a_command_gets_its_flags(tmp_path: Path) -> None:
     (etcd,) = witness()
     options = TargetOptions(
@@ -57,7 +57,7 @@ def test_etcds_proxy_before_a_command_gets_its_flags(tmp_path: Path) -> None:
     asyncio.run(run())
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 @pytest.mark.parametrize("kind", ["grpc", "gateway"])
 def test_endpoints_with_tls(kind: str, tmp_path: Path) -> None:
     made, folder, credentials = make_certificates(tmp_path), tmp_path / "members", tmp_path / "credentials"
@@ -81,7 +81,7 @@ def test_endpoints_with_tls(kind: str, tmp_path: Path) -> None:
         asyncio.run(run(stage.start_member(*made.etcd_flags()[:4], tls=True).address))
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("words", "code"),
     [
@@ -107,7 +107,7 @@ def test_a_workload_judges_the_proxy(
     assert found == code
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 def test_flags_of_the_proxy_go_to_the_proxy(tmp_path: Path) -> None:
     flags = ("--max-concurrent-streams=77", "--experimental-serializable-ordering")
 

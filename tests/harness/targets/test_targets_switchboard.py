@@ -73,6 +73,7 @@ async def named(name: str, port: int) -> AsyncIterator[None]:
         server.close()
 
 
+@pytest.mark.integration
 def test_links_by_dialer(tmp_path: Path, run: Run) -> None:
     async def main() -> None:
         ports = PortPool()
@@ -109,6 +110,7 @@ def test_links_by_dialer(tmp_path: Path, run: Run) -> None:
     run(main())
 
 
+@pytest.mark.integration
 def test_a_dialer_may_be_faster_than_the_news_of_its_pid(tmp_path: Path, run: Run) -> None:
     async def main() -> None:
         ports = PortPool()
@@ -127,6 +129,7 @@ def test_a_dialer_may_be_faster_than_the_news_of_its_pid(tmp_path: Path, run: Ru
     run(main())
 
 
+@pytest.mark.integration
 def test_a_port_that_is_taken_is_said(tmp_path: Path, run: Run) -> None:
     async def main() -> None:
         with socket.create_server(("127.0.0.1", 0)) as taken:
@@ -160,6 +163,7 @@ def test_both_ways_to_look_up(kernel: bool) -> None:
         lookup.close()
 
 
+@pytest.mark.integration
 def test_a_child_of_the_member_counts_as_the_member() -> None:
     """A member may be started by a wrapper; it leads the session in which its children are."""
     script = "import subprocess, sys; subprocess.run([sys.executable, '-c', sys.argv[1], sys.argv[2]])"

@@ -34,7 +34,7 @@ def test_one_module_starts_python():
     assert [path.name for path in sources if "sys.executable" in path.read_text()] == ["python.py"]
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "command",
     [

@@ -28,6 +28,7 @@ def said(version: str) -> str:
     return f"echo 'etcd Version: {version}'"
 
 
+@pytest.mark.integration
 def test_path_counts_when_its_version_is_the_one(bare: Path, script: Script) -> None:
     script(bare / "etcd", said("3.5.7"))
     assert find_etcd("3.5.7", print).path == bare / "etcd"
@@ -42,6 +43,7 @@ def test_the_cache_comes_first(bare: Path, script: Script) -> None:
     assert find_etcd("3.5.7", print).path == mine
 
 
+@pytest.mark.integration
 def test_a_path_is_asked_for_its_version(bare: Path, script: Script, tmp_path: Path) -> None:
     good = script(tmp_path / "my etcd", said("3.6.0"))
     assert find_etcd(f"{good}", print).version == "3.6.0"
@@ -67,6 +69,7 @@ def test_hints_for_versions_that_packages_carry(bare: Path) -> None:
         find_etcd("3.5.1", print)
 
 
+@pytest.mark.integration
 def test_what_is_missing_is_built_with_a_word(bare: Path, script: Script) -> None:
     script(bare / "go", GO)
     lines: list[str] = []
@@ -76,6 +79,7 @@ def test_what_is_missing_is_built_with_a_word(bare: Path, script: Script) -> Non
     assert cache.versions("etcd") == ["3.5.21"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("spec", "message"),
     [
@@ -98,6 +102,7 @@ def test_a_failed_build_leaves_nothing(bare: Path, script: Script, spec: str, me
     assert not [path for path in folder.rglob("*") if path.is_file()]
 
 
+@pytest.mark.integration
 def test_the_load_tool_of_a_release_whose_root_module_is_not_served(bare: Path, script: Script) -> None:
     """Proxies serve etcd's server and client of every release, and the root module of some."""
     refusal = "case \"$*\" in *etcd/v3@v*) echo '403 Forbidden: not available' >&2; exit 1;; esac"
@@ -133,6 +138,7 @@ def test_two_builders_of_one_version(bare: Path) -> None:
     assert cache.versions("etcd") == ["1.2.3"]
 
 
+@pytest.mark.integration
 def test_toxiproxy_on_path_and_in_the_cache(bare: Path, script: Script) -> None:
     assert find_toxiproxy() is None
     script(bare / "go", GO)
@@ -148,6 +154,7 @@ def test_toxiproxy_on_path_and_in_the_cache(bare: Path, script: Script) -> None:
     assert (found.origin, found.version) == ("PATH", "2.11.0")
 
 
+@pytest.mark.integration
 def test_what_is_known(bare: Path, script: Script) -> None:
     assert known_programs() == []
     script(bare / "go", GO)
@@ -165,8 +172,7 @@ def test_what_is_known(bare: Path, script: Script) -> None:
     }
 
 
-@pytest.mark.upstream
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_a_real_build(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     try:
         build.find_go("a test")

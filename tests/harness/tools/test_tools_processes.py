@@ -13,7 +13,6 @@ import sys
 from pathlib import Path
 
 import pytest
-from gauntlet.harness.targets.disk import can_trace
 from gauntlet.harness.tools import launcher
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.spawn import spawn, tail
@@ -47,6 +46,7 @@ def alive(pid: int) -> bool:
     return stat.rpartition(")")[2].split()[0] != "Z"
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(sys.platform != "linux", reason="PR_SET_PDEATHSIG is Linux's")
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGINT, signal.SIGTERM])
 def test_no_orphan_when_the_harness_ends(tmp_path: Path, number: signal.Signals) -> None:
@@ -65,6 +65,7 @@ def test_no_orphan_when_the_harness_ends(tmp_path: Path, number: signal.Signals)
     wait_until(lambda: not alive(pid))
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")
 def test_a_child_in_the_middle_of_an_exec_has_not_begun(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -82,6 +83,7 @@ def test_a_child_in_the_middle_of_an_exec_has_not_begun(
     asyncio.run(main())
 
 
+@pytest.mark.integration
 def test_a_child_lives_and_ends(tmp_path: Path) -> None:
     async def main() -> None:
         log = tmp_path / "deep" / "log"
@@ -99,6 +101,7 @@ def test_a_child_lives_and_ends(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.integration
 def test_a_stopped_child_is_stopped_for_good(tmp_path: Path) -> None:
     async def main() -> None:
         child = spawn(SLEEPER, tmp_path / "log")
@@ -110,6 +113,7 @@ def test_a_stopped_child_is_stopped_for_good(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.integration
 def test_a_program_that_is_not_there_ends_with_a_line(tmp_path: Path) -> None:
     async def main() -> None:
         child = spawn([str(tmp_path / "none")], tmp_path / "log")
@@ -119,6 +123,7 @@ def test_a_program_that_is_not_there_ends_with_a_line(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.integration
 def test_the_environment_and_folder_are_passed(tmp_path: Path) -> None:
     async def main() -> None:
         script = "import os; print(os.environ['WORD'], os.getcwd())"
@@ -169,6 +174,7 @@ def wrapped(setup="pass"):
     return ["/bin/sh", "-c", f"{shlex.join([sys.executable, '-c', code])}; true"]
 
 
+@pytest.mark.integration
 def test_sigkill_leaves_neither_a_wrapped_program_nor_scratch(tmp_path):
     log = tmp_path / "log"
     program = (HARNESS % wrapped()).replace(
@@ -182,6 +188,7 @@ def test_sigkill_leaves_neither_a_wrapped_program_nor_scratch(tmp_path):
     wait_until(lambda: not alive(int(tail(log)[0])) and not scratch.exists())
 
 
+@pytest.mark.integration
 def test_stop_ends_a_wrapped_program_that_ignores_sigterm(tmp_path):
     async def main():
         child = spawn(wrapped("signal.signal(signal.SIGTERM, signal.SIG_IGN)"), tmp_path / "log")
@@ -192,6 +199,7 @@ def test_stop_ends_a_wrapped_program_that_ignores_sigterm(tmp_path):
     asyncio.run(main())
 
 
+@pytest.mark.integration
 def test_without_pidfd_an_exit_is_seen_after_all_tasks_were_cancelled(tmp_path, monkeypatch):
     monkeypatch.delattr(os, "pidfd_open", raising=False)
 
@@ -205,7 +213,7 @@ def test_without_pidfd_an_exit_is_seen_after_all_tasks_were_cancelled(tmp_path, 
     asyncio.run(main())
 
 
-@pytest.mark.skipif(not can_trace(), reason="needs strace")
+@pytest.mark.needs("strace")
 def test_a_child_names_the_harness_as_its_tracer():
     launch = f"exec {sys.executable} -I {launcher.__file__} $PPID 0 /bin/true"
     command = [shutil.which("strace"), "-e", "trace=prctl", "sh", "-c", launch]

@@ -31,6 +31,7 @@ def archive(tmp_path, program):
     return path
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("spec", "system", "machine", "path", "checksums", "name"),
     [
@@ -58,6 +59,7 @@ def test_it_is_downloaded_once(spec, system, machine, path, checksums, name, pro
     assert build.install(spec, print) == installed
 
 
+@pytest.mark.integration
 def test_go_comes_first_unless_a_mirror_is_set(archive, url, bare, script, monkeypatch):
     script(bare / "go", "echo from go; exit 1")
     with pytest.raises(cache.ToolError, match="from go"):

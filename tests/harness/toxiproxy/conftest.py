@@ -11,19 +11,16 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 import pytest
-from gauntlet.harness.tools.find import find_toxiproxy
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.toxiproxy.adapter import Toxiproxy, ToxiproxyUnreachable
+from support.needs import need
 
 T = TypeVar("T")
 
 
 def start(kind: str, port: int, log: Path) -> subprocess.Popen[bytes]:
     if kind == "real":
-        program = find_toxiproxy()
-        if program is None:
-            pytest.skip("there is no toxiproxy-server on PATH or in the cache")
-        command = [str(program.path), "-host", "127.0.0.1", "-port", str(port)]
+        command = [str(need("toxiproxy")), "-host", "127.0.0.1", "-port", str(port)]
     else:
         command = [sys.executable, "-m", "gauntlet.harness.toxiproxy", "--listen", f"127.0.0.1:{port}"]
     with log.open("wb") as output:

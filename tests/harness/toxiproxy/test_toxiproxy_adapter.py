@@ -93,6 +93,7 @@ def test_nobody_there(nowhere: Toxiproxy) -> None:
         nowhere.version()
 
 
+@pytest.mark.integration
 def test_every_toxic_with_its_least_values(api: Toxiproxy) -> None:
     api.create("p", "127.0.0.1:1", "127.0.0.1:0")
     for kind in TYPES.values():
@@ -105,6 +106,7 @@ def test_every_toxic_with_its_least_values(api: Toxiproxy) -> None:
     assert api.toxics("p") == ()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "name", ["plain", "two words", "a?b=c", "per%20cent", "hash#tag", "gr\u00fc\u00dfe", "a&b<c>"]
 )
@@ -152,6 +154,7 @@ def test_populate(api: Toxiproxy) -> None:
     assert set(api.proxies()) == {"one", "two"}
 
 
+@pytest.mark.integration
 def test_instances_talk_to_their_own_servers(
     embedded: tuple[str, int], nowhere: Toxiproxy, api: Toxiproxy
 ) -> None:

@@ -33,6 +33,7 @@ DEADLY = [
 ]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("toxic", DEADLY, ids=json.dumps)
 def test_impossible_toxics_are_answered_400(embedded: tuple[str, int], toxic: dict[str, Any]) -> None:
     base = f"http://{embedded[0]}:{embedded[1]}/proxies"
@@ -46,6 +47,7 @@ def test_impossible_toxics_are_answered_400(embedded: tuple[str, int], toxic: di
     requests.delete(f"{base}/deadly", timeout=5)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "garbage",
     [
@@ -71,6 +73,7 @@ def test_garbage_is_refused_and_survived(embedded: tuple[str, int], garbage: byt
     assert requests.get(f"http://{embedded[0]}:{embedded[1]}/version", timeout=5).ok
 
 
+@pytest.mark.integration
 def test_pipelined_requests_are_answered_in_order(embedded: tuple[str, int]) -> None:
     ask = (
         b"GET /version HTTP/1.1\r\nHost: x\r\n\r\n"
@@ -86,6 +89,7 @@ def test_pipelined_requests_are_answered_in_order(embedded: tuple[str, int]) -> 
     assert b"404 page not found" in answer
 
 
+@pytest.mark.integration
 def test_metrics_count_bytes(tmp_path: Path, run: Run) -> None:
     async def main() -> None:
         ports = PortPool()
@@ -122,6 +126,7 @@ def test_metrics_count_bytes(tmp_path: Path, run: Run) -> None:
     run(main())
 
 
+@pytest.mark.integration
 def test_a_taken_port_is_one_clear_line() -> None:
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
@@ -134,6 +139,7 @@ def test_a_taken_port_is_one_clear_line() -> None:
     assert len(result.stderr.splitlines()) == 1
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("kind", ["embedded", "auto"])
 def test_launch(tmp_path: Path, run: Run, kind: str) -> None:
     async def main() -> None:

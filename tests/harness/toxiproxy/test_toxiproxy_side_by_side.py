@@ -185,7 +185,7 @@ def clear(server: tuple[str, int]) -> None:
         requests.delete(f"http://{host}:{port}/proxies/{quote(name, safe='')}", timeout=10)
 
 
-@pytest.mark.upstream
+@pytest.mark.nightly
 def test_same_answers(embedded: tuple[str, int], real: tuple[str, int]) -> None:
     clear(embedded)
     clear(real)

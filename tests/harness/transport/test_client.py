@@ -252,7 +252,7 @@ def test_a_connection_that_breaks_under_the_call_leaves_it_open(still_listening:
     asyncio.run(run())
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_a_dial_that_hears_nothing_is_given_up(dial: Dial) -> None:
     """A listener that never speaks: the call fails as never sent, long before its own deadline."""
 
@@ -424,6 +424,7 @@ def test_wrong_calls_are_refused_before_anything_is_sent(dial: Dial) -> None:
     asyncio.run(run())
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("given", "expected"), [(None, "NONE"), ("ERROR", "ERROR")])
 def test_verbosity_is_set_only_where_nobody_has(given: str | None, expected: str) -> None:
     environment = {name: value for name, value in os.environ.items() if name != "GRPC_VERBOSITY"}

@@ -27,7 +27,7 @@ def etcd_test(body: Callable[[EtcdClient], Awaitable[None]]) -> Callable[[str, D
         asyncio.run(run())
 
     test.__doc__ = body.__doc__
-    return pytest.mark.upstream(test)
+    return pytest.mark.nightly(test)
 
 
 @etcd_test
@@ -176,7 +176,7 @@ async def test_many_calls_on_one_connection(client: EtcdClient) -> None:
     assert len({result.header.revision for result in results}) == 200
 
 
-@pytest.mark.upstream
+@pytest.mark.nightly
 def test_tls_is_asked_for_and_plain_servers_are_not_mistaken(etcd: str, dial: Dial) -> None:
     """A plain server cannot complete the handshake: nothing is sent, so the failure is definite."""
 

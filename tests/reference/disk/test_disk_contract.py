@@ -280,7 +280,7 @@ def found(recovered: Recovered, backend: MemoryBackend) -> Found:
     return first, [each.term for each in recovered.entries], (state.term, state.commit), index
 
 
-@pytest.mark.parametrize("rounds", [1, pytest.param(30, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("rounds", [1, pytest.param(30, marks=pytest.mark.nightly)])
 def test_what_was_said_to_be_written_is_there_after_a_crash(new_place: MakePlace, rounds: int) -> None:
     """At whatever moment. What was being written then may be there as well, its entries without the state."""
     before: Found = (0, [], (0, 0), 0)

@@ -83,7 +83,7 @@ def test_a_file_that_was_cut_off_is_refused(open_disk: OpenDisk, tmp_path: Path)
     assert crashed.check(crashed.after).entries == crashed.written
 
 
-@pytest.mark.parametrize("size", [30, 500, pytest.param(1200, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("size", [30, 500, pytest.param(1200, marks=pytest.mark.nightly)])
 def test_every_set_of_lost_sectors(open_disk: OpenDisk, tmp_path: Path, size: int) -> None:
     crashed = Crashed(open_disk, tmp_path, batch(7, 7 + 3000 // (size + 35), size))
     first, last = crashed.start // SECTOR, (crashed.end - 1) // SECTOR

@@ -167,7 +167,7 @@ def test_no_damage_takes_acknowledged_writes_without_a_word(open_disk: OpenDisk,
     check_logs(open_disk, tmp_path, range(20), 30)
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 def test_ten_thousand_damaged_logs(open_disk: OpenDisk, tmp_path: Path) -> None:
     """GAUNTLET_SEED is the first."""
     first = int(os.environ.get("GAUNTLET_SEED", "1000"))

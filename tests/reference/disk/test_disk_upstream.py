@@ -22,7 +22,7 @@ from gauntlet.reference.raft.types import Entry, EntryType, HardState
 from gauntlet.reference.server.config import SEGMENT_BYTES
 from gauntlet.reference.server.disk import DataDirLockedError, FileDisk
 
-pytestmark = [pytest.mark.slow, pytest.mark.upstream]
+pytestmark = pytest.mark.nightly
 
 OpenDisk = Callable[..., FileDisk]
 START_SECONDS = 30

@@ -99,8 +99,7 @@ def test_a_revision_without_keys_has_one_hash_for_each_compaction(at):
     assert sorted(each.compact_revision for each in seen) == [2, at]
 
 
-@pytest.mark.upstream
-@pytest.mark.slow
+@pytest.mark.nightly
 @pytest.mark.parametrize("steps", HISTORIES)
 def test_upstreams_hashes(upstream: Any, steps: str) -> None:
     for step in steps.split(", "):

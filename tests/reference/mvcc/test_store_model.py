@@ -206,7 +206,7 @@ StoreMachine.TestCase.settings = settings(max_examples=12, stateful_step_count=3
 TestStore = StoreMachine.TestCase
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_store_for_long() -> None:
     run_state_machine_as_test(
         StoreMachine, settings=settings(max_examples=300, stateful_step_count=50, deadline=None)

@@ -19,7 +19,7 @@ from gauntlet.reference.mvcc.watch import Watcher, WatchHub
 from gauntlet.reference.steps import finished
 from google.protobuf.message import Message
 
-pytestmark = [pytest.mark.upstream, pytest.mark.slow]
+pytestmark = pytest.mark.nightly
 
 # At most twelve: upstream's sort is stable up to there, so that even the order of equals can be compared.
 KEYS = [b"a", b"a\x00", b"ab", b"b", b"b/1", b"b/2", b"c", b"m", b"m\xff", b"z", b"\xff", b"\x00"]

@@ -16,7 +16,7 @@ from gauntlet.reference.raft.types import Entry, Message, MessageType
 from gauntlet.reference.server.host import Clock
 from gauntlet.reference.server.peers.transport import PeerTransport
 
-pytestmark = pytest.mark.upstream
+pytestmark = pytest.mark.nightly
 TOKEN = "peers-test"
 
 

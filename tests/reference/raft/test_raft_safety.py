@@ -30,7 +30,7 @@ def test_safety_holds(raft_simulation: Any) -> None:
     assert reads > len(QUICK_SEEDS)
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_safety_holds_for_long(raft_simulation: Any) -> None:
     for seed in range(10_000, 10_300):
         try:

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 from gauntlet.reference.raft.raft import Raft
+from support.needs import need
 
 VALIDATOR = Path(__file__).resolve().parents[3] / "scripts" / "validate_raft_trace.py"
 EVENTS = 300
@@ -33,6 +34,7 @@ MakeTrace = Callable[[int, int], list[dict[str, Any]]]
 
 @pytest.fixture
 def refusal(tmp_path: Path) -> Callable[[list[dict[str, Any]]], str | None]:
+    need("tlc")
     spec = importlib.util.spec_from_file_location("validate_raft_trace", VALIDATOR)
     assert spec is not None
     assert spec.loader is not None
@@ -45,9 +47,7 @@ def refusal(tmp_path: Path) -> Callable[[list[dict[str, Any]]], str | None]:
         try:
             reason: str | None = validator.refusal(file, EVENTS)
         except validator.Unavailable as error:
-            pytest.fail(
-                str(error), pytrace=False
-            )  # only `tox -e traces` gets here, and has nothing else to do
+            pytest.fail(str(error), pytrace=False)
         return reason
 
     return check
@@ -70,13 +70,13 @@ def test_traces_hold_all_that_matters(raft_trace: MakeTrace) -> None:
     assert restarts > len(SEEDS)
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 @pytest.mark.parametrize("seed", SEEDS)
 def test_the_specification_allows_what_a_cluster_does(seed: int, raft_trace: MakeTrace, refusal: Any) -> None:
     assert refusal(raft_trace(seed, EVENTS)) is None
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 @pytest.mark.parametrize("name", MUTANTS)
 def test_the_specification_refuses_a_mutant(
     name: str, raft_trace: MakeTrace, refusal: Any, mutate: Any

@@ -257,15 +257,14 @@ def discovered(
         members.stop()
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_a_cluster_of_ours_through_a_member_of_ours(
     tmp_path: Path, start_cluster: Any, launch: Any, ports: Any
 ) -> None:
     discovered("reference", ["reference"] * 3, tmp_path, start_cluster, launch, ports)
 
 
-@pytest.mark.slow
-@pytest.mark.upstream
+@pytest.mark.nightly
 @pytest.mark.parametrize("service", ["reference", "upstream"])
 def test_a_mixed_cluster(
     service: str,
@@ -280,7 +279,7 @@ def test_a_mixed_cluster(
     discovered(service, kinds, tmp_path, start_cluster, launch, ports, etcd)
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 @pytest.mark.parametrize("problem", ["size", "size-bad", "nobody"])
 def test_problems_as_one_line(
     problem: str, tmp_path: Path, start_cluster: Any, launch: Any, ports: Any
@@ -303,7 +302,7 @@ def test_problems_as_one_line(
     assert last == f"gauntlet-etcd: failed to join discovery cluster ({reason})"
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 @pytest.mark.parametrize("trust", ["cacert", "skip", "auto-tls"])
 def test_tls_and_a_user(trust: str, tmp_path: Path, launch: Any, ports: Any, authority: Any) -> None:
     """The service wants certificates, or shows one that nobody knows, or one it made; it knows its users."""

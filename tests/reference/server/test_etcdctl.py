@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 from support import wait_until
 
-pytestmark = [pytest.mark.upstream, pytest.mark.slow]
+pytestmark = pytest.mark.nightly
 
 COMMAND_SECONDS = 30.0
 

@@ -78,6 +78,7 @@ def other_value(name: str) -> str | None:
     return "http://localhost:7777" if name.endswith("urls") else "other"
 
 
+@pytest.mark.integration
 def test_every_flag_of_upstream_is_known_in_its_group(upstream_folder: Path) -> None:
     shown = subprocess.run([upstream_folder / "etcd", "--help"], capture_output=True, text=True, check=True)
     groups, group = {}, ""
@@ -263,7 +264,7 @@ def test_files_that_are_refused(tmp_path: Path, text: str, words: str) -> None:
         read_config_file(str(tmp_path / "nothing"))
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_with_a_file_flags_count_for_nothing(
     launch: Callable[..., Any], tmp_path: Path, ports: Callable[[int], list[int]]
 ) -> None:
@@ -281,8 +282,7 @@ def test_with_a_file_flags_count_for_nothing(
     assert (tmp_path / "member0" / "filed.etcd").is_dir()
 
 
-@pytest.mark.slow
-@pytest.mark.upstream
+@pytest.mark.nightly
 def test_grpc_and_http_on_listeners_of_their_own(
     launch: Callable[..., Any], upstream_folder: Path, ports: Callable[[int], list[int]]
 ) -> None:

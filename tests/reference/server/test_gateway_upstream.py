@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 import requests
 
-pytestmark = [pytest.mark.upstream, pytest.mark.slow]
+pytestmark = pytest.mark.nightly
 
 VOLATILE = re.compile(
     r'"(cluster_id|member_id|ID|hash|dbSize|dbSizeInUse|dbSizeQuota|raftIndex|raftAppliedIndex|leader|raftTerm'

@@ -59,8 +59,7 @@ def post(endpoint: str, path: str, body: dict[str, Any]) -> dict[str, Any]:
     return shown
 
 
-@pytest.mark.slow
-@pytest.mark.upstream
+@pytest.mark.nightly
 def test_hashes_of_equal_histories(
     start_cluster: Callable[..., Any],
     ports: Callable[[int], list[int]],

@@ -26,7 +26,7 @@ def test_lines_go_to_stderr_with_a_time(setting: str, capsys: pytest.CaptureFixt
     assert (day.count("/"), clock.count(":"), text) == (2, 2, 'a "b"\n')
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_the_authority_a_client_names(launch: Callable[..., Any], ports: Callable[[int], list[int]]) -> None:
     client, peer = ports(2)
     url, peers = f"http://127.0.0.1:{client}", f"http://127.0.0.1:{peer}"

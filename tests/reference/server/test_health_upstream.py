@@ -15,7 +15,7 @@ import pytest
 from gauntlet.api.messages import etcdserverpb as pb
 from support import wait_until
 
-pytestmark = [pytest.mark.upstream, pytest.mark.slow]
+pytestmark = pytest.mark.nightly
 
 ANSWER_SECONDS = 20.0
 

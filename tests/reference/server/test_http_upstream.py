@@ -73,8 +73,7 @@ def complete(data: bytes) -> bool:
     return length is not None and len(body) >= int(length[1])
 
 
-@pytest.mark.slow
-@pytest.mark.upstream
+@pytest.mark.nightly
 def test_the_same_answers(start_cluster: Callable[..., Any], ports: Callable[[int], list[int]]) -> None:
     theirs, ours = (start_cluster(kind, ports(2)).endpoints[0] for kind in ("upstream", "reference"))
     differ = {}

@@ -80,6 +80,7 @@ def test_what_is_said_in_pythons_way_has_the_same_shape(tmp_path: Path) -> None:
     assert "odd certificate" in odd["msg"]
 
 
+@pytest.mark.integration
 def test_what_a_member_says_of_its_settings(
     launch: Callable[..., Any], ports: Callable[[int], list[int]]
 ) -> None:

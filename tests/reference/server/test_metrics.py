@@ -111,7 +111,7 @@ def test_a_version_that_is_no_text_spoils_no_page() -> None:
     )
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_what_was_done_is_counted(
     start_cluster: Callable[..., Any], ports: Callable[[int], list[int]]
 ) -> None:
@@ -179,7 +179,7 @@ def count(numbers: Mapping[Any, float], name: str, **labels: str) -> float:
     return numbers.get((name, tuple(sorted(labels.items()))), 0)
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_watches_compactions_and_snapshots_are_counted(
     start_cluster: Callable[..., Any], ports: Callable[[int], list[int]]
 ) -> None:
@@ -216,7 +216,7 @@ def test_watches_compactions_and_snapshots_are_counted(
     assert (count(before, name), count(after, name)) == (0, 1)
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_a_learners_snapshot_and_promotion_are_counted_on_both_sides(
     start_cluster: Callable[..., Any],
     launch: Callable[..., Any],
@@ -293,7 +293,7 @@ def test_failed_and_slow_reads_are_counted() -> None:
     assert (reads.failed, reads.slow, heard[2:]) == (1, 2, [None])
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_every_name_of_upstream_is_there_or_explained(
     start_cluster: Callable[..., Any], ports: Callable[[int], list[int]]
 ) -> None:
@@ -314,8 +314,7 @@ def test_every_name_of_upstream_is_there_or_explained(
     assert not missing, missing
 
 
-@pytest.mark.slow
-@pytest.mark.upstream
+@pytest.mark.nightly
 def test_types_and_labels_are_upstreams(
     start_cluster: Callable[..., Any], ports: Callable[[int], list[int]]
 ) -> None:
@@ -349,7 +348,8 @@ def test_types_and_labels_are_upstreams(
     assert theirs.keys() - ours.keys() == set(re.findall(r"`(etcd_\w+)`", left_out))
 
 
-@pytest.mark.parametrize("kind", ["reference", pytest.param("upstream", marks=pytest.mark.upstream)])
+@pytest.mark.integration
+@pytest.mark.parametrize("kind", ["reference", pytest.param("upstream", marks=pytest.mark.nightly)])
 def test_read_only_txns_revokes_and_commits_count_as_in_etcd(start_cluster, ports, kind):
     endpoint = start_cluster(kind, ports(2)).endpoints[0]
     fetch(endpoint, "/v3/lease/grant", "POST", '{"ID":5,"TTL":500}')

@@ -12,7 +12,7 @@ import pytest
 DEADLINE = 20.0
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_plain_and_secure_on_one_port(
     launch: Callable[..., Any], ports: Callable[[int], list[int]], authority: Any
 ) -> None:

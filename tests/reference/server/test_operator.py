@@ -21,6 +21,7 @@ from support.released_etcd import Member
 RECOVERY = Path(__file__).parents[3] / "docs" / "recovery.md"
 
 
+@pytest.mark.integration
 def test_the_only_member_is_restored_from_its_database(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -86,6 +87,7 @@ def test_a_closed_terminal_ends_nothing(monkeypatch: pytest.MonkeyPatch) -> None
         log.info("lost")
 
 
+@pytest.mark.integration
 def test_a_member_that_fails_ends_although_nobody_reads_why(tmp_path: Path) -> None:
     reading, writing = os.pipe()
     os.write(writing, bytes(fcntl.fcntl(writing, fcntl.F_GETPIPE_SZ)))
@@ -112,6 +114,7 @@ def test_rotation_leaves_other_files_alone(tmp_path: Path) -> None:
     assert len(list(tmp_path.glob("etcd-2*.log"))) == 1
 
 
+@pytest.mark.integration
 def test_names_that_the_database_cannot_hold_are_refused(tmp_path: Path) -> None:
     with Member(REFERENCE, f"http://127.0.0.1:{free_port()}", tmp_path / "data", ()) as member:
         member.call("Auth/RoleAdd", pb.AuthRoleAddRequest(name="n" * 32768), pb.AuthRoleAddResponse)
@@ -120,6 +123,7 @@ def test_names_that_the_database_cannot_hold_are_refused(tmp_path: Path) -> None
                 member.call(f"Auth/{method}", request(name="n" * 32767 + "\u00e4"), pb.AuthRoleAddResponse)
 
 
+@pytest.mark.integration
 def test_sizes_are_those_of_the_file(tmp_path: Path) -> None:
     """And the limit of a batch commits it, long before its time."""
     data, flags = tmp_path / "data", ("--backend-batch-interval=1h", "--backend-batch-limit=10")

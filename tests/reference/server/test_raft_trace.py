@@ -13,7 +13,7 @@ import pytest
 VALIDATOR = Path(__file__).resolve().parents[3] / "scripts" / "validate_raft_trace.py"
 
 
-@pytest.mark.campaign
+@pytest.mark.nightly
 def test_a_running_cluster_follows_the_specification(
     start_cluster: Any, ports: Callable[[int], list[int]], tmp_path: Path
 ) -> None:

@@ -11,7 +11,7 @@ import pytest
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
 
-pytestmark = [pytest.mark.upstream, pytest.mark.slow]
+pytestmark = pytest.mark.nightly
 
 CALL_SECONDS = 30.0
 MAX_REQUEST_BYTES = 20_000

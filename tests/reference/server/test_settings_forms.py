@@ -66,7 +66,7 @@ def test_yaml_forms(read, text, flag, value):
     assert read(text) == config(f"--{flag}={value}")
 
 
-@pytest.mark.upstream
+@pytest.mark.nightly
 @pytest.mark.parametrize(("text", "flag", "value"), FORMS)
 def test_etcd_reads_the_forms_so(tmp_path, text, flag, value):
     urls = "".join(f"listen-{side}-urls: unix://{side}:0\n" for side in ("client", "peer"))
@@ -85,6 +85,7 @@ def test_encodings_and_line_ends(read, encoding, end, text):
     assert read(f"\ufeff{text}".replace("\n", end).encode(encoding)) == config("--name=é --max-wals=3")
 
 
+@pytest.mark.integration
 def test_the_forms_of_etcds_sample_start_a_member(launch, tmp_path):
     """Settings without a value, zeros for defaults, removed settings, and a diagnostic one."""
     client, peer = (f"http://127.0.0.1:{support.free_port()}" for _ in range(2))
@@ -108,6 +109,7 @@ def test_the_forms_of_etcds_sample_start_a_member(launch, tmp_path):
     assert "--enable-pprof is ignored" in member.log
 
 
+@pytest.mark.integration
 def test_a_systemd_unit_with_empty_variables_and_diagnostic_flags(launch, tmp_path):
     _, flags = support.lone_member(tmp_path / "data")
     name = uuid.uuid4().hex

@@ -27,10 +27,12 @@ def loaded(module: str) -> set[str]:
     return set(done.stdout.split())
 
 
+@pytest.mark.integration
 def test_libraries_that_few_members_need_are_not_loaded() -> None:
     assert loaded("gauntlet.reference.server.life").isdisjoint(RARE)
 
 
+@pytest.mark.integration
 def test_the_log_begins_before_the_member_is_loaded() -> None:
     """A slow start must not look like a hang."""
     code = """if True:
@@ -50,6 +52,7 @@ def test_the_log_begins_before_the_member_is_loaded() -> None:
     assert set(modules.split()).isdisjoint({"asyncio", "google.protobuf"})
 
 
+@pytest.mark.integration
 def test_the_version_is_told_before_the_member_is_loaded() -> None:
     modules = loaded("gauntlet.reference.server.main")
     assert modules.isdisjoint({"asyncio", "google.protobuf", "gauntlet.reference.server.life"})
@@ -76,12 +79,14 @@ def test_help_says_what_each_flag_does(flag: str, capsys: pytest.CaptureFixture[
     assert groups[:4] == ["General:", "Member:", "Clustering:", "Security:"]
 
 
+@pytest.mark.integration
 def test_the_page_about_flags_has_the_same_table() -> None:
     """If not: python scripts/document_flags.py"""
     script = Path(__file__).parents[3] / "scripts" / "document_flags.py"
     subprocess.run([sys.executable, script, "--check"], timeout=60, check=True)
 
 
+@pytest.mark.integration
 def test_an_answer_nobody_can_read_is_an_error_with_its_reason() -> None:
     shell = ["sh", "-c", 'exec "$@" >&-', "sh", *COMMAND, "--version"]
     done = subprocess.run(shell, stderr=subprocess.PIPE, text=True, timeout=60, check=False)
@@ -95,6 +100,7 @@ def test_an_answer_nobody_can_read_is_an_error_with_its_reason() -> None:
     assert (done.returncode, done.stderr) == (1, "gauntlet-etcd: cannot write to stdout: Broken pipe\n")
 
 
+@pytest.mark.integration
 def test_ctrl_c_before_there_is_a_member_ends_the_process_without_a_word(
     launch: Callable[..., Any], ports: Callable[[int], list[int]]
 ) -> None:

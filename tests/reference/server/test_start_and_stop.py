@@ -41,7 +41,7 @@ def taken() -> Iterator[socket.socket]:
         yield holder
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 @pytest.mark.parametrize("which", ["client", "peer", "metrics"])
 def test_a_port_in_use_is_one_line_and_leaves_nothing_behind(
     which: str, launch: Any, ports: Any, tmp_path: Path, taken: socket.socket
@@ -60,7 +60,7 @@ def test_a_port_in_use_is_one_line_and_leaves_nothing_behind(
     assert not (tmp_path / "data").exists()
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_ports_can_be_shared_where_it_is_asked_for(launch: Any, ports: Any, tmp_path: Path) -> None:
     client, peer = ports(2)
     with socket.socket() as other:
@@ -72,7 +72,7 @@ def test_ports_can_be_shared_where_it_is_asked_for(launch: Any, ports: Any, tmp_
         launch(*alone(tmp_path / "b", client, peer, "--socket-reuse-port")).wait_for("ready to serve")
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_clients_may_come_before_the_member_is_ready(launch: Any, ports: Any, tmp_path: Path) -> None:
     """The first of two members waits for the second. Its port is there, and holds what clients send."""
     first, peer, second, other = ports(4)
@@ -104,7 +104,7 @@ def moment(log: str, words: str) -> str:
     return str(next(line["ts"] for line in found if str(line["msg"]).startswith(words)))
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_who_is_told_to_stop_hands_leadership_over_first(
     start_cluster: Callable[..., Any],
     ports: Any,
@@ -133,7 +133,7 @@ def test_who_is_told_to_stop_hands_leadership_over_first(
         assert int(status(endpoint)["raftTerm"]) == int(shown[at]["raftTerm"]) + 1
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_who_was_told_to_stop_remembers_what_was_committed(launch: Any, ports: Any, tmp_path: Path) -> None:
     """--force-new-cluster drops what was not: the last put before the end must not be among it."""
     client, peer = ports(2)

@@ -74,7 +74,7 @@ def etcdctl(folder: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
     )
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_a_changed_certificate_is_taken_for_new_connections(
     launch: Callable[..., Any], authority: Any, ports: Callable[[int], list[int]]
 ) -> None:
@@ -89,7 +89,7 @@ def test_a_changed_certificate_is_taken_for_new_connections(
     assert serial(client, authority.file) == renewed.serial != pair.serial
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_client_certificates_are_demanded_and_revoked(
     launch: Callable[..., Any], authority: Any, ports: Callable[[int], list[int]]
 ) -> None:
@@ -115,7 +115,7 @@ def test_client_certificates_are_demanded_and_revoked(
     assert get(client, context(authority.file, bad)) == 200
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_allowed_hostnames(
     launch: Callable[..., Any], authority: Any, ports: Callable[[int], list[int]]
 ) -> None:
@@ -141,7 +141,7 @@ def test_allowed_hostnames(
     member.wait_for(f'"msg":"rejected connection on client endpoint","error":"{why}"')
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_versions_and_cipher_suites(
     launch: Callable[..., Any], authority: Any, ports: Callable[[int], list[int]]
 ) -> None:
@@ -165,7 +165,7 @@ def test_versions_and_cipher_suites(
     assert refused(client, weaker)
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_auto_tls_keeps_its_certificate(
     launch: Callable[..., Any], tmp_path: Path, ports: Callable[[int], list[int]]
 ) -> None:
@@ -182,8 +182,7 @@ def test_auto_tls_keeps_its_certificate(
     assert made.read_bytes() == first
 
 
-@pytest.mark.slow
-@pytest.mark.upstream
+@pytest.mark.nightly
 def test_etcdctl_with_client_certificates(
     launch: Callable[..., Any], authority: Any, upstream_folder: Path, ports: Callable[[int], list[int]]
 ) -> None:
@@ -215,8 +214,7 @@ def test_etcdctl_with_client_certificates(
 
 
 @pytest.mark.parametrize("auto", [False, True], ids=["files", "auto"])
-@pytest.mark.slow
-@pytest.mark.upstream
+@pytest.mark.nightly
 def test_three_members_speak_tls_to_each_other(
     launch: Callable[..., Any],
     authority: Any,
@@ -248,7 +246,7 @@ def test_three_members_speak_tls_to_each_other(
         assert refused(peers[0], context(authority.file, elsewhere))
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("given", "words"),
     [

@@ -158,7 +158,7 @@ def alarms(endpoint: str) -> list[Any]:
     return list(call(endpoint, "maintenance/alarm", {}).get("alarms", []))
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_a_member_compacts_by_itself(
     start_cluster: Callable[..., Any], ports: Callable[[int], list[int]]
 ) -> None:
@@ -181,7 +181,7 @@ Store.store_pair = other
 """
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 @pytest.mark.parametrize("changed", [False, True], ids=["healthy", "changed"])
 @pytest.mark.parametrize("how", ["present", "compaction"])
 def test_a_member_that_stores_something_else_is_found(

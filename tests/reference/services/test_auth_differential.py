@@ -9,7 +9,7 @@ import pytest
 from gauntlet.api.messages import authpb
 from gauntlet.api.messages import etcdserverpb as pb
 
-pytestmark = [pytest.mark.upstream, pytest.mark.slow]
+pytestmark = pytest.mark.nightly
 Same = Callable[..., None]
 
 AUTH = "etcdserverpb.Auth/"

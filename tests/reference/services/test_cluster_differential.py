@@ -13,7 +13,7 @@ import support
 from gauntlet.api.messages import etcdserverpb as pb
 from support import wait_until
 
-pytestmark = [pytest.mark.upstream, pytest.mark.slow]
+pytestmark = pytest.mark.nightly
 
 CLUSTER = "etcdserverpb.Cluster/"
 STATUS = "etcdserverpb.Maintenance/Status"

@@ -10,7 +10,7 @@ from gauntlet.api.messages import authpb
 from gauntlet.api.messages import etcdserverpb as pb
 from support import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.nightly
 
 AUTH = "etcdserverpb.Auth/"
 RANGE, PUT = "etcdserverpb.KV/Range", "etcdserverpb.KV/Put"

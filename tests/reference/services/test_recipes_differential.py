@@ -12,7 +12,7 @@ from gauntlet.api.messages import v3electionpb as epb
 from gauntlet.api.messages import v3lockpb as lpb
 from support import wait_until
 
-pytestmark = [pytest.mark.upstream, pytest.mark.slow]
+pytestmark = pytest.mark.nightly
 Same = Callable[..., None]
 
 LOCK, UNLOCK = "v3lockpb.Lock/Lock", "v3lockpb.Lock/Unlock"

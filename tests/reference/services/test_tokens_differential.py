@@ -20,7 +20,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from gauntlet.api.messages import authpb
 from gauntlet.api.messages import etcdserverpb as pb
 
-pytestmark = [pytest.mark.upstream, pytest.mark.slow]
+pytestmark = pytest.mark.nightly
 
 AUTH = "etcdserverpb.Auth/"
 RANGE, PUT = "etcdserverpb.KV/Range", "etcdserverpb.KV/Put"

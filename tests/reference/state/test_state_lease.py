@@ -361,7 +361,7 @@ def test_members_agree_whatever_their_clocks_say() -> None:
     assert results[0] == results[1]
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_leases_that_are_revoked_leave_nothing_behind(backend: MemoryBackend) -> None:
     lessor = Lessor(backend, 2)
     lessor.promote(0.0, 0.0)

@@ -14,7 +14,7 @@ from gauntlet.harness import cli
 from support import DEADLINE, wait_until
 from support.released_etcd import Etcd, Member, fill, sound
 
-pytestmark = [pytest.mark.upstream, pytest.mark.slow]
+pytestmark = pytest.mark.nightly
 
 
 def put(member: Member, key: bytes) -> None:

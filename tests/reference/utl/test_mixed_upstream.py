@@ -15,7 +15,7 @@ from gauntlet.harness import cli
 from support import REFERENCE, free_port, wait_until
 from support.released_etcd import Etcd, Member
 
-pytestmark = [pytest.mark.upstream, pytest.mark.slow]
+pytestmark = pytest.mark.nightly
 
 # So slow that a busy machine elects nobody else.
 CALM = ("--heartbeat-interval=1000", "--election-timeout=10000")

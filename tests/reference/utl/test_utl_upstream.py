@@ -14,7 +14,7 @@ from gauntlet.harness import cli
 from gauntlet.reference.formats.bolt.reader import Reader
 from support.released_etcd import Etcd, sound, upstream
 
-pytestmark = [pytest.mark.upstream, pytest.mark.slow]
+pytestmark = pytest.mark.nightly
 
 Capture = pytest.CaptureFixture[str]
 Said = tuple[int, str]

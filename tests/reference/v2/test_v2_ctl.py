@@ -14,7 +14,7 @@ from support import REFERENCE, wait_until
 from support.ctl_runs import Result, Run
 from support.v2_servers import Server, encoded, level, witness
 
-pytestmark = pytest.mark.chaos
+pytestmark = pytest.mark.integration
 HERE = Path(__file__).parent
 V2 = "ETCDCTL_API=2 --timeout=1m --total-timeout=1m"
 

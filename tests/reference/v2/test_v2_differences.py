@@ -9,7 +9,7 @@ import pytest
 from support import DEADLINE, REFERENCE, wait_until
 from support.v2_servers import Server, witness
 
-pytestmark = [pytest.mark.chaos, pytest.mark.xdist_group("v2 differences")]
+pytestmark = [pytest.mark.integration, pytest.mark.xdist_group("v2 differences")]
 
 
 @pytest.fixture(scope="module", params=["node", "etcd"])
@@ -82,7 +82,6 @@ def test_a_stream_from_the_past(member: Server, ours: bool) -> None:
             assert not counted(member, "watchers")
 
 
-@pytest.mark.chaos
 def test_a_stream_that_falls_behind(member: Server, ours: bool) -> None:
     wait_until(lambda: not counted(member, "watchers"))
     with member.open("GET", "/v2/keys/behind?wait=true&stream=true") as stream:
@@ -130,7 +129,6 @@ def test_the_authentication_of_v3(member: Server, ours: bool) -> None:
     assert status == (401 if ours else 201)
 
 
-@pytest.mark.chaos
 def test_statistics_and_a_member_too_many(
     server: Callable[..., Server], program: list[str], member: Server, ours: bool
 ) -> None:

@@ -11,7 +11,7 @@ from gauntlet.harness.client import EtcdClient
 from support import DEADLINE, wait_until
 from support.v2_servers import Server, witness
 
-pytestmark = pytest.mark.chaos
+pytestmark = pytest.mark.integration
 
 
 def test_members_meet_and_a_late_one_becomes_their_proxy(server: Callable[..., Server]) -> None:

@@ -13,7 +13,7 @@ import pytest
 from support import wait_until
 from support.v2_servers import Server, encoded
 
-pytestmark = pytest.mark.chaos
+pytestmark = pytest.mark.integration
 PREFIX = {"key": encoded("/_etcd/v2/"), "range_end": encoded("/_etcd/v20")}
 
 
@@ -97,7 +97,6 @@ def test_v2_is_no_way_around_the_authentication_of_v3(server: Callable[..., Serv
         assert member.get("/", user).status == (200 if user == "root:p" else 401), user
 
 
-@pytest.mark.chaos
 def test_without_space_keys_are_neither_deleted_nor_expired(server: Callable[..., Server]) -> None:
     member = server().alone()
     alarm = {"memberID": member.v3("maintenance/status")["header"]["member_id"], "alarm": "NOSPACE"}
@@ -113,7 +112,6 @@ def test_without_space_keys_are_neither_deleted_nor_expired(server: Callable[...
     wait_until(lambda: member.get("/brief").status == 404, "the key to expire")
 
 
-@pytest.mark.chaos
 def test_a_member_without_the_flag_replicates_the_data(server: Callable[..., Server]) -> None:
     serving, plain = server(), server()
     cluster = f"--initial-cluster={serving.listed},{plain.listed}"

@@ -13,7 +13,7 @@ import pytest
 from support import REFERENCE, wait_until
 from support.v2_servers import Server, witness
 
-pytestmark = pytest.mark.chaos
+pytestmark = pytest.mark.integration
 
 
 @pytest.fixture
@@ -69,7 +69,6 @@ def test_a_write_without_an_answer(proxy: Callable[..., Server], kind: str, trie
     assert "from 2 endpoint" in started.get("/a").text
 
 
-@pytest.mark.chaos
 def test_a_request_that_is_not_taken(proxy: Callable[..., Server]) -> None:
     started = proxy("--proxy-write-timeout=70", "--proxy-dial-timeout=0")
     assert started.put("/a", value="x" * 10_000_000).status == 502
@@ -77,7 +76,6 @@ def test_a_request_that_is_not_taken(proxy: Callable[..., Server]) -> None:
     assert "0.07 s" in started.log.read_text()
 
 
-@pytest.mark.chaos
 def test_a_refresh_and_a_connection_that_is_not_accepted(
     proxy: Callable[..., Server], members: list[socket.socket]
 ) -> None:

@@ -15,7 +15,7 @@ from gauntlet.harness.conformance.case import REGISTRY
 from gauntlet.harness.conformance.runner import Status, run_suite
 from support.v2_servers import Server, level, witness
 
-pytestmark = pytest.mark.chaos
+pytestmark = pytest.mark.integration
 
 
 def test_the_area_passes_on_etcd_3_4() -> None:

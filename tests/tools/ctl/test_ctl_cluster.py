@@ -52,7 +52,7 @@ async def eventually(command: str, endpoint: str, pattern: str) -> str:
             await asyncio.sleep(0.05)
 
 
-@pytest.fixture(scope="module", params=["node", pytest.param("etcd", marks=pytest.mark.upstream)])
+@pytest.fixture(scope="module", params=["node", pytest.param("etcd", marks=pytest.mark.nightly)])
 def server(request: pytest.FixtureRequest) -> list[str]:
     return support.REFERENCE if request.param == "node" else [str(support.etcd())]
 
@@ -115,6 +115,7 @@ class Link:
         await asyncio.gather(copy(reader, onward), copy(answers, writer), return_exceptions=True)
 
 
+@pytest.mark.integration
 @on_both_runtimes
 @in_a_loop
 async def test_a_lost_answer_repeats_a_read_but_not_a_write(plain: str) -> None:
@@ -132,6 +133,7 @@ async def test_a_lost_answer_repeats_a_read_but_not_a_write(plain: str) -> None:
     link.cut()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("command", ["get a", "put a 1", "lease list"])
 @in_a_loop
 async def test_a_request_loads_little(plain: str, command: str) -> None:
@@ -146,6 +148,7 @@ async def test_a_request_loads_little(plain: str, command: str) -> None:
     assert packages <= {"gauntlet", "google", "hpack"}
 
 
+@pytest.mark.integration
 @on_both_runtimes
 @in_a_loop
 async def test_silent_and_missing_endpoints_are_passed_over(plain: str) -> None:
@@ -164,6 +167,7 @@ async def test_a_call_without_an_answer_times_out() -> None:
             assert await run.ended() == (1, "", "Error: context deadline exceeded\n")
 
 
+@pytest.mark.integration
 @in_a_loop
 async def test_a_watch_misses_nothing_while_it_is_cut_off(plain: str) -> None:
     await printed("put cut before", plain)
@@ -180,6 +184,7 @@ async def test_a_watch_misses_nothing_while_it_is_cut_off(plain: str) -> None:
     link.cut()
 
 
+@pytest.mark.integration
 @in_a_loop
 async def test_a_cluster_grows_and_loses_members(server: list[str], tmp_path: Path) -> None:
     first, flags = support.lone_member(tmp_path / "m1")
@@ -219,6 +224,7 @@ async def test_a_cluster_grows_and_loses_members(server: list[str], tmp_path: Pa
         )
 
 
+@pytest.mark.integration
 @in_a_loop
 async def test_a_lock_has_one_holder_and_signals_release_it(plain: str) -> None:
     holder = Run("lock one --ttl 900", plain, PROCESS)
@@ -236,7 +242,7 @@ async def test_a_lock_has_one_holder_and_signals_release_it(plain: str) -> None:
     assert "expired" in await printed(f"lease timetolive {holder.out.removeprefix('one/')}", plain)
 
 
-@pytest.mark.upstream
+@pytest.mark.nightly
 @in_a_loop
 async def test_a_lock_is_shared_with_etcdctl(plain: str) -> None:
     queue = []
@@ -250,6 +256,7 @@ async def test_a_lock_is_shared_with_etcdctl(plain: str) -> None:
         assert (await queue.pop(0).interrupted()).code == 0
 
 
+@pytest.mark.integration
 @in_a_loop
 async def test_a_lease_is_renewed_until_it_is_revoked(plain: str) -> None:
     holder = Run("lock two --ttl 9", plain)
@@ -263,6 +270,7 @@ async def test_a_lease_is_renewed_until_it_is_revoked(plain: str) -> None:
     assert (await holder.ended())[::2] == (1, "Error: session expired\n")
 
 
+@pytest.mark.integration
 @in_a_loop
 async def test_an_observer_sees_each_leader(plain: str) -> None:
     observer, first = Run("elect -l chair", plain), Run("elect chair ann", plain)
@@ -288,6 +296,7 @@ async def refused(command: str, endpoint: str, reason: str) -> None:
     pytest.fail(err)
 
 
+@pytest.mark.integration
 @on_both_runtimes
 @in_a_loop
 async def test_tls(guarded: tuple[str, str]) -> None:
@@ -300,6 +309,7 @@ async def test_tls(guarded: tuple[str, str]) -> None:
     await refused(f"get a {authority}", endpoint, "failed to connect")
 
 
+@pytest.mark.integration
 @on_both_runtimes
 @in_a_loop
 async def test_srv(plain: str, guarded: tuple[str, str], monkeypatch: pytest.MonkeyPatch) -> None:
@@ -322,6 +332,7 @@ async def test_srv(plain: str, guarded: tuple[str, str], monkeypatch: pytest.Mon
         await refused(f"get a -d forged.test --insecure-discovery=false {flags}", "", "Hostname mismatch")
 
 
+@pytest.mark.integration
 @in_a_loop
 async def test_a_mirror(plain: str, guarded: tuple[str, str], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(mirror, "PAGE_KEYS", 2)
@@ -346,6 +357,7 @@ async def test_a_mirror(plain: str, guarded: tuple[str, str], monkeypatch: pytes
     await printed(f"auth disable {flags}", far)
 
 
+@pytest.mark.integration
 @in_a_loop
 async def test_a_mirror_counts_and_can_insist_on_tls(plain: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(mirror, "_REPORT_SECONDS", 0.01)
@@ -360,6 +372,7 @@ async def test_a_mirror_counts_and_can_insist_on_tls(plain: str, monkeypatch: py
     await run.interrupted()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("command", ["endpoint status", "endpoint health", "snapshot save copy"])
 @in_a_loop
 async def test_a_process_with_tls(guarded: tuple[str, str], command: str) -> None:
@@ -368,6 +381,7 @@ async def test_a_process_with_tls(guarded: tuple[str, str], command: str) -> Non
     assert code == 0, err
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("typed", [True, False], ids=["typed", "ctrl-c"])
 def test_a_terminal_shows_no_password_and_gets_its_echo_back(plain: str, typed: bool) -> None:
     keyboard, terminal = os.openpty()
@@ -388,6 +402,7 @@ def test_a_terminal_shows_no_password_and_gets_its_echo_back(plain: str, typed: 
             os.close(terminal)
 
 
+@pytest.mark.integration
 @in_a_loop
 async def test_checks_clean_up(plain: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(check.LOADS, "s", check.Load(3, 100, 20, seconds=0.2))
@@ -407,6 +422,7 @@ async def test_checks_clean_up(plain: str, monkeypatch: pytest.MonkeyPatch) -> N
     assert await printed("get /etcdctl-check --prefix", plain) == ""
 
 
+@pytest.mark.integration
 def test_a_snapshot_can_be_restored(plain: str) -> None:
     asyncio.run(printed("snapshot save saved.db", plain))
     assert Path("saved.db").stat().st_mode & 0o777 == 0o600
@@ -423,6 +439,7 @@ def test_a_damaged_snapshot_leaves_the_old_one(tmp_path: Path) -> None:
     assert [path.read_bytes() for path in tmp_path.iterdir()] == [b"old"]
 
 
+@pytest.mark.integration
 @on_both_runtimes
 @in_a_loop
 async def test_answers_of_many_frames(plain: str) -> None:
@@ -433,6 +450,7 @@ async def test_answers_of_many_frames(plain: str) -> None:
         assert await printed(f"get big --prefix {how}", plain) == f"big1\n{value}\nbig2\n{value}\n"
 
 
+@pytest.mark.integration
 def test_a_token_stands_for_a_login(plain: str) -> None:
     async def use(token: str) -> None:
         assert "user name is empty" in (await Run("put token 1", plain).ended()).err
@@ -449,7 +467,8 @@ def test_a_token_stands_for_a_login(plain: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("least", "given", "timeout"), [(0.3, 0.001, 0.2), pytest.param(0.001, 3, 7, marks=pytest.mark.chaos)]
+    ("least", "given", "timeout"),
+    [(0.3, 0.001, 0.2), pytest.param(0.001, 3, 7, marks=pytest.mark.integration)],
 )
 @on_both_runtimes
 @in_a_loop
@@ -463,7 +482,7 @@ async def test_a_silent_member_is_pinged_and_dropped(
         assert (await run.ended()).code == 1
 
 
-@pytest.mark.chaos
+@pytest.mark.integration
 @in_a_loop
 async def test_a_downgrade_is_called_off(server: list[str], tmp_path: Path) -> None:
     endpoint, flags = support.lone_member(tmp_path / "data")

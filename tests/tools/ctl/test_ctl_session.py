@@ -112,12 +112,13 @@ def _without_new_member(out: str, new: int) -> str:
     return re.sub(r"^(NEW, .*\n)(.*\n)", r"\2\1", out)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("client", "server"),
     [
-        pytest.param("etcdctl", "etcd", marks=pytest.mark.upstream),
-        pytest.param("etcdctl", "node", marks=pytest.mark.upstream),
-        pytest.param("ours", "etcd", marks=pytest.mark.upstream),
+        pytest.param("etcdctl", "etcd", marks=pytest.mark.nightly),
+        pytest.param("etcdctl", "node", marks=pytest.mark.nightly),
+        pytest.param("ours", "etcd", marks=pytest.mark.nightly),
         ("ours", "node"),
     ],
 )

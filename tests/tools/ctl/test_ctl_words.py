@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 import re
-import shutil
 import subprocess
 import sys
 import textwrap
@@ -22,6 +21,7 @@ from gauntlet.harness import cli
 from hypothesis import given
 from hypothesis import strategies as st
 from support.ctl_runs import Result, Run
+from support.needs import need
 
 ROOT = all_commands()
 LISTED = Path(__file__).parents[4] / "shared" / "facts" / "etcdctl.txt"
@@ -61,7 +61,7 @@ def test_every_listed_command_and_flag_is_there() -> None:
     assert flags == sum(len(each.flags) for each in every())
 
 
-@pytest.mark.upstream
+@pytest.mark.nightly
 def test_commands_and_flags_are_those_in_the_help_of_etcdctl() -> None:
     def said(*words: str) -> str:
         return subprocess.check_output([support.etcdctl(), *words], text=True)
@@ -162,12 +162,14 @@ def test_the_script_for_a_shell(shell: str) -> None:
     assert f"{shell}_complete" in ran(f"completion {shell}").out
 
 
+@pytest.mark.integration
 def test_tab_in_bash() -> None:
     program = Path(sys.executable).with_name("gauntlet-etcdctl")
     press = f"COMP_WORDS=(x member pr) COMP_CWORD=2; _gauntlet_etcdctl_completion {program}; echo $COMPREPLY"
     assert subprocess.check_output(["bash", "-c", ran("completion bash").out + press]) == b"promote\n"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("shell", "script"),
     [
@@ -189,8 +191,7 @@ def test_tab_in_bash() -> None:
 )
 def test_tab_in_other_shells(shell: str, script: str, tmp_path: Path) -> None:
     program = "pwsh" if shell == "powershell" else shell
-    if not shutil.which(program):
-        pytest.skip(f"no {program} on PATH")
+    need(program)
     Path("script").write_text(ran(f"completion {shell}").out, "utf-8")
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
     environment = {"PATH": path, "HOME": str(tmp_path), "TERM": "xterm"}
@@ -200,6 +201,7 @@ def test_tab_in_other_shells(shell: str, script: str, tmp_path: Path) -> None:
     assert offered.split()[:1] == [b"promote"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "words", ["get a", "member list", "endpoint status", "alarm list", "--help", "endpoint health"]
 )
@@ -213,6 +215,7 @@ def test_a_command_does_not_load_what_it_does_not_use(words: str) -> None:
     assert ("asyncio.events" in loaded) == (words == "endpoint health")
 
 
+@pytest.mark.integration
 def test_deferred_modules_work_however_they_are_first_used() -> None:
     script = """
         from gauntlet.ctl.deferred import SELDOM_USED, defer

@@ -10,7 +10,7 @@ import support
 from support.proxy_stage import Stage
 
 
-@pytest.fixture(scope="module", params=["ours", pytest.param("etcd", marks=pytest.mark.upstream)])
+@pytest.fixture(scope="module", params=["ours", pytest.param("etcd", marks=pytest.mark.nightly)])
 def processes(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stage]:
     program = support.REFERENCE if request.param == "ours" else [str(support.etcd())]
     with closing(Stage(program, tmp_path_factory.mktemp("proxies"))) as stage:

@@ -7,7 +7,6 @@ import gzip
 import hashlib
 import json
 import re
-import shutil
 import signal
 import ssl
 import subprocess
@@ -374,8 +373,8 @@ async def page(client: EtcdClient, path: str) -> Any:
     return await fetch(f"http://{client.endpoint}", path, timeout=support.DEADLINE)
 
 
-@pytest.mark.upstream
-@pytest.mark.skipif(not shutil.which("go"), reason="there is no Go")
+@pytest.mark.nightly
+@pytest.mark.needs("go")
 def test_go_reads_a_profile(tmp_path: Path) -> None:
     async def fetched() -> bytes:
         async with proxied("--enable-pprof") as (_, client):
@@ -528,7 +527,7 @@ def test_bad_arguments(
     assert complaint in capsys.readouterr().err
 
 
-@pytest.mark.upstream
+@pytest.mark.nightly
 @pytest.mark.parametrize("command", COMMANDS)
 def test_the_flags_are_etcds(command: str) -> None:
     text = subprocess.check_output([support.etcd(), command, "start", "--help"], text=True)
@@ -539,6 +538,7 @@ def test_the_flags_are_etcds(command: str) -> None:
         assert flag.default in ([default[1].strip('"[]')] if default else ["", "0", "0s", "false"]), name
 
 
+@pytest.mark.integration
 def test_the_page_is_current() -> None:
     subprocess.run(
         [sys.executable, Path(__file__).parents[3] / "scripts/document_proxies.py", "--check"], check=True

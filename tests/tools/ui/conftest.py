@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 import sys
 from collections.abc import Callable, Iterator, Sequence
@@ -15,6 +14,7 @@ import pytest
 import support
 from gauntlet.api.messages import services
 from gauntlet.ui.server import PageServer
+from support.needs import need
 
 
 class Member:
@@ -70,10 +70,7 @@ class Member:
 def program(request: pytest.FixtureRequest) -> list[str]:
     if request.param == "node":
         return support.REFERENCE
-    found = support.find_etcd() or shutil.which("etcd")
-    if found is None:
-        pytest.skip("no etcd in GAUNTLET_TEST_ETCD, in the cache or on PATH")
-    return [str(found)]
+    return [str(need("any etcd"))]
 
 
 @pytest.fixture(scope="module")

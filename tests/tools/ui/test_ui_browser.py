@@ -6,14 +6,18 @@ One module, because Playwright occupies the thread's event loop for as long as i
 from __future__ import annotations
 
 import re
-import shutil
 import signal
 import time
 
 import pytest
 import support
+from support.needs import need
 
-playwright = pytest.importorskip("playwright.sync_api", reason="needs the extra browser; tox -e browser")
+pytestmark = pytest.mark.integration
+
+playwright = pytest.importorskip(
+    "playwright.sync_api", reason="needs the extra browser: tox -e integration installs it"
+)
 expect = playwright.expect
 
 CONFIG_MAP = b"k8s\0\n\x0f\n\x02v1\x12\tConfigMap\x12\x13\n\x05\n\x03web\x12\n\n\x04mode\x12\x02ok"
@@ -22,9 +26,7 @@ on_the_node = pytest.mark.parametrize("program", ["node"], indirect=True)
 
 @pytest.fixture(scope="module")
 def tab():
-    chromium = shutil.which("chromium") or shutil.which("chromium-browser")
-    if chromium is None:
-        pytest.skip("no chromium on PATH")
+    chromium = str(need("chromium"))
     expect.set_options(timeout=support.DEADLINE * 1000)
     names = "--host-resolver-rules=MAP rebound.example 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"
     with playwright.sync_playwright() as driver:

@@ -83,7 +83,7 @@ def test_no_value_raises(fields):
     as_yaml(stored(b"v1", b"Pod", fields))
 
 
-@pytest.mark.upstream
+@pytest.mark.nightly
 def test_every_stable_kind_equals_the_json_of_kubernetes():
     """The files are testdata/HEAD of the Go module k8s.io/api."""
     compared = 0

@@ -39,6 +39,7 @@ def test_every_key_has_a_printable_text_of_its_own(key):
     assert unescape(escape(key)) == key
 
 
+@pytest.mark.integration
 def test_pages_of_a_folder_agree_with_grouping_all_keys(etcd, serve, monkeypatch):
     monkeypatch.setattr(tree, "PAGE", 4)
     monkeypatch.setattr(tree, "BATCH", 3)
@@ -68,6 +69,7 @@ def test_how_bytes_are_written():
     assert escape("é\\\n".encode() + b"\xff") == r"é\\\x0a\xff"
 
 
+@pytest.mark.integration
 def test_a_large_folder_costs_one_read(etcd, serve, monkeypatch):
     etcd.put_all([b"%d/%d" % (folder, key) for folder in range(3) for key in range(250)])
     methods, real = [], Client.call
@@ -77,6 +79,7 @@ def test_a_large_folder_costs_one_read(etcd, serve, monkeypatch):
     assert methods == 4 * ["KV/Range"]  # the last one finds the end
 
 
+@pytest.mark.integration
 def test_the_history_of_a_key_that_is_gone(etcd, serve, monkeypatch):
     monkeypatch.setattr(kv, "QUIET_SECONDS", 0.5)
     etcd.call("KV/Compact", revision=etcd.put(b"gone"))
@@ -91,6 +94,7 @@ def test_the_history_of_a_key_that_is_gone(etcd, serve, monkeypatch):
     support.wait_until(lambda: versions() == [0, 2, 1])
 
 
+@pytest.mark.integration
 def test_pages_of_leases(etcd, serve, monkeypatch):
     monkeypatch.setattr(leases, "PAGE", 2)
     for lease in (3, -1, 2):
@@ -100,6 +104,7 @@ def test_pages_of_leases(etcd, serve, monkeypatch):
         assert [int(each["id"], 16) for each in call(url, "leases", request).json()["leases"]] == ids
 
 
+@pytest.mark.integration
 def test_only_the_page_itself_may_write(etcd, serve):
     url = serve(etcd, hosts=["Etcd.example"])
     for headers in (
@@ -150,6 +155,7 @@ def test_the_default_address_is_on_loopback(monkeypatch):
     assert given["listen"] == "127.0.0.1:8379"
 
 
+@pytest.mark.integration
 def test_the_cluster_of_a_run_is_read_only(etcd, serve):
     url = serve(etcd, run=object())
     revision = etcd.put(b"kept")
@@ -158,6 +164,7 @@ def test_the_cluster_of_a_run_is_read_only(etcd, serve):
     assert call(url, "children", {"prefix": ""}).json()["entries"] == [{"key": "kept", "count": None}]
 
 
+@pytest.mark.integration
 def test_the_command_with_tls_both_ways_and_read_only(start_member, gauntlet, tmp_path, monkeypatch):
     files = make_certificates(tmp_path)
     endpoint = f"127.0.0.1:{support.free_port()}"

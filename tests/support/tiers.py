@@ -1,0 +1,147 @@
+"""The pytest plugin that gives every test one tier, and accounts for what was skipped or tried again.
+
+    unit          no mark. It may start no process, unless it has the mark `smoke`.
+    integration   processes, clusters and other programs
+    nightly       whatever takes long, or needs programs that CI does not install
+
+The closest mark counts: a parameter's, the function's, then the module's. Two tiers in one place fail the
+collection. `--tier NAME` selects tests. With `--no-skips` a skip fails, unless ALLOWED_SKIPS has it.
+
+PYTEST_DONT_REWRITE: `support` imports this module before pytest does.
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections import Counter
+from pathlib import Path
+
+import pytest
+
+from support.needs import PROGRAMS, need
+
+TIERS = {"smoke": "unit", "integration": "integration", "nightly": "nightly"}  # by mark
+ALLOWED_SKIPS = (
+    "the native kernel is not installed",  # tox -e native
+    "needs pwsh",
+    "beside the repository",  # other projects' files
+    "other programs keep the cores",  # a speed cannot be measured
+)
+# What a unit test may start all the same: these only ask what the machine has.
+_PROBES = re.compile(r"^(\S*/)?(uname|file|strace)\b|--version$| describe --always")
+_TIER = pytest.StashKey[str]()
+_started: list[str] = []
+_retries: list[str] = []
+
+
+def retried(why: str) -> None:
+    """Says that the running test tries something again. The summary shows each time."""
+    _retries.append(why)
+
+
+def _audit(event: str, arguments: tuple) -> None:
+    if event == "subprocess.Popen":
+        words = arguments[1] if isinstance(arguments[1], list | tuple) else [arguments[1]]
+        if not _PROBES.search(command := " ".join(map(str, words))):
+            _started.append(command)
+    elif event in ("os.fork", "os.forkpty", "os.system"):
+        _started.append(event)
+
+
+def pytest_addoption(parser):
+    choices = sorted(set(TIERS.values()))
+    parser.addoption("--tier", action="append", choices=choices, help="run only this tier; repeatable")
+    parser.addoption(
+        "--no-skips", action="store_true", help="fail a test that is skipped for lack of something"
+    )
+
+
+def pytest_configure(config):
+    sys.addaudithook(_audit)
+    for line in (
+        "smoke: in the tier unit, although it starts processes",
+        "integration: in the tier of processes, clusters and other programs",
+        "nightly: in the tier of all that takes long",
+        "alone: measures time, so tox runs it with no other test beside it",
+        "needs(*programs): skipped without these; see tests/support/needs.py",
+    ):
+        config.addinivalue_line("markers", line)
+
+
+def _tier_of(item):
+    of_parameters = list(item.callspec.marks) if hasattr(item, "callspec") else []
+    own = [mark for mark in item.own_markers if not any(mark is other for other in of_parameters)]
+    for marks in (of_parameters, own, *(node.own_markers for node in reversed(item.listchain()[:-1]))):
+        tiers = {TIERS[mark.name] for mark in marks if mark.name in TIERS}
+        if len(tiers) > 1:
+            raise pytest.UsageError(f"{item.nodeid} is in two tiers: {' and '.join(sorted(tiers))}")
+        if tiers:
+            return tiers.pop()
+    return "unit"
+
+
+def _needs(item):
+    return [name for mark in item.iter_markers("needs") for name in mark.args]
+
+
+def pytest_collection_modifyitems(config, items):
+    for item in items:
+        item.stash[_TIER] = _tier_of(item)
+        for name in {*_needs(item)} - PROGRAMS.keys():
+            raise pytest.UsageError(f"{item.nodeid} needs {name}, which tests/support/needs.py does not list")
+    if wanted := config.getoption("tier"):
+        config.hook.pytest_deselected(items=[item for item in items if item.stash[_TIER] not in wanted])
+        items[:] = (item for item in items if item.stash[_TIER] in wanted)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item):
+    for name in _needs(item):
+        need(name)
+    _started.clear()
+
+
+def _reason(report):
+    return report.longrepr[2].removeprefix("Skipped: ")
+
+
+def _refuse_skip(report, config):
+    skipped = report.skipped and not hasattr(report, "wasxfail")
+    if (
+        skipped
+        and config.getoption("no_skips")
+        and not any(each in _reason(report) for each in ALLOWED_SKIPS)
+    ):
+        report.outcome, report.longrepr = "failed", f"skipped, which --no-skips forbids: {_reason(report)}"
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector):
+    _refuse_skip(report := (yield), collector.config)
+    return report
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport(item, call):
+    _refuse_skip(report := (yield), item.config)
+    report.retries, _retries[:] = list(_retries), []  # pytest-xdist sends a report's attributes along
+    unit = item.stash[_TIER] == "unit" and not item.get_closest_marker("smoke")
+    if call.when == "call" and report.passed and unit and _started:
+        report.outcome = "failed"
+        report.longrepr = f"a unit test has started a process: mark it `integration`\n{_started[0]}"
+    return report
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_terminal_summary(terminalreporter):
+    reports = [report for found in terminalreporter.stats.values() for report in found]
+    if retries := [(report.nodeid, why) for report in reports for why in getattr(report, "retries", ())]:
+        terminalreporter.section(f"tried again: {len(retries)}", yellow=True)
+        for test, why in retries:
+            terminalreporter.line(f"{test}: {why}")
+    if skipped := terminalreporter.stats.get("skipped"):
+        terminalreporter.section(f"skipped: {len(skipped)}", yellow=True)
+        for reason, count in Counter(map(_reason, skipped)).most_common():
+            files = {Path(each.nodeid.partition("::")[0]).name for each in skipped if _reason(each) == reason}
+            terminalreporter.line(f"{count:4} {reason} ({min(files)}{' and others' * (len(files) > 1)})")
