@@ -18,8 +18,9 @@ def test_a_cluster_under_toxiproxy_faults_is_valid(tmp_path):
 
 
 def test_a_mutant_is_invalid(tmp_path):
-    result = conclusive_run(replace(PLAN, mutant="lost-apply", faults="none", duration=3.0), tmp_path)
+    result = conclusive_run(
+        replace(PLAN, mutant="reused-revisions", nodes=1, faults="kill", duration=3.0), tmp_path
+    )
     assert result.verdict == "invalid"
-    assert "members-differ" in {
-        finding["code"] for check in result.record.checks for finding in check.findings
-    }
+    codes = {finding["code"] for check in result.record.checks for finding in check.findings}
+    assert "two-writes-with-one-revision" in codes

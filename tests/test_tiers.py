@@ -19,7 +19,7 @@ def run(pytester, monkeypatch):
         return pytester.runpytest_subprocess("-p", "support.tiers", "-p", "no:hypothesispytest", *options)
 
     monkeypatch.setenv("PYTHONPATH", str(TOP / "tests"))
-    monkeypatch.delenv("PYTEST_ADDOPTS", raising=False)
+    monkeypatch.delenv("GAUNTLET_NO_SKIPS", raising=False)
     return run
 
 
@@ -71,8 +71,9 @@ def test_again(): retried("for 4 s")
         "   2 needs zsh: apt-get install zsh*",
     ]
     result.stdout.fnmatch_lines(lines)
-    run(source, "--no-skips").assert_outcomes(passed=1, skipped=1, errors=2)
-    run("pytest.importorskip('nothing')", "--no-skips").assert_outcomes(errors=1)
+    monkeypatch.setenv("GAUNTLET_NO_SKIPS", "1")
+    run(source).assert_outcomes(passed=1, skipped=1, errors=2)
+    run("pytest.importorskip('nothing')").assert_outcomes(errors=1)
 
 
 def test_the_workflow_passes_actionlint():

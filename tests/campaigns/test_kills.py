@@ -23,8 +23,9 @@ from gauntlet.api.errors import RpcError
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.transport.channel import wire_channel
 from gauntlet.reference.server.main import main
+from support import tiers
 
-KILLS = int(os.environ.get("GAUNTLET_KILLS", "1000"))
+KILLS = int(os.environ.get("GAUNTLET_KILLS", tiers.count(100, 1000)))
 SEED = int(os.environ.get("GAUNTLET_SEED", "1"))
 NAMES = ("m1", "m2", "m3")
 WRITERS = 6

@@ -29,8 +29,9 @@ import requests
 import support
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient, Stream
+from support import tiers
 
-SECONDS = float(os.environ.get("GAUNTLET_FUZZ_SECONDS", "600"))
+SECONDS = float(os.environ.get("GAUNTLET_FUZZ_SECONDS", tiers.count(60, 600)))
 SEED = os.environ.get("GAUNTLET_SEED", "1")
 KINDS = os.environ.get("GAUNTLET_FUZZ_KINDS", "").split()
 CLIENTS = 100
@@ -298,11 +299,7 @@ def report(
 
 
 @pytest.mark.nightly
+@pytest.mark.alone
 def test_good_clients_are_not_disturbed(tmp_path: Path) -> None:
     print(f"seed {SEED}: GAUNTLET_SEED={SEED} GAUNTLET_FUZZ_SECONDS={SECONDS:g} pytest {__file__}")
     asyncio.run(fuzz(tmp_path, SECONDS, SEED, KINDS, P99))
-
-
-@pytest.mark.nightly
-def test_good_clients_are_not_disturbed_for_ten_seconds(tmp_path: Path) -> None:
-    asyncio.run(fuzz(tmp_path, 10.0, SEED, KINDS, P99))

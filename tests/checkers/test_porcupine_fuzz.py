@@ -36,11 +36,12 @@ from porcupine.models import (
 from porcupine.search import search
 from porcupine.shrink import Shrinker
 from porcupine.verify import verify
+from support import tiers
 
 pytestmark = pytest.mark.usefixtures("kernel")
 
 HISTORIES = int(os.environ.get("GAUNTLET_FUZZ", "400"))
-MILLION = int(os.environ.get("GAUNTLET_FUZZ_MILLION", "1000000"))
+MILLION = int(os.environ.get("GAUNTLET_FUZZ_MILLION", tiers.count(50_000, 1_000_000)))
 JOBS = int(os.environ.get("GAUNTLET_FUZZ_JOBS", "2"))
 SEED = os.environ.get("GAUNTLET_FUZZ_SEED", "1")
 THOROUGH = int(os.environ.get("GAUNTLET_FUZZ_THOROUGH", "10"))

@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+from support import tiers
 from support.needs import need
 
 EXAMPLE = Path(__file__).resolve().parents[2] / "examples" / "go-service"
@@ -58,6 +59,8 @@ def test_the_bug_is_shown_and_the_fix_passes(service, tmp_path):
     with ThreadPoolExecutor() as pool:
         fixed = pool.submit(run, tmp_path / "fixed", options, service, "-fenced")
         for attempt in range(4):  # a pause that begins during a write does not trigger the bug
+            if attempt:
+                tiers.retried("the bug did not show")
             done, application, duplicate = run(tmp_path / f"buggy{attempt}", options, service)
             if duplicate:
                 break
@@ -72,8 +75,8 @@ def test_the_bug_is_shown_and_the_fix_passes(service, tmp_path):
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("seed", range(1, 11))
-def test_the_fix_passes_ten_seeds(service, seed, tmp_path):
+@pytest.mark.parametrize("seed", range(1, 1 + tiers.count(2, 10)))
+def test_the_fix_passes_every_seed(service, seed, tmp_path):
     faults = "app-pause" if seed % 2 else "app,kill,isolate"
     options = f"--target etcd:3.7.4 --faults {faults} --duration 20 --seed {seed}"
     done, application, duplicate = run(tmp_path / "run", options, service, "-fenced")

@@ -4,9 +4,9 @@
 service each, and the check of that rule has to find it, whatever the others say. So it is with those of
 `one_member.py` and the checks that look at members.
 
-In CI one rule of each check and all mutants are tried in simulated time, and some mutants on real processes,
-for longer where the machine is too slow for a short run to show anything. The campaign tries all rules, and
-five seeds of each mutant, on real processes, and twenty of the control.
+test_saved_runs.py checks a saved run of each. The tier integration tries one rule of each check and some
+mutants in simulated time, and one on real processes, for longer where the machine is too slow for a short run
+to show anything. The tier nightly tries all of them in both ways, and the control.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from gauntlet.harness import plan
 from gauntlet.harness.analysis.pipeline import MEMBER_CHECKS
 from gauntlet.harness.testing import Settings, run_once
 from gauntlet.reference import mutants
-from support.tiers import retried
+from support import tiers
 
 HERE = Path(__file__).resolve().parent
 LIMIT = 60.0  # seconds for a whole run, by the issue that asked for it
@@ -137,7 +137,8 @@ REASONS = {
 QUICK = [name for name in MUTANTS if name != "short-log-vote"]  # it takes a minute with default options
 STALE_PATCH = re.compile("TypeError|AttributeError|NameError")
 SEEDS = [11, 12, 13, 14, 15]
-CONTROL_SEEDS = list(range(101, 121))
+TRIED_SEEDS = SEEDS[: tiers.count(1, 5)]
+CONTROL_SEEDS = range(101, 101 + tiers.count(3, 20))
 
 
 def launcher(directory: Path, script: Path, name: str) -> Path:
@@ -171,7 +172,7 @@ def check_mutant(name: str, seed: int, directory: Path, tries: int = 1) -> float
     faults, seconds = MUTANTS[name]
     for number in range(tries):
         if number:
-            retried(f"for {seconds << number} s")
+            tiers.retried(f"for {seconds << number} s")
         out = directory / f"run{number}"
         status, results, took = gauntlet_run(name, faults, seconds << number, seed, out)
         if status == 1:
@@ -320,14 +321,14 @@ def test_the_simulator_finds_a_mutant(name: str, options: tuple[str, ...], tmp_p
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", TRIED_SEEDS)
 @pytest.mark.parametrize("name", MUTANTS)
 def test_every_mutant_is_caught_with_every_seed(name: str, seed: int, tmp_path: Path) -> None:
     assert check_mutant(name, seed, tmp_path) < LIMIT
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", TRIED_SEEDS)
 @pytest.mark.parametrize("name", MUTANTS)
 def test_the_node_passes_what_the_mutants_fail(name: str, seed: int, tmp_path: Path) -> None:
     check_control(*MUTANTS[name], seed, tmp_path)
@@ -335,5 +336,5 @@ def test_the_node_passes_what_the_mutants_fail(name: str, seed: int, tmp_path: P
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("seed", CONTROL_SEEDS)
-def test_the_control_passes_twenty_seeds(seed: int, tmp_path: Path) -> None:
+def test_the_control_passes_every_seed(seed: int, tmp_path: Path) -> None:
     check_control("all", 15, seed, tmp_path)

@@ -23,6 +23,7 @@ from gauntlet.simulation import simulated_cluster
 from gauntlet.simulation.etcd import protocol
 from gauntlet.simulation.etcd.disk import copy_out
 from porcupine.search import Verdict
+from support import tiers
 
 pytestmark = [
     pytest.mark.needs("go"),
@@ -30,6 +31,7 @@ pytestmark = [
     pytest.mark.xdist_group("real etcd"),
 ]
 TARGET = "simulated:etcd:3.7.4"
+SEEDS, REPEATED = tiers.count(20, 200), tiers.count(4, 20)
 PLANTED = """
 	if string(r.Key) == "loop" {
 		for {
@@ -108,7 +110,7 @@ def test_power_loss_keeps_a_write_only_if_etcd_syncs(flags, kept):
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("release", ["3.7.4", "3.6.17", "3.5.36"])
-def test_twenty_seeds_repeat_in_another_directory_on_busy_cores(release, tmp_path):
+def test_seeds_repeat_in_another_directory_on_busy_cores(release, tmp_path):
     plan = replace(SIMULATED, target=f"simulated:etcd:{release}", faults="all")
 
     async def runs(folder, jobs):
@@ -122,18 +124,18 @@ def test_twenty_seeds_repeat_in_another_directory_on_busy_cores(release, tmp_pat
             return outcome.digest, {file.name: hash(file.read_bytes()) for file in files}
 
         async with Workers(jobs) as workers:
-            return await asyncio.gather(*map(run, range(1, 21)))
+            return await asyncio.gather(*map(run, range(1, 1 + REPEATED)))
 
     first = asyncio.run(runs(tmp_path / "a", cores()))
     assert asyncio.run(runs(tmp_path / "another" / "directory", 4 * cores())) == first
-    assert len({digest for digest, _ in first}) == 20
+    assert len({digest for digest, _ in first}) == REPEATED
 
 
 @pytest.mark.nightly
-@pytest.mark.gauntlet_seeds(200, target=TARGET)
-def test_two_hundred_seeds_find_nothing_new(gauntlet_campaign):
+@pytest.mark.gauntlet_seeds(SEEDS, target=TARGET)
+def test_many_seeds_find_nothing_new(gauntlet_campaign):
     gauntlet_campaign.check()
-    assert gauntlet_campaign.runs == 200
+    assert gauntlet_campaign.runs == SEEDS
 
 
 @pytest.mark.nightly

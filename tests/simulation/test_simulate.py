@@ -20,6 +20,7 @@ from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import members_of
 from gauntlet.harness.report.logs import read_logs
 from porcupine.search import Verdict
+from support import tiers
 
 BROKEN = """
 from gauntlet.workloads.workload import Workload, step
@@ -65,10 +66,11 @@ def test_a_seed_repeats_in_another_process() -> None:
 
 
 @pytest.mark.nightly
-def test_fifty_seeds_repeat() -> None:
+def test_many_seeds_repeat() -> None:
     """GAUNTLET_OTHER_PYTHON is another version of Python with this project installed, for the second run."""
     other = os.environ.get("GAUNTLET_OTHER_PYTHON", sys.executable)
-    assert digests(0, range(100, 150)) == digests(4711, range(100, 150), other)
+    seeds = range(100, 100 + tiers.count(10, 50))
+    assert digests(0, seeds) == digests(4711, seeds, other)
 
 
 def test_a_run_leaves_the_directory_of_any_other(tmp_path: Path) -> None:

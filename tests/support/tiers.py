@@ -5,13 +5,14 @@
     nightly       whatever takes long, or needs programs that CI does not install
 
 The closest mark counts: a parameter's, the function's, then the module's. Two tiers in one place fail the
-collection. `--tier NAME` selects tests. With `--no-skips` a skip fails, unless ALLOWED_SKIPS has it.
+collection. `--tier NAME` selects tests. With GAUNTLET_NO_SKIPS=1 a skip fails, unless it is allowed.
 
 PYTEST_DONT_REWRITE: `support` imports this module before pytest does.
 """
 
 from __future__ import annotations
 
+import os
 import re
 import sys
 from collections import Counter
@@ -35,6 +36,11 @@ _started: list[str] = []
 _retries: list[str] = []
 
 
+def count(nightly: int, campaign: int) -> int:
+    """How often a nightly test does something: the larger number with GAUNTLET_CAMPAIGN=1."""
+    return campaign if os.environ.get("GAUNTLET_CAMPAIGN") else nightly
+
+
 def retried(why: str) -> None:
     """Says that the running test tries something again. The summary shows each time."""
     _retries.append(why)
@@ -52,9 +58,6 @@ def _audit(event: str, arguments: tuple) -> None:
 def pytest_addoption(parser):
     choices = sorted(set(TIERS.values()))
     parser.addoption("--tier", action="append", choices=choices, help="run only this tier; repeatable")
-    parser.addoption(
-        "--no-skips", action="store_true", help="fail a test that is skipped for lack of something"
-    )
 
 
 def pytest_configure(config):
@@ -106,25 +109,28 @@ def _reason(report):
     return report.longrepr[2].removeprefix("Skipped: ")
 
 
-def _refuse_skip(report, config):
+def _refuse_skip(report):
     skipped = report.skipped and not hasattr(report, "wasxfail")
     if (
         skipped
-        and config.getoption("no_skips")
+        and os.environ.get("GAUNTLET_NO_SKIPS")
         and not any(each in _reason(report) for each in ALLOWED_SKIPS)
     ):
-        report.outcome, report.longrepr = "failed", f"skipped, which --no-skips forbids: {_reason(report)}"
+        report.outcome, report.longrepr = (
+            "failed",
+            f"skipped, which GAUNTLET_NO_SKIPS forbids: {_reason(report)}",
+        )
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_make_collect_report(collector):
-    _refuse_skip(report := (yield), collector.config)
+def pytest_make_collect_report():
+    _refuse_skip(report := (yield))
     return report
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_runtest_makereport(item, call):
-    _refuse_skip(report := (yield), item.config)
+    _refuse_skip(report := (yield))
     report.retries, _retries[:] = list(_retries), []  # pytest-xdist sends a report's attributes along
     unit = item.stash[_TIER] == "unit" and not item.get_closest_marker("smoke")
     if call.when == "call" and report.passed and unit and _started:
@@ -142,6 +148,6 @@ def pytest_terminal_summary(terminalreporter):
             terminalreporter.line(f"{test}: {why}")
     if skipped := terminalreporter.stats.get("skipped"):
         terminalreporter.section(f"skipped: {len(skipped)}", yellow=True)
-        for reason, count in Counter(map(_reason, skipped)).most_common():
+        for reason, times in Counter(map(_reason, skipped)).most_common():
             files = {Path(each.nodeid.partition("::")[0]).name for each in skipped if _reason(each) == reason}
-            terminalreporter.line(f"{count:4} {reason} ({min(files)}{' and others' * (len(files) > 1)})")
+            terminalreporter.line(f"{times:4} {reason} ({min(files)}{' and others' * (len(files) > 1)})")

@@ -14,7 +14,7 @@ from gauntlet.harness.plan import SIMULATED, Plan
 from gauntlet.workloads.membership import at_once, in_vain
 from gauntlet.workloads.workload import Swarm
 from porcupine.search import Verdict
-from support import conclusive_run
+from support import conclusive_run, tiers
 
 
 def answered(directory: Path) -> Counter[str]:
@@ -47,6 +47,8 @@ def test_processes_join_a_cluster(tmp_path: Path) -> None:
     """By a seed that starts the members it adds, at once. A slow machine takes its time to start one."""
     seed = next(seed for seed in count(1) if at_once(Swarm(seed)) and not in_vain(Swarm(seed)))
     for seconds in (12.0, 24.0, 48.0):
+        if seconds > 12:
+            tiers.retried(f"for {seconds:g} s")
         plan = Plan(workload="membership", faults="none", duration=seconds, clients=6, rate=100.0, seed=seed)
         result = conclusive_run(plan, tmp_path)
         assert result.verdict is Verdict.VALID, result.describe()

@@ -30,7 +30,7 @@ from gauntlet.harness.tools.find import find_benchmark
 from gauntlet.harness.toxiproxy.toxics import UPSTREAM
 from support.needs import need
 
-pytestmark = pytest.mark.nightly
+pytestmark = [pytest.mark.nightly, pytest.mark.alone]
 
 TURNS = 21
 SECONDS = 0.5  # of a turn

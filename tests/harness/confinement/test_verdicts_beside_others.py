@@ -9,11 +9,13 @@ import pytest
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.tasks import ended
 from gauntlet.harness.testing import ClusterUnderTest, Settings, run_once
+from support import tiers
 from support.bystander import PASSWORD, Bystander, leaks, real_etcd
 
 AUTOMATIC = ("--auto-compaction-retention=1s",)
 SETTINGS = {"automatic": {"flags": AUTOMATIC}, "compactor": {"compacts": True}, "limited": {"auth": True}}
 ONE_RULE = Path(__file__).parents[2] / "mutants" / "one_rule.py"
+SEEDS = range(1, 1 + tiers.count(1, 5))
 MUTANTS = {
     "stale-reads": ("reference", "stale-reads", "register", "etcd"),
     "lost-apply": ("reference", "lost-apply", "mixed", "etcd"),
@@ -38,7 +40,7 @@ def checks(result):
 @pytest.mark.parametrize("setting", SETTINGS)
 def test_healthy_etcd_is_valid(setting, tmp_path, monkeypatch):
     with in_setting(setting, real_etcd(), tmp_path, monkeypatch) as used:
-        for seed in range(1, 6):
+        for seed in SEEDS:
             result = run_once(Settings(Plan(target=used.target, seed=seed, duration=8.0)), tmp_path / "runs")
             result.check()
             assert "3 of 3 members examined" in checks(result)["hashes"]["summary"]
@@ -46,7 +48,7 @@ def test_healthy_etcd_is_valid(setting, tmp_path, monkeypatch):
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("seed", range(1, 6))
+@pytest.mark.parametrize("seed", SEEDS)
 def test_our_own_etcd_may_compact_itself(seed, tmp_path):
     plan = Plan(
         target=real_etcd(), flags=AUTOMATIC, faults="kill,isolate", seed=seed, duration=8.0, rate=400.0

@@ -16,6 +16,7 @@ from gauntlet.harness.hunt.machines import Machines
 from gauntlet.harness.hunt.workers import WorkersLost
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RunDirectory
+from support.tiers import retried
 
 MUTANTS = Path(__file__).resolve().parents[2] / "mutants"
 
@@ -41,6 +42,8 @@ def test_what_another_machine_finds_comes_back_with_its_files(tmp_path: Path) ->
         async with Machines(address) as machines:
             assert machines.size == 1
             for seconds in (3, 6, 12, 24):  # a busy machine may not get to a put that is lost
+                if seconds > 3:
+                    retried(f"for {seconds} s")
                 outcome = await machines.run(plan.changed({"duration": seconds}), tmp_path / "run")
                 if outcome.symptoms:
                     break

@@ -17,6 +17,7 @@ from gauntlet.reference.ports import Recovered
 from gauntlet.reference.raft.types import ConfState, Entry, EntryType, HardState, Snapshot
 from gauntlet.reference.server.disk import CorruptDataError, FileDisk
 from gauntlet.reference.server.system import SystemFiles
+from support import tiers
 
 OpenDisk = Callable[..., FileDisk]
 SECTOR = wal.SECTOR_BYTES
@@ -168,10 +169,10 @@ def test_no_damage_takes_acknowledged_writes_without_a_word(open_disk: OpenDisk,
 
 
 @pytest.mark.nightly
-def test_ten_thousand_damaged_logs(open_disk: OpenDisk, tmp_path: Path) -> None:
+def test_a_thousand_damaged_logs_or_more(open_disk: OpenDisk, tmp_path: Path) -> None:
     """GAUNTLET_SEED is the first."""
     first = int(os.environ.get("GAUNTLET_SEED", "1000"))
-    check_logs(open_disk, tmp_path, range(first, first + 500), 20)
+    check_logs(open_disk, tmp_path, range(first, first + tiers.count(50, 500)), 20)
 
 
 def test_a_refusal_says_where_the_damage_is(open_disk: OpenDisk, tmp_path: Path) -> None:

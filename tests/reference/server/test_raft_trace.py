@@ -14,6 +14,7 @@ VALIDATOR = Path(__file__).resolve().parents[3] / "scripts" / "validate_raft_tra
 
 
 @pytest.mark.nightly
+@pytest.mark.needs("tlc", "go")
 def test_a_running_cluster_follows_the_specification(
     start_cluster: Any, ports: Callable[[int], list[int]], tmp_path: Path
 ) -> None:
