@@ -88,7 +88,7 @@ def signature(value: Any) -> str:
     if inspect.isclass(value):
         if not (_ours(value.__init__) or hasattr(value, "_fields")):
             return ""
-    elif not (inspect.isroutine(value) and _ours(value)):
+    elif not (callable(value) and inspect.isroutine(value) and _ours(value)):
         return ""
     parameters = [
         each.replace(annotation=each.empty, default=each.empty if each.default is each.empty else ...)

@@ -60,7 +60,7 @@ class Etcd:
         self.past: dict[str, list[tuple[int, Message | None]]] = {}
         self.leases: dict[int, set[str]] = {}
         self.events: list[tuple[int, list[tuple[Message, Message | None]]]] = []
-        self._chosen = count(1 << 20)  # never twice
+        self._chosen = iter(range(1 << 20, 1 << 62))  # never twice; a `count` cannot be copied
         self._changes: list[tuple[Message, Message | None]] = []
 
     def get(self, key: str, revision: int) -> Message | None:

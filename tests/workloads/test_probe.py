@@ -30,6 +30,8 @@ def test_a_member_that_is_cut_off_is_read_after_each_write_elsewhere(
         return Probe(connect(member), Settings(1, 2), Place(number, ["old", "new"], connect, shared))
 
     async def turn() -> bool:
+        for _ in range(5):  # on a busy machine the writer's pause is over before the reader has had its turn
+            await asyncio.sleep(0)
         return asked.count(("old", "Range")) < 2
 
     async def run() -> None:

@@ -24,7 +24,7 @@ seeded = settings(derandomize=True, max_examples=60)
         (gzip.compress(b" " * 2 * files.MIB), "limit of 1 MiB"),
         (gzip.compress(b"[1, 2]")[:-5], "cut off"),
         (b"[" * 101 + b"]" * 101, "100 levels"),
-        (b"[" * 9000, "100 levels"),
+        (b"[" * 9000 + b"]" * 9000, "100 levels"),
         ("[1]".encode("utf-16-le"), "without a byte order mark"),
         ("[1]".encode("utf-16")[:-1], "not UTF-16"),
         (b'\n"\xe9"', "line 2: not UTF-8"),

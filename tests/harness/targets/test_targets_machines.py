@@ -99,6 +99,7 @@ def test_clusters_share_a_toxiproxy(tmp_path):
     asyncio.run(main())
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("host", ["tcp://docker.invalid:2375", "ssh://me@docker.invalid"])
 def test_a_remote_daemon_is_refused_at_once(host, tmp_path, monkeypatch):
     pytest.importorskip("testcontainers")

@@ -60,7 +60,7 @@ def real(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, int]]:
     yield from run_server("real", tmp_path_factory.mktemp("real") / "log")
 
 
-@pytest.fixture(params=["embedded", "real"])
+@pytest.fixture(params=[pytest.param(kind, marks=pytest.mark.integration) for kind in ("embedded", "real")])
 def server(request: pytest.FixtureRequest) -> tuple[str, int]:
     address: tuple[str, int] = request.getfixturevalue(request.param)
     return address

@@ -35,6 +35,7 @@ def alone(client: int, peer: int, *more: str) -> list[str]:
 
 def context(ca: Path | None, pair: Any = None) -> ssl.SSLContext:
     made = ssl.create_default_context(cafile=None if ca is None else str(ca))
+    made.verify_flags &= ~ssl.VERIFY_X509_STRICT  # the default since Python 3.13; Go has no such check
     if ca is None:
         made.check_hostname = False
         made.verify_mode = ssl.CERT_NONE

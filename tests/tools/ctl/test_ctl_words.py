@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 import support
+from click.shell_completion import get_completion_class
 from gauntlet.api.go_text import duration_text, quoted
 from gauntlet.ctl import typed
 from gauntlet.ctl.commands import all_commands
@@ -159,7 +160,11 @@ def test_tab_in_gauntlet(
 
 @pytest.mark.parametrize("shell", ["zsh", "fish", "powershell"])
 def test_the_script_for_a_shell(shell: str) -> None:
-    assert f"{shell}_complete" in ran(f"completion {shell}").out
+    done = ran(f"completion {shell}")
+    if get_completion_class(shell) is None:
+        assert "pip install --upgrade click" in done.err
+    else:
+        assert f"{shell}_complete" in done.out
 
 
 @pytest.mark.integration

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import zip_longest
-from os.path import commonprefix
+from itertools import takewhile, zip_longest
+from operator import eq
 from pathlib import Path
 
 import msgspec
@@ -57,7 +57,8 @@ def _first_difference(original: Path, replay: Path) -> Iterator[str]:
         both = (filter(None, map(str.strip, read_lines(path))) for path in (original, replay))
         for number, pair in enumerate(zip_longest(*both, fillvalue="(nothing)"), 1):
             if pair[0] != pair[1]:
-                begin = max(0, len(commonprefix(pair)) - _CONTEXT)  # noqa: RUF071 - these are no paths
+                same = sum(1 for _ in takewhile(bool, map(eq, *pair)))
+                begin = max(0, same - _CONTEXT)
                 yield f"{replay.name}, line {number}:"
                 for word, line in zip(("was", "now"), pair, strict=True):
                     yield printable(f"  {word}  {'...' * bool(begin)}{line[begin : begin + 2 * _CONTEXT]}")

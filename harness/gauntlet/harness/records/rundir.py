@@ -37,6 +37,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from itertools import groupby
 from pathlib import Path
+from stat import S_ISDIR
 from typing import Any
 
 from gauntlet.harness.errors import HarnessError
@@ -117,10 +118,11 @@ class RunDirectory:
         """A run that can be checked; RunDirectoryError says what is missing."""
         run = cls(path.resolve())
         try:
-            if not path.is_dir():
-                why = "is not a directory" if path.exists() else "does not exist"
-                raise RunDirectoryError(f"{path} {why}")
+            if not S_ISDIR(path.stat().st_mode):  # since Python 3.14, is_dir hides every error
+                raise RunDirectoryError(f"{path} is not a directory")
             has_plan, has_history = run.plan_file.is_file(), run.history_file.is_file()
+        except (FileNotFoundError, NotADirectoryError):
+            raise RunDirectoryError(f"{path} does not exist") from None
         except OSError as error:
             raise RunDirectoryError(f"cannot read {path}: {error.strerror}") from error
         if not has_plan:
