@@ -174,9 +174,6 @@ class MemoryPlace:
     def crash(self) -> None:
         self._disk.forget()
 
-    def refuse(self) -> None:
-        pytest.skip("it never fails")
-
 
 MakePlace = Callable[[], Place]
 
@@ -325,6 +322,7 @@ def test_things_are_done_in_the_order_they_were_asked_for(new_place: MakePlace) 
     assert found(*place.start()[1:]) == (0, [1] * 39, (1, 38), 0)
 
 
+@pytest.mark.parametrize("new_place", ["real", "simulated"], indirect=True)  # memory never fails
 def test_a_disk_that_fails_says_so_once_and_acknowledges_nothing_more(new_place: MakePlace) -> None:
     place = new_place()
     disk, *_ = place.start()
