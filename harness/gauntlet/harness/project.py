@@ -66,9 +66,11 @@ def _defining(config: Config, key: str) -> Config:
 
 
 def store_of(config: Config) -> str | None:
-    """ConfigError for a value that is no text."""
+    """ConfigError for a value that is no text, or an empty one."""
     config = _defining(config, STORE)
     store = config.get(STORE, str)
+    if store is not None and not store.strip():
+        raise ConfigError(f"{config.path}: {STORE} is empty; name a target, or leave it out")
     return None if store is None else target_from(config.folder, store)
 
 

@@ -158,6 +158,13 @@ def test_a_misspelt_store_is_an_error_everywhere(command, capsys):
     assert "did you mean store?" in capsys.readouterr().err
 
 
+@pytest.mark.parametrize("command", ["run", "hunt", "simulate", "conformance", "bench", "init"])
+def test_an_empty_store_is_not_the_default_one(command, capsys):
+    table('store = ""')
+    assert call([command]) == 3
+    assert "store is empty" in capsys.readouterr().err
+
+
 def test_the_keys_are_the_options_of_a_run():
     options = {param.opts[-1][2:] for param in run_command.run.params if param.expose_value}
     assert {*KEYS} == {*options, "store", "fail-unseen"}

@@ -13,7 +13,14 @@ from gauntlet.harness.config import FILE, Config, read_config
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.init import wheel
 from gauntlet.harness.init.settings import with_settings
-from gauntlet.harness.project import FAIL_UNSEEN, STORE, USE_STORE, other_pytest_targets, passed_over
+from gauntlet.harness.project import (
+    FAIL_UNSEEN,
+    STORE,
+    USE_STORE,
+    other_pytest_targets,
+    passed_over,
+    store_of,
+)
 from gauntlet.harness.redaction import redact
 from gauntlet.harness.spec import Kind, TargetSpec
 from gauntlet.harness.targets import TargetOptions, create_target
@@ -45,6 +52,8 @@ def init(repository: Path, given: str | None, ci: str | None, source: str | None
         print(f"{config.path} is outside this repository, and will no longer count in it")
         config = Config()
     store = config.get(STORE, str)
+    if store is not None:
+        store_of(config)  # refuses what the other entry points would
     if given and store not in (None, given):
         raise HarnessError(f"{config.path} names the {STORE} {store}: change it there, or leave --target out")
     target = given or store or Kind.REFERENCE.value
