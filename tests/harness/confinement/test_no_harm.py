@@ -145,7 +145,7 @@ def test_a_hunt(used):
 
 @long
 def test_shrinking_is_confined_too(tmp_path, out):
-    mutant = Path(support.__file__).with_name("mutants") / "one_rule.py"
+    mutant = Path(__file__).parents[2] / "mutants" / "one_rule.py"
     with Bystander(
         f"command:{sys.executable} {mutant} compares_ignored {{flags}}", tmp_path / "etcd"
     ) as used:
