@@ -54,6 +54,7 @@ NUMBERS: dict[str, Callable[[str], Any]] = {
     "seed": int,
     "write_budget": float,
 }
+_KINDS: dict[object, str] = {int: "a whole number", float: "a number", _duration: "a time"}
 SWITCHES = {
     "disposable": "the endpoints: cluster may be changed at will, and its data destroyed",
     "allow_missing_faults": "leave out named faults that cannot be injected",
@@ -152,14 +153,7 @@ def configured(config: pytest.Config) -> dict[str, Any]:
             except (ValueError, ArgumentTypeError):
                 from gauntlet.harness.config import ConfigError
 
-                due = (
-                    "a time"
-                    if name == "duration"
-                    else "a number"
-                    if NUMBERS[name] is float
-                    else "a whole number"
-                )
-                raise ConfigError(f"gauntlet_{name} takes {due}, not {value!r}") from None
+                raise ConfigError(f"gauntlet_{name} takes {_KINDS[NUMBERS[name]]}, not {value!r}") from None
     if target := config.getoption("gauntlet_target") or _own_target(config):
         given["target"] = target
     if "known" in given:

@@ -100,4 +100,4 @@ class _Results(dict[str, Any]):
         return super().__getitem__(name)
 
     def get(self, name: str, default: Any = None, /) -> Any:
-        return self[name] if name in self else default  # noqa: SIM401 - this is `get`
+        return self[name] if name in self else default  # noqa: SIM401 - dict.get would skip __getitem__

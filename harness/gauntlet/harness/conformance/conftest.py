@@ -70,9 +70,8 @@ def conformance_bench(
     table, notes = check_table(read_config(request.config.invocation_params.dir)), []
     if not spec:
         spec = store_of(table) or "reference"
-        notes = passed_over(table.path, table.values.keys() & {"target"}, USE_STORE) + other_pytest_targets(
-            spec
-        )
+        notes = passed_over(table.path, table.values.keys() & {"target"}, USE_STORE)
+        notes += other_pytest_targets(spec)
     toxiproxy = option("--gauntlet-toxiproxy", None) or "auto"
     seed = option("--gauntlet-seed", None)
     folder = tmp_path_factory.mktemp("conformance")

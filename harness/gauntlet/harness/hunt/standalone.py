@@ -79,7 +79,7 @@ def listens(endpoint: str, seconds: float = 10) -> bool:
     while time.monotonic() < deadline:
         with contextlib.suppress(OSError), socket.create_connection((host.strip("[]"), int(port)), 5):
             return True
-        time.sleep(0.1)
+        time.sleep(0.1)  # a member that was just started may not listen yet
     return False
 
 
