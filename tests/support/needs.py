@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 from gauntlet.harness.targets.disk import can_trace
-from gauntlet.harness.tools.build import WITH_FAILPOINTS
+from gauntlet.harness.tools.build import H2SPEC_VERSION, WITH_FAILPOINTS
 from gauntlet.harness.tools.cache import cached, versions
 from gauntlet.harness.tools.find import etcd_version, find_toxiproxy
 
@@ -50,6 +50,7 @@ def _debian(package: str, *names: str) -> tuple[Callable[[], object], str]:
 PROGRAMS: dict[str, tuple[Callable[[], object], str]] = {
     "etcd": (find_etcd, "gauntlet tools install etcd@3.7.4, or set GAUNTLET_TEST_ETCD"),
     "etcd 3.6": (partial(_in_cache, "etcd", "3.6"), "gauntlet tools install etcd@3.6"),
+    "etcd 3.5": (partial(_in_cache, "etcd", "3.5"), "gauntlet tools install etcd@3.5"),
     "etcd 3.4": (partial(_etcd_on_path, "3.4"), "apt-get install etcd-server etcd-client, on Debian 12"),
     "any etcd": (lambda: find_etcd() or _on_path("etcd"), "gauntlet tools install etcd@3.7.4"),
     "etcd with failpoints": (
@@ -69,6 +70,7 @@ PROGRAMS: dict[str, tuple[Callable[[], object], str]] = {
         partial(_on_path, "actionlint"),
         "go install github.com/rhysd/actionlint/cmd/actionlint@latest",
     ),
+    "h2spec": (partial(cached, "h2spec", H2SPEC_VERSION, "h2spec"), "gauntlet tools install h2spec"),
     "kube-apiserver": (partial(_on_path, "kube-apiserver"), "install kubernetes-server from conda-forge"),
     "tlc": (
         lambda: _on_path("java") and os.environ.get("GAUNTLET_TLA_TOOLS"),

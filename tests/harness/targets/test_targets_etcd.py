@@ -315,7 +315,7 @@ def test_endpoints(etcd: str, options: TargetOptions, run: Run) -> None:
     run(main())
 
 
-@pytest.mark.parametrize("spec", ["etcd:3.6.14", "etcd:3.5.33", "etcd:3.5.1", "etcd:3.4.23"])
+@pytest.mark.parametrize("spec", ["etcd:3.6.17", "etcd:3.5.36", "etcd:3.5.1", "etcd:3.4.23"])
 def test_other_versions(spec: str, options: TargetOptions, run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     try:
         with monkeypatch.context() as patched:

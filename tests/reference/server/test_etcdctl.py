@@ -15,6 +15,7 @@ from typing import Any
 
 import pytest
 from support import wait_until
+from support.needs import need
 
 pytestmark = pytest.mark.nightly
 
@@ -325,15 +326,7 @@ def storage_is_current(session: Session) -> bool:
 SCRIPT: tuple[Callable[[Session], None], ...] = (leadership, keys, txns, watches, maintenance, leases)
 
 
-def find_etcdctl(folder: Path, release: str) -> Path:
-    """The client of a release; an older one stands in a folder of its version beside the current one's."""
-    found = (folder if release == "current" else folder.parent / release) / "etcdctl"
-    if not found.is_file():
-        pytest.skip(f"no etcdctl {release} in {found.parent.name}/ beside {folder.name}/")
-    return found
-
-
-@pytest.mark.parametrize("release", ["current", "3.5.33"])
+@pytest.mark.parametrize("release", ["etcd", "etcd 3.5"])
 @pytest.mark.parametrize("size", [1, 3], ids=["one member", "three members"])
 def test_etcdctl_shows_the_same(
     start_cluster: Callable[..., Any],
@@ -343,7 +336,7 @@ def test_etcdctl_shows_the_same(
     size: int,
     release: str,
 ) -> None:
-    etcdctl = find_etcdctl(upstream_folder, release)
+    etcdctl = need(release).with_name("etcdctl")
     chosen = ports(2 * size)
     sessions = []
     for kind in ("upstream", "reference"):

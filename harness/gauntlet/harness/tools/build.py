@@ -16,6 +16,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from gauntlet.harness.errors import unknown
+from gauntlet.harness.spec import NEWEST
 from gauntlet.harness.tools.cache import ToolError, building, cached
 from gauntlet.harness.tools.releases import download, should_download
 
@@ -43,7 +44,9 @@ def install(spec: str, say: Say) -> Path:
     if tool in ("etcd", WITH_FAILPOINTS):
         if not version:
             raise ToolError(f"which etcd? Say {tool}@VERSION, e.g. {tool}@3.7.4")
-        return (install_etcd if tool == "etcd" else install_with_failpoints)(version, say)
+        return (install_etcd if tool == "etcd" else install_with_failpoints)(
+            NEWEST.get(version, version), say
+        )
     if tool == "toxiproxy":
         return install_toxiproxy(version or TOXIPROXY_VERSION, say)
     if tool == "h2spec":
