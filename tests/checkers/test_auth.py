@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from gauntlet.checkers.auth import check_auth
+from gauntlet.checkers.auth.check import check_auth
 from porcupine.search import Verdict
 from support.history_lines import Line, answer, call, kv, message, run_of, watcher
 

@@ -1,7 +1,8 @@
 """What a disaster recovery may change of a cluster's identity and members, and what not."""
 
 import pytest
-from gauntlet.checkers.cluster import PROCESS, REBUILD, check_cluster
+from gauntlet.checkers.cluster.check import check_cluster
+from gauntlet.checkers.run import PROCESS, REBUILD
 from porcupine.search import Verdict
 from support.history_lines import SECOND, call, run_of
 

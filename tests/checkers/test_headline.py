@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from gauntlet.checkers.explain.story import in_words
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.registry import judge_one
-from gauntlet.checkers.story import in_words
 from support.history_lines import answer, call, kv, run_of, watcher
 
 Line = dict[str, Any]

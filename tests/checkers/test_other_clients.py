@@ -2,7 +2,7 @@
 
 import pytest
 from gauntlet.checkers.etcd.calls import COMPACTED
-from gauntlet.checkers.etcd.check import check_etcd
+from gauntlet.checkers.store.check import check_etcd
 from gauntlet.checkers.watch.check import check_watch
 from support.history_lines import answer, call, kv, run_of, watcher
 

@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 from gauntlet.checkers.history import Run
-from gauntlet.checkers.queue import check_queues
+from gauntlet.checkers.objects.queue import check_queues
 from porcupine import Budget, History, Operation, Outcome, Verdict, check
 from porcupine.exhaustive import has_order
 from porcupine.models import Queue

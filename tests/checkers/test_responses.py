@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from gauntlet.api import errors
 from gauntlet.api.messages import services
-from gauntlet.checkers.line_types import check_types
+from gauntlet.checkers.decoding.line_types import check_types
 from gauntlet.checkers.registry import FAILED, judge_one
 from gauntlet.checkers.responses.errors import CAUSES
 from gauntlet.harness.known_bugs.matching import affecting, recognise

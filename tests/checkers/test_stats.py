@@ -5,7 +5,9 @@ from __future__ import annotations
 import pytest
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.registry import by_name, judge
-from gauntlet.checkers.stats import LOAD, Load, Windows, quantiles
+from gauntlet.checkers.run import Load
+from gauntlet.checkers.service.stats import LOAD, quantiles
+from gauntlet.checkers.timeline.windows import Windows
 from gauntlet.checkers.verdict import CheckResult, first_explanation, overall
 from porcupine import Verdict
 from support.history_lines import answer, call, kv, run_of, watcher

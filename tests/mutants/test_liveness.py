@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 from gauntlet.api import errors
 from gauntlet.checkers import Tally
-from gauntlet.checkers.silence import Promptness, stalled_watches
-from gauntlet.checkers.watch.records import Delivery
+from gauntlet.checkers.etcd.watches import Delivery
+from gauntlet.checkers.service.silence import Promptness, stalled_watches
 from gauntlet.harness.engine.phases import Play
 from gauntlet.harness.known_bugs.shows import ABANDONED
 from gauntlet.harness.testing import Plan, Settings, run_once

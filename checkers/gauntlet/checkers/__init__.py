@@ -1,10 +1,10 @@
 """What etcd promises, and whether a history kept to it."""
 
-from gauntlet.checkers import legacy
+from gauntlet.checkers import aliases
 from gauntlet.checkers.check import Check
 from gauntlet.checkers.guarantees import Finding, Tally
-from gauntlet.checkers.history import Run
+from gauntlet.checkers.run import Run
 from gauntlet.checkers.verdict import CheckResult
 
 __all__ = ["Check", "CheckResult", "Finding", "Run", "Tally"]
-__getattr__ = legacy.exports(__name__)
+__getattr__ = aliases.exports(__name__)

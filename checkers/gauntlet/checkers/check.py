@@ -25,7 +25,7 @@ from dataclasses import dataclass
 from typing import ClassVar, Concatenate, cast
 
 from gauntlet.checkers.guarantees import Guarantee, Tally
-from gauntlet.checkers.history import Run
+from gauntlet.checkers.run import Run
 from gauntlet.checkers.verdict import CheckResult
 
 STRICT = "etcd ensures durability and strict serializability for all KV api calls"

@@ -11,21 +11,21 @@ from typing import Any, Final
 
 import msgspec
 from gauntlet.checkers.application.check import check_application
-from gauntlet.checkers.auth import check_auth
+from gauntlet.checkers.auth.check import check_auth
 from gauntlet.checkers.check import Check, Checker, of_class
-from gauntlet.checkers.cluster import check_cluster
-from gauntlet.checkers.counter import check_counters
+from gauntlet.checkers.cluster.check import check_cluster
+from gauntlet.checkers.compat.format1.names import REGISTER_CHECKS, check_registers, check_store
 from gauntlet.checkers.election.check import check_elections
-from gauntlet.checkers.history import Run
+from gauntlet.checkers.explain.story import tell
 from gauntlet.checkers.lease.check import check_leases
 from gauntlet.checkers.lock.check import check_locks
-from gauntlet.checkers.queue import check_queues
+from gauntlet.checkers.objects.counter import check_counters
+from gauntlet.checkers.objects.queue import check_queues
+from gauntlet.checkers.objects.sets import check_sets
 from gauntlet.checkers.responses.check import check_responses
-from gauntlet.checkers.sets import check_sets
-from gauntlet.checkers.stats import check_stats
-from gauntlet.checkers.story import tell
+from gauntlet.checkers.run import Run
+from gauntlet.checkers.service.stats import check_stats
 from gauntlet.checkers.txn.checking import check_txn
-from gauntlet.checkers.v1.names import REGISTER_CHECKS, check_registers, check_store
 from gauntlet.checkers.verdict import CheckResult, overall
 from gauntlet.checkers.watch.check import check_watch
 from porcupine.history import HistoryError

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
-from gauntlet.checkers.story import in_words
+from gauntlet.checkers.explain.story import in_words
 from gauntlet.harness.analysis.pipeline import Tell, judge, quietly
 from gauntlet.harness.application.output import last_lines, log_of
 from gauntlet.harness.engine.observer import Observer, Stop

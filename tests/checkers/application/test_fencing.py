@@ -1,7 +1,7 @@
 """Writes under a lock, for each way to take one."""
 
 import pytest
-from gauntlet.checkers.history import Undecoded
+from gauntlet.checkers.run import Undecoded
 from porcupine.search import Verdict
 from support.application_script import APP1, APP1_RESTARTED, APP2, WORKLOAD, Script, outcome
 

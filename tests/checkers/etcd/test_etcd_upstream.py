@@ -14,9 +14,9 @@ import pytest
 import support
 from gauntlet.api.errors import RpcError
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.etcd.check import check_etcd
 from gauntlet.checkers.guarantees import Finding
 from gauntlet.checkers.history import Run
+from gauntlet.checkers.store.check import check_etcd
 from gauntlet.harness.client import EtcdClient
 from porcupine.history import Operation, Outcome
 from porcupine.search import Verdict

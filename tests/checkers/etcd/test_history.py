@@ -10,8 +10,8 @@ import pytest
 from gauntlet.api.messages.plain import plain
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.calls import Other
-from gauntlet.checkers.etcd.check import check_etcd
 from gauntlet.checkers.history import read
+from gauntlet.checkers.store.check import check_etcd
 from porcupine.history import HistoryError, Outcome
 from porcupine.search import Verdict
 from support.history_lines import answer, call, in_order, kv, run_of, stream

@@ -6,7 +6,7 @@ import random
 
 import pytest
 from gauntlet.checkers.etcd.calls import KV
-from gauntlet.checkers.etcd.versions import Change, Store
+from gauntlet.checkers.timeline.store import Change, Store
 
 
 @pytest.mark.parametrize("seed", range(10))

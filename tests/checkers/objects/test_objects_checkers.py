@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.history import read as from_lines
-from gauntlet.checkers.queue import check_queues
+from gauntlet.checkers.objects.queue import check_queues
 from gauntlet.checkers.registry import by_name
 from gauntlet.checkers.txn import read_jepsen_objects
 from gauntlet.checkers.verdict import CheckResult

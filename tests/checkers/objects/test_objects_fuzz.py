@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 from gauntlet.checkers.codes import Code
-from gauntlet.checkers.counter import check_counters
 from gauntlet.checkers.history import Run
-from gauntlet.checkers.queue import check_queues
-from gauntlet.checkers.sets import check_sets
+from gauntlet.checkers.objects.counter import check_counters
+from gauntlet.checkers.objects.queue import check_queues
+from gauntlet.checkers.objects.sets import check_sets
 from porcupine import History, Model, Operation, Outcome, Rejected, Verdict
 from porcupine.models import Counter, Queue, Set
 from support.simulated_etcd import HISTORIES

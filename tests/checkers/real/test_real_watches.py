@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.checkers.etcd.check import check_etcd
 from gauntlet.checkers.history import Run
+from gauntlet.checkers.store.check import check_etcd
 from gauntlet.checkers.watch.check import check_watch
 from gauntlet.workloads.client import Client, put
 from porcupine.search import Verdict

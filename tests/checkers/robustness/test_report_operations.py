@@ -6,10 +6,10 @@ import json
 from typing import Any
 
 import pytest
-from gauntlet.checkers.etcd.check import check_etcd
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.robustness import fnv1a
 from gauntlet.checkers.robustness.operations import read
+from gauntlet.checkers.store.check import check_etcd
 from porcupine.history import HistoryError, Outcome
 from porcupine.search import Verdict
 

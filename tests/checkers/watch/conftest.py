@@ -7,8 +7,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 import pytest
+from gauntlet.checkers.etcd.watches import Delivery, Event, KeyValue, Request, Watcher
 from gauntlet.checkers.watch.event_log import Compaction, Effect
-from gauntlet.checkers.watch.records import Delivery, Event, KeyValue, Request, Watcher
 
 REQUESTS = (
     Request("\0", "\0"),

@@ -7,10 +7,10 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
+from gauntlet.checkers.etcd.watches import Delivery, Watcher
 from gauntlet.checkers.verdict import CheckResult
 from gauntlet.checkers.watch.check import judge_watchers
 from gauntlet.checkers.watch.event_log import Compaction, Effect
-from gauntlet.checkers.watch.records import Delivery, Watcher
 from porcupine.search import Verdict
 from support.history_lines import Line, answer, kv, message, run_of, stream
 

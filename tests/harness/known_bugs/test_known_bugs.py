@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.checkers.cluster import check_cluster
+from gauntlet.checkers.cluster.check import check_cluster
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.guarantees import Finding

@@ -11,8 +11,8 @@ import requests
 import support
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.checkers.history import Process
 from gauntlet.checkers.registry import judge
+from gauntlet.checkers.run import Process
 from gauntlet.harness.analysis.pipeline import read_history
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.engine.recorder import Recorder, RunClock

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.checkers.cluster import PROCESS
+from gauntlet.checkers.run import PROCESS
 from gauntlet.workloads.client import Client
 from gauntlet.workloads.workload import Spare, Swarm, Workload, step
 

@@ -8,13 +8,13 @@ from gauntlet.checkers.application import fencing, watch_gaps
 from gauntlet.checkers.application.retries import repeated_writes
 from gauntlet.checkers.application.traffic import Traffic
 from gauntlet.checkers.check import checker
-from gauntlet.checkers.etcd.check import check_etcd
+from gauntlet.checkers.etcd.watches import order
 from gauntlet.checkers.guarantees import Tally
-from gauntlet.checkers.history import Run
 from gauntlet.checkers.lease.check import check_leases
+from gauntlet.checkers.run import Run
+from gauntlet.checkers.store.check import check_etcd
 from gauntlet.checkers.verdict import CheckResult
 from gauntlet.checkers.watch.check import check_watch
-from gauntlet.checkers.watch.records import order
 from porcupine.search import Verdict
 
 NAME: Final = "application"

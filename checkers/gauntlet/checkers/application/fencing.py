@@ -18,12 +18,12 @@ from gauntlet.checkers.application.claims import Claim, Lock
 from gauntlet.checkers.application.traffic import Traffic
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.etcd.expected import holds
-from gauntlet.checkers.etcd.observations import written_by
-from gauntlet.checkers.etcd.versions import View, within
+from gauntlet.checkers.etcd.requests import within, written_by
 from gauntlet.checkers.etcd.words import text
 from gauntlet.checkers.guarantees import Finding, Tally, listed, seconds
-from gauntlet.checkers.history import Process
+from gauntlet.checkers.model.compare import holds
+from gauntlet.checkers.run import Process
+from gauntlet.checkers.timeline.store import View
 from porcupine.history import Operation
 
 GUARANTEE: Final = "fenced"

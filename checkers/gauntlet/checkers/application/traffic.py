@@ -7,12 +7,12 @@ from collections.abc import Hashable, Iterator
 from functools import cached_property
 
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.etcd.answers import same
-from gauntlet.checkers.etcd.check import known_store
-from gauntlet.checkers.etcd.expected import carry_out
-from gauntlet.checkers.etcd.observations import deletes, puts
-from gauntlet.checkers.etcd.versions import View
-from gauntlet.checkers.history import Process, Run
+from gauntlet.checkers.etcd.requests import deletes, puts
+from gauntlet.checkers.model.compare import carry_out
+from gauntlet.checkers.run import Process, Run
+from gauntlet.checkers.store.audit import same
+from gauntlet.checkers.timeline.known import known_store
+from gauntlet.checkers.timeline.store import View
 from porcupine.history import Operation
 
 

@@ -20,13 +20,12 @@ from typing import Any, Final, NamedTuple
 from gauntlet.checkers.application.traffic import Traffic
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.etcd.known import NEVER
-from gauntlet.checkers.etcd.versions import within
+from gauntlet.checkers.etcd.requests import within
+from gauntlet.checkers.etcd.watches import Delivery, Watcher, order, span, text_of
 from gauntlet.checkers.etcd.words import text
 from gauntlet.checkers.guarantees import Finding, Tally, listed, seconds
-from gauntlet.checkers.history import Process
-from gauntlet.checkers.watch.compare import span
-from gauntlet.checkers.watch.records import Delivery, Watcher, order, text_of
+from gauntlet.checkers.run import Process
+from gauntlet.checkers.timeline.known import NEVER
 from porcupine.history import Operation
 
 GUARANTEE: Final = "resumed"

@@ -18,10 +18,10 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from gauntlet.checkers.certificates import txn
-from gauntlet.checkers.history import Run
+from gauntlet.checkers.compat.format1 import linearizable
+from gauntlet.checkers.compat.format1.names import as_registers
 from gauntlet.checkers.registry import by_name
-from gauntlet.checkers.v1 import linearizable
-from gauntlet.checkers.v1.names import as_registers
+from gauntlet.checkers.run import Run
 from gauntlet.checkers.verdict import CheckResult
 from porcupine.certificate import FORMAT
 from porcupine.jsonl import VERSION_FIELD, check_version
@@ -128,9 +128,9 @@ def _judge(name: str, verdict: Verdict, section: Sequence[Line], run: Run) -> st
     if name == "txn":
         return txn.recheck(head, section[1:], run)
     if name == "etcd":
-        from gauntlet.checkers.certificates import etcd  # it loads a model that no run needs
+        from gauntlet.checkers.compat import certificates  # no run needs it
 
-        return etcd.recheck(head, section[1:], run)
+        return certificates.recheck(head, section[1:], run)
     if name == linearizable.NAME and (registers := as_registers(run)):
         return linearizable.recheck(section, verdict, registers)
     raise CertificateError(f"this check has no certificate {kind!r} for this history")

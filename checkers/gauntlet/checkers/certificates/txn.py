@@ -21,7 +21,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
-from gauntlet.checkers.history import Run
+from gauntlet.checkers.run import Run
 from gauntlet.checkers.txn.analysis import Findings
 from gauntlet.checkers.txn.anomalies import WRONG_REVISION, forbidden
 from gauntlet.checkers.txn.checking import check_transactions, model_of

@@ -24,10 +24,7 @@ from typing import Any
 
 from gauntlet.checkers.check import checker
 from gauntlet.checkers.codes import Code
-from gauntlet.checkers.etcd.expected import agrees
-from gauntlet.checkers.etcd.known import Known
 from gauntlet.checkers.guarantees import Tally
-from gauntlet.checkers.history import Run, error_of
 from gauntlet.checkers.lock.holds import Context, Holders, fail, holder_at, recipes_in_context
 from gauntlet.checkers.lock.records import (
     Campaign,
@@ -40,6 +37,9 @@ from gauntlet.checkers.lock.records import (
     name_of,
     words,
 )
+from gauntlet.checkers.model.compare import agrees
+from gauntlet.checkers.run import Run, error_of
+from gauntlet.checkers.timeline.known import Known
 from gauntlet.checkers.verdict import CheckResult
 from porcupine.history import Operation
 

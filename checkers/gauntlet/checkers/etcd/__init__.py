@@ -1,10 +1,5 @@
-"""The whole of an etcd's store.
+"""etcd's requests, responses and watches as plain values, and in words."""
 
-`calls` has the shapes of operations and answers, `expected` what etcd answers. `known` finds out what every
-revision did: from those who watched, and where nobody did, from all answers together (`inferred`). `answers`
-judges each answer alone against that.
-"""
+from gauntlet.checkers import aliases
 
-from gauntlet.checkers import legacy
-
-__getattr__ = legacy.exports(__name__)
+__getattr__ = aliases.exports(__name__)

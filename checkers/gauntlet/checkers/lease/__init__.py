@@ -1,5 +1,5 @@
 """What etcd promises about leases, and whether it kept to it."""
 
-from gauntlet.checkers import legacy
+from gauntlet.checkers import aliases
 
-__getattr__ = legacy.exports(__name__)
+__getattr__ = aliases.exports(__name__)

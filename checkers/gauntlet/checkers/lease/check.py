@@ -8,15 +8,14 @@ from typing import Any
 
 from gauntlet.checkers.check import checker
 from gauntlet.checkers.etcd.calls import Other
-from gauntlet.checkers.etcd.check import watched_store
-from gauntlet.checkers.etcd.known import Known
 from gauntlet.checkers.guarantees import Guarantee, Tally
-from gauntlet.checkers.history import Run
 from gauntlet.checkers.lease.ends import Ends
 from gauntlet.checkers.lease.evidence import Bounds, Evidence, gather
 from gauntlet.checkers.lease.listings import Listings
 from gauntlet.checkers.lease.rules import Keys, Timeline, credible, judge_lease, strangers
-from gauntlet.checkers.stats import Windows
+from gauntlet.checkers.run import Run
+from gauntlet.checkers.timeline.known import Known, watched_store
+from gauntlet.checkers.timeline.windows import Windows
 from gauntlet.checkers.verdict import CheckResult
 from porcupine.history import Operation
 

@@ -10,11 +10,10 @@ from collections.abc import Sequence
 
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.etcd.answers import lies_below, recipe
-from gauntlet.checkers.etcd.known import Known
-from gauntlet.checkers.etcd.versions import within
+from gauntlet.checkers.etcd.requests import lies_below, recipe, within
 from gauntlet.checkers.guarantees import Tally
 from gauntlet.checkers.lease.evidence import Evidence, Observation, Touch, words
+from gauntlet.checkers.timeline.known import Known
 from porcupine.history import Operation
 
 

@@ -16,9 +16,9 @@ from dataclasses import dataclass, field
 from typing import Any, cast
 
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.etcd.observations import puts
+from gauntlet.checkers.etcd.requests import puts
 from gauntlet.checkers.guarantees import seconds
-from gauntlet.checkers.stats import Windows
+from gauntlet.checkers.timeline.windows import Windows
 from porcupine.history import Operation
 
 NEVER = 1 << 62

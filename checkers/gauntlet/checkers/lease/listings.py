@@ -12,12 +12,12 @@ from collections.abc import Mapping
 
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.etcd.check import known_store
 from gauntlet.checkers.guarantees import Tally
-from gauntlet.checkers.history import Run
 from gauntlet.checkers.lease.evidence import Bounds, words
 from gauntlet.checkers.lease.rules import Timeline
-from gauntlet.checkers.restarts import Restarts
+from gauntlet.checkers.run import Run
+from gauntlet.checkers.timeline.known import known_store
+from gauntlet.checkers.timeline.restarts import Restarts
 from porcupine.history import Operation
 
 

@@ -29,8 +29,7 @@ from typing import Any, TypeVar, cast
 
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.etcd.observations import as_answered, puts
-from gauntlet.checkers.etcd.versions import within
+from gauntlet.checkers.etcd.requests import as_answered, puts, within
 from gauntlet.checkers.guarantees import Tally
 from gauntlet.checkers.lease.evidence import (
     NEVER,
@@ -42,7 +41,7 @@ from gauntlet.checkers.lease.evidence import (
     Touch,
     words,
 )
-from gauntlet.checkers.stats import Windows
+from gauntlet.checkers.timeline.windows import Windows
 from porcupine.history import Operation
 
 SECOND = 1_000_000_000

@@ -1,5 +1,5 @@
 """What etcd promises to those who hold a lock, and what they only assume."""
 
-from gauntlet.checkers import legacy
+from gauntlet.checkers import aliases
 
-__getattr__ = legacy.exports(__name__)
+__getattr__ = aliases.exports(__name__)

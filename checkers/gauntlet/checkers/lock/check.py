@@ -6,9 +6,9 @@ from collections.abc import Sequence
 
 from gauntlet.checkers.check import checker
 from gauntlet.checkers.guarantees import Tally
-from gauntlet.checkers.history import Run
 from gauntlet.checkers.lock.holds import Context, Holders, recipes_in_context
 from gauntlet.checkers.lock.records import Lock, Unlock
+from gauntlet.checkers.run import Run
 from gauntlet.checkers.verdict import CheckResult
 from porcupine.history import Operation
 

@@ -29,17 +29,16 @@ from typing import Any
 
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.etcd.check import watched_store
-from gauntlet.checkers.etcd.known import Known
-from gauntlet.checkers.etcd.versions import Store
+from gauntlet.checkers.etcd.watches import text_of
 from gauntlet.checkers.etcd.words import operation_words
 from gauntlet.checkers.guarantees import Finding, Tally
-from gauntlet.checkers.history import Run
 from gauntlet.checkers.lease.check import timelines
 from gauntlet.checkers.lease.evidence import Bounds
 from gauntlet.checkers.lease.rules import Timeline
 from gauntlet.checkers.lock.records import Campaign, Held, Lock, Proclaim, Resign, Unlock, recipes, words
-from gauntlet.checkers.watch.records import text_of
+from gauntlet.checkers.run import Run
+from gauntlet.checkers.timeline.known import Known, watched_store
+from gauntlet.checkers.timeline.store import Store
 from porcupine.history import Operation
 
 NEVER = 1 << 62

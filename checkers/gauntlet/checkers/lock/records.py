@@ -23,9 +23,10 @@ from dataclasses import replace
 from operator import attrgetter
 from typing import Any, Final, NamedTuple, cast
 
+from gauntlet.checkers.decoding.messages import kv_of
 from gauntlet.checkers.etcd.calls import KV, Other, data
-from gauntlet.checkers.etcd.versions import Store
-from gauntlet.checkers.history import Fields, Run, kv_of
+from gauntlet.checkers.run import Fields, Run
+from gauntlet.checkers.timeline.store import Store
 from porcupine.history import Operation
 
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from gauntlet.checkers.check import checker
 from gauntlet.checkers.guarantees import Tally
-from gauntlet.checkers.history import Run
 from gauntlet.checkers.responses.conditions import Conditions
 from gauntlet.checkers.responses.errors import judge_failures
 from gauntlet.checkers.responses.fields import judge_fields
+from gauntlet.checkers.run import Run
 from gauntlet.checkers.verdict import CheckResult
 
 NAME = "responses"

@@ -9,16 +9,16 @@ from collections.abc import Iterator
 from functools import cached_property
 from typing import Any, Final, cast
 
-from gauntlet.checkers.auth import ROOT, USER, Rights
+from gauntlet.checkers.auth.check import ROOT, USER, Rights
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.etcd.check import known_store
-from gauntlet.checkers.etcd.observations import each_of, puts
-from gauntlet.checkers.history import Failure, Fields, Run
-from gauntlet.checkers.presence import NEVER, Presence
+from gauntlet.checkers.etcd.requests import each_of, puts
 from gauntlet.checkers.responses.requests import too_deep, txn_size
-from gauntlet.checkers.restarts import Restarts
-from gauntlet.checkers.stats import Windows
+from gauntlet.checkers.run import Failure, Fields, Run
+from gauntlet.checkers.timeline.known import known_store
+from gauntlet.checkers.timeline.presence import NEVER, Presence
+from gauntlet.checkers.timeline.restarts import Restarts
+from gauntlet.checkers.timeline.windows import Windows
 from gauntlet.checkers.watch.history import compactions_of
 from porcupine.history import Operation
 

@@ -17,13 +17,13 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from gauntlet.checkers.auth import ROLE, USER
+from gauntlet.checkers.auth.check import ROLE, USER
 from gauntlet.checkers.codes import Code
-from gauntlet.checkers.etcd.observations import puts
+from gauntlet.checkers.etcd.requests import puts
 from gauntlet.checkers.guarantees import Finding, Tally, seconds
-from gauntlet.checkers.history import WATCH_CANCELLED, WATCH_REFUSED, Failure
 from gauntlet.checkers.responses.conditions import Conditions
 from gauntlet.checkers.responses.requests import changes_a_key_twice, invalid_watch, needs_a_key, parts
+from gauntlet.checkers.run import WATCH_CANCELLED, WATCH_REFUSED, Failure
 
 Cause = tuple[str, Callable[[Conditions, Failure], bool], str]
 """A pattern for the RPCs that have the error; whether its cause may have held; the words for when not."""

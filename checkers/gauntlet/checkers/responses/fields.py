@@ -11,18 +11,17 @@ from operator import attrgetter
 from typing import Any
 
 from gauntlet.checkers.codes import Code
+from gauntlet.checkers.decoding.messages import kv_of
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.etcd.check import known_store
-from gauntlet.checkers.etcd.expected import agrees
-from gauntlet.checkers.etcd.known import Known
+from gauntlet.checkers.etcd.watches import Delivery, order
+from gauntlet.checkers.explain.story import describe
 from gauntlet.checkers.guarantees import Finding, Tally
-from gauntlet.checkers.history import kv_of
-from gauntlet.checkers.presence import NEVER
+from gauntlet.checkers.model.compare import agrees
 from gauntlet.checkers.responses.conditions import Conditions, Wrong
 from gauntlet.checkers.responses.raft import indexes, judge_terms, roles
-from gauntlet.checkers.stats import Windows
-from gauntlet.checkers.story import describe
-from gauntlet.checkers.watch.records import Delivery, order
+from gauntlet.checkers.timeline.known import Known, known_store
+from gauntlet.checkers.timeline.presence import NEVER
+from gauntlet.checkers.timeline.windows import Windows
 from gauntlet.checkers.watch.single_watcher import report, told
 from porcupine.history import Operation
 

@@ -23,12 +23,11 @@ from collections.abc import Iterable, Iterator, Mapping
 from heapq import nlargest
 from typing import Final
 
-from gauntlet.checkers.cluster import REBUILD
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.guarantees import Finding, Tally, seconds
-from gauntlet.checkers.history import Header, Run
-from gauntlet.checkers.presence import NEVER
 from gauntlet.checkers.responses.conditions import Conditions, Wrong
+from gauntlet.checkers.run import REBUILD, Header, Run
+from gauntlet.checkers.timeline.presence import NEVER
 
 STATUS: Final = "Maintenance/Status"
 APPLY_NS: Final = 10_000  # no member commits and applies an entry in less

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from typing import Any
 
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.etcd.observations import deletes, inside, puts
-from gauntlet.checkers.history import Fields
+from gauntlet.checkers.etcd.requests import deletes, inside, puts
+from gauntlet.checkers.run import Fields
 
 
 def parts(call: Any) -> Iterator[Any]:

@@ -17,8 +17,8 @@ from collections.abc import Hashable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
 
+from gauntlet.checkers.etcd.watches import ALL_FROM, Delivery, Event, KeyValue, Request, Watcher
 from gauntlet.checkers.robustness import hash_text, int64
-from gauntlet.checkers.watch.records import ALL_FROM, Delivery, Event, KeyValue, Request, Watcher
 from porcupine.history import HistoryError
 from porcupine.json_stream import JsonStream
 

@@ -14,7 +14,7 @@ from typing import Any
 
 from gauntlet.checkers.check import STRICT, checker
 from gauntlet.checkers.guarantees import Finding, Tally
-from gauntlet.checkers.history import Run
+from gauntlet.checkers.run import Run
 from gauntlet.checkers.txn.anomalies import (
     NO_ORDER,
     SERIALIZABLE,

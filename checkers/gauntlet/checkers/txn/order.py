@@ -24,11 +24,11 @@ from gauntlet.checkers.txn.proof import BY_PROCESS, BY_TIME, MASKS, NOTHING, Ord
 from gauntlet.checkers.txn.readings import BY_REVISION, BY_VALUE, Reading
 from gauntlet.checkers.txn.records import APPEND, READ, Key, List, Txn, Txns, Value
 from gauntlet.checkers.txn.revisions import RevisionOrder
-from gauntlet.checkers.txn.tree import Tree
 from porcupine.checking import check
 from porcupine.history import Operation, Outcome
 from porcupine.model import Model, Rejected
 from porcupine.search import Budget, Clock, Verdict
+from porcupine.tree import Tree
 
 CONFIGURATIONS: Final = 20  # of a search, for each transaction; orders are mostly found with less than two
 LEAST: Final = 50_000

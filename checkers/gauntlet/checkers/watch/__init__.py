@@ -1,5 +1,5 @@
 """What etcd promises to those who watch, and whether they got it."""
 
-from gauntlet.checkers import legacy
+from gauntlet.checkers import aliases
 
-__getattr__ = legacy.exports(__name__)
+__getattr__ = aliases.exports(__name__)

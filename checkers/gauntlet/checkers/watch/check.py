@@ -11,13 +11,13 @@ from typing import Any
 
 from gauntlet.checkers.check import checker
 from gauntlet.checkers.etcd.calls import answer_of, effective
+from gauntlet.checkers.etcd.watches import Watcher
 from gauntlet.checkers.guarantees import Guarantee, Tally
-from gauntlet.checkers.history import Run
+from gauntlet.checkers.run import Run
 from gauntlet.checkers.verdict import CheckResult, Explanation
 from gauntlet.checkers.watch.compare import compare
 from gauntlet.checkers.watch.event_log import Compaction, Effects, EventLog
 from gauntlet.checkers.watch.history import told_by
-from gauntlet.checkers.watch.records import Watcher
 from gauntlet.checkers.watch.single_watcher import (
     BeganBy,
     Circumstances,

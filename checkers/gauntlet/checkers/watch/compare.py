@@ -23,40 +23,16 @@ from functools import cached_property
 from operator import itemgetter
 
 from gauntlet.checkers.codes import Code
-from gauntlet.checkers.etcd.compactions import ANY
+from gauntlet.checkers.etcd.watches import Delivery, Event, KeyValue, Watcher, span
 from gauntlet.checkers.guarantees import Tally, seconds
+from gauntlet.checkers.timeline.compactions import ANY
 from gauntlet.checkers.watch.event_log import Disagreement, EventLog, same
-from gauntlet.checkers.watch.records import Delivery, Event, KeyValue, Watcher
 from gauntlet.checkers.watch.single_watcher import Circumstances, agrees, report, told
 
 SAME_MOMENT = 1_000_000_000  # ns
 
 _Place = tuple[int, str]
 _place = itemgetter(0, 1)
-
-
-def span(watcher: Watcher) -> tuple[int, int] | None:
-    """The first and last revision of which the watcher owes every event; None when it owes nothing yet."""
-    first_event = created = last = marked = 0
-    for delivery in watcher.deliveries:
-        if delivery.kind == "events" and delivery.events:
-            if not first_event:
-                first_event = delivery.events[0][0]
-            newest = max(event[0] for event in delivery.events)
-            last = max(last, newest - (not delivery.whole))
-        elif delivery.kind == "progress":
-            marked = max(marked, delivery.revision)
-            if not first_event and not created:
-                created = delivery.revision
-        elif delivery.kind == "created" and not created:
-            created = delivery.revision
-    start = watcher.request.start_revision
-    if not start:
-        start = created + 1 if created else first_event
-        if first_event:
-            start = min(start, first_event)
-    end = max(last, marked)
-    return (start, end) if 0 < start <= end else None
 
 
 def compare(watchers: Sequence[Watcher], log: EventLog, tally: Tally, circumstances: Circumstances) -> None:

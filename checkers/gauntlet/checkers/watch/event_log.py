@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from gauntlet.checkers.watch.records import ALL_FROM, Event, Request, Watcher, order
+from gauntlet.checkers.etcd.watches import ALL_FROM, Event, Request, Watcher, order
 
 
 class Effect(NamedTuple):

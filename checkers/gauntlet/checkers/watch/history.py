@@ -6,12 +6,13 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.etcd.check import check_etcd, known_store
-from gauntlet.checkers.etcd.compactions import unrecorded
-from gauntlet.checkers.etcd.versions import Change
-from gauntlet.checkers.history import Run
+from gauntlet.checkers.etcd.watches import text_of
+from gauntlet.checkers.run import Run
+from gauntlet.checkers.store.check import check_etcd
+from gauntlet.checkers.timeline.compactions import unrecorded
+from gauntlet.checkers.timeline.known import known_store
+from gauntlet.checkers.timeline.store import Change
 from gauntlet.checkers.watch.event_log import Compaction, Effect
-from gauntlet.checkers.watch.records import text_of
 from gauntlet.checkers.watch.single_watcher import BeganBy
 from porcupine.history import Operation
 from porcupine.search import Verdict

@@ -26,9 +26,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from gauntlet.checkers.codes import Code
+from gauntlet.checkers.etcd.watches import Delivery, Event, KeyValue, Watcher, event_json
 from gauntlet.checkers.guarantees import Finding, Tally, seconds
 from gauntlet.checkers.watch.event_log import Compaction
-from gauntlet.checkers.watch.records import Delivery, Event, KeyValue, Watcher, event_json
 
 BeganBy = Callable[[int, int], bool | None]
 """Had the write of this revision begun by this time, in ns? None if the history does not tell."""

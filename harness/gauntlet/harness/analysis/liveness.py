@@ -6,7 +6,7 @@ from gauntlet.checkers.check import checker
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.guarantees import Finding, Tally
 from gauntlet.checkers.history import Run
-from gauntlet.checkers.silence import (
+from gauntlet.checkers.service.silence import (
     LOSSES,
     Promptness,
     lost_responses,

@@ -13,11 +13,12 @@ from typing import Any
 from gauntlet.checkers import certificates
 from gauntlet.checkers.check import Checker
 from gauntlet.checkers.etcd.calls import Range
-from gauntlet.checkers.etcd.check import known_store
 from gauntlet.checkers.guarantees import Known
 from gauntlet.checkers.history import Run, read
 from gauntlet.checkers.registry import BESIDE, UnknownCheck, apply, find
-from gauntlet.checkers.stats import LOAD, Load
+from gauntlet.checkers.run import Load
+from gauntlet.checkers.service.stats import LOAD
+from gauntlet.checkers.timeline.known import known_store
 from gauntlet.checkers.verdict import EXIT_CODES, CheckResult, first_explanation, overall
 from gauntlet.harness.analysis import long_run
 from gauntlet.harness.analysis.budget import limit

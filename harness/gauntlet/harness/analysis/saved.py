@@ -20,15 +20,15 @@ from pathlib import Path
 from typing import Any, Final
 
 from gauntlet.checkers import certificates, history, txn
+from gauntlet.checkers.compat.format1.names import ALIASES, REGISTER_CHECKS
+from gauntlet.checkers.etcd.watches import Watcher
+from gauntlet.checkers.explain.story import explained, tell
 from gauntlet.checkers.history import Run
-from gauntlet.checkers.objects import LOCATE
+from gauntlet.checkers.objects.checking import LOCATE
 from gauntlet.checkers.registry import CHECKERS, cost, find, installed
 from gauntlet.checkers.robustness import operations, watches
-from gauntlet.checkers.story import explained, tell
 from gauntlet.checkers.txn.checking import MODEL_NOTE
-from gauntlet.checkers.v1.names import ALIASES, REGISTER_CHECKS
 from gauntlet.checkers.verdict import CheckResult, Explanation, overall
-from gauntlet.checkers.watch.records import Watcher
 from gauntlet.harness.analysis.budget import limit
 from gauntlet.harness.analysis.pipeline import applied, planned_checks, read_run
 from gauntlet.harness.errors import HarnessError, unknown

@@ -1,7 +1,7 @@
 """Recorded reads of the oldest revision that a store still has, for runs in which others may compact.
 
 Each one that succeeds shows how far the store was compacted at most, so that a false claim of a compaction is
-still found (`gauntlet.checkers.etcd.compactions`).
+still found (`gauntlet.checkers.timeline.compactions`).
 """
 
 from __future__ import annotations

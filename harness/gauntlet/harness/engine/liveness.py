@@ -18,8 +18,8 @@ from contextlib import suppress
 from typing import Final
 
 from gauntlet.api.errors import Code, RpcError
-from gauntlet.checkers.silence import LOSSES
-from gauntlet.checkers.stats import FAILURES
+from gauntlet.checkers.service.silence import LOSSES
+from gauntlet.checkers.service.stats import FAILURES
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.terms import probe_key
 from gauntlet.harness.engine.prepare import PreparedRun

@@ -84,7 +84,7 @@ class Recorder:
     ) -> None:
         """No line has a password or a token. relayed: with an application. Then a long value is stored once
         or, with `digests`, not at all. Without one, only very long values are stored once."""
-        from gauntlet.checkers import long_values  # after the run has shown itself
+        from gauntlet.checkers.decoding import long_values  # after the run has shown itself
         from porcupine.jsonl import HISTORY_FORMAT, VERSION_FIELD
 
         self.counts = Counts()
@@ -152,7 +152,7 @@ class Recorder:
     def _redacted(self, message: Mapping[str, Any]) -> dict[str, Any]:
         """Equal secrets get the same number, which is all that the check `auth` needs of them. A password
         that is too long for bcrypt stays too long."""
-        from gauntlet.checkers.auth import BCRYPT_READS
+        from gauntlet.checkers.auth.check import BCRYPT_READS
 
         redacted = dict(message)
         for name, shortest in (("password", 1), ("hashedPassword", SHORTEST_HASH), ("token", 1)):

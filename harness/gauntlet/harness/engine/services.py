@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import v3electionpb
-from gauntlet.checkers.stats import FAILURES
+from gauntlet.checkers.service.stats import FAILURES
 from gauntlet.harness.config import seconds
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.store_watch import StoreWatch

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from gauntlet.api.messages import services
 from gauntlet.api.messages.plain import filled
-from gauntlet.checkers.stats import FAILURES
+from gauntlet.checkers.service.stats import FAILURES
 from gauntlet.workloads.client import PATHS, READS
 
 PROGRESS, NOTIFY, CANCEL = "progress_request", "progress_notify", "cancel_request"

@@ -146,7 +146,7 @@ class Disaster(Fault):
 
     async def _replace_cluster(self, kept: int = 0) -> None:
         """Tells the checks, while all members are down. kept: the ID of the member that stays, if any."""
-        from gauntlet.checkers.cluster import PROCESS, REBUILD  # lists of faults do without
+        from gauntlet.checkers.run import PROCESS, REBUILD  # lists of faults do without
 
         self._replaced = True
         async with self._admin.client().operation(PROCESS, REBUILD, REBUILD) as operation:

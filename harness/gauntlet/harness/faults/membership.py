@@ -141,7 +141,7 @@ class Newcomer(_Change):
             await self._admin.ask("Maintenance/HashKV", member, revision=revision)
 
     async def _add(self) -> int:
-        from gauntlet.checkers.cluster import PROCESS
+        from gauntlet.checkers.run import PROCESS
 
         url, listed = self.member.peer_url, await self._listed()
         self.check()

@@ -21,8 +21,8 @@ from typing import Any, Final
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import services
 from gauntlet.api.messages.plain import filled
+from gauntlet.checkers.decoding.long_values import Unpacker
 from gauntlet.checkers.history import read
-from gauntlet.checkers.long_values import Unpacker
 from gauntlet.checkers.registry import apply, find
 from gauntlet.harness.analysis.member_checks import MEMBER_CHECKS
 from gauntlet.harness.analysis.member_logs import FOLDER, check_logs

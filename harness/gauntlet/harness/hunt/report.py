@@ -7,8 +7,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
-from gauntlet.checkers.history import error_of
-from gauntlet.checkers.story import in_words, tell
+from gauntlet.checkers.explain.story import in_words, tell
+from gauntlet.checkers.run import error_of
 from gauntlet.checkers.verdict import Explanation
 from gauntlet.harness.analysis.member_logs import NAME as LOGS
 from gauntlet.harness.analysis.pipeline import find_check, judge, read_run

@@ -8,11 +8,10 @@ from typing import Final
 
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.etcd.observations import deletes, each_of, puts
-from gauntlet.checkers.etcd.versions import within
+from gauntlet.checkers.etcd.requests import deletes, each_of, puts, within
 from gauntlet.checkers.guarantees import Finding
-from gauntlet.checkers.history import error_of
 from gauntlet.checkers.lock.records import Lock
+from gauntlet.checkers.run import error_of
 from porcupine.history import Operation
 
 Shows = Callable[[Finding, Sequence[Operation]], bool]

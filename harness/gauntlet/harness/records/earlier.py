@@ -1,6 +1,6 @@
 """Converts the records of earlier releases as they are read. Some facts stand there only in a sentence.
 
-Names in capitals are of format 1, whose history has a reader of its own, `gauntlet.checkers.v1`.
+Names in capitals are of format 1, whose history has a reader of its own, `gauntlet.checkers.compat.format1`.
 """
 
 from __future__ import annotations

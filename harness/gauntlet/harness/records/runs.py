@@ -46,7 +46,7 @@ class RunSummary:
     seed: int | None = None
     duration: float | None = None  # seconds of load, as planned
     operations: int | None = None
-    service: Mapping[str, Any] = field(default_factory=dict)  # of `gauntlet.checkers.stats`
+    service: Mapping[str, Any] = field(default_factory=dict)  # of `gauntlet.checkers.service.stats`
     test: str = ""  # the pytest test that made it
     tested: str = ""  # the target with its version and any mutant
 

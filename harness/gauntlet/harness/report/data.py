@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from gauntlet.checkers.story import describe, subject
+from gauntlet.checkers.explain.story import describe, subject
 from gauntlet.checkers.verdict import Explanation, first_explanation
 from gauntlet.harness.analysis.pipeline import history_of
 from gauntlet.harness.records.rundir import RunDirectory

@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import quote
 
+from gauntlet.checkers.explain.story import what_was_due
 from gauntlet.checkers.guarantees import active
-from gauntlet.checkers.story import what_was_due
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.report.about import drawn
 from gauntlet.harness.report.data import COUNTED_NS, Record, RunFiles, leader_spans

@@ -274,7 +274,7 @@ def _words(history: Saved, judged: Judged, results: dict[str, Any]) -> _Words:
 
 def _why(judged: Judged) -> list[str]:
     """The reason in a line, and what is behind it."""
-    from gauntlet.checkers.story import in_words
+    from gauntlet.checkers.explain.story import in_words
     from porcupine.search import Verdict
 
     if judged.explanation is not None:
@@ -286,7 +286,7 @@ def _why(judged: Judged) -> list[str]:
 
 def _undecided(history: Saved, judged: Judged) -> list[str]:
     """The operations that blew up."""
-    from gauntlet.checkers.story import describe
+    from gauntlet.checkers.explain.story import describe
 
     crowd = {number for each in judged.checks for number in each.details.get("crowded") or ()}
     if not crowd:

@@ -1,0 +1,117 @@
+"""Alarms.
+
+- alarms: one that was raised is told until it is lowered. While a member has NOSPACE, no key is put and no
+  lease granted ("only accepts key reads and deletes", etcd's guide to maintenance).
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import accumulate
+from typing import Any, Final
+
+from gauntlet.checkers.cluster.hashes import _called_corrupt
+from gauntlet.checkers.cluster.report import fail, returned_at, who
+from gauntlet.checkers.codes import Code
+from gauntlet.checkers.etcd.calls import (
+    Grant,
+    GrantAnswer,
+    Other,
+    Put,
+    PutAnswer,
+    Txn,
+    TxnAnswer,
+)
+from gauntlet.checkers.etcd.words import operation_words
+from gauntlet.checkers.guarantees import Tally, seconds
+from gauntlet.checkers.run import Fields, Run
+from gauntlet.checkers.timeline.presence import Moment, Presence, moment
+from porcupine.history import Operation
+
+ALL_ALARMS: Final = "NONE"
+
+
+def judge_alarms(run: Run, tally: Tally) -> None:
+    """Members raise alarms themselves, so that of most nobody knows that they must not be there."""
+    raised: dict[tuple[int, str], Presence] = defaultdict(Presence)
+    told: list[tuple[Operation, Mapping[str, Any], set[tuple[int, str]]]] = []
+    for operation in run.history:
+        call: Any = operation.call
+        if not isinstance(call, Other) or call.rpc != "Maintenance/Alarm":
+            continue
+        if not (operation.is_ok or operation.is_unknown):
+            continue
+        action, alarm = call.request.get("action", "GET"), _alarm(call.request)
+        if alarm[1] != ALL_ALARMS and action in ("ACTIVATE", "DEACTIVATE"):
+            presence = raised[alarm]
+            (presence.given if action == "ACTIVATE" else presence.taken).append(moment(operation))
+        if operation.is_ok:
+            response: Any = operation.response
+            told.append((operation, call.request, set(map(_alarm, response.get("alarms", ())))))
+    asked_for = {alarm for alarm, presence in raised.items() if presence.given}
+    broken = any(map(_may_corrupt, run.faults))
+    for operation, request, alarms in told:
+        for member, kind in sorted(alarms - asked_for):
+            if kind == "CORRUPT" and not broken:
+                text = f"{who(operation)} saw that {member:x} reports its store as corrupt"
+                fail(tally, "hashes", _called_corrupt(run, operation), text, operation)
+        begun, back = operation.call_time_ns, returned_at(operation)
+        wanted = _alarm(request)
+        for alarm, presence in raised.items():
+            asked = request.get("action", "GET") == "GET" and wanted[1] in (ALL_ALARMS, alarm[1])
+            due = (asked and presence.certain(begun, back)) or (
+                request.get("action") == "ACTIVATE" and wanted == alarm
+            )
+            tally.saw("alarms", due)
+            if due and alarm not in alarms:
+                text = f"{who(operation)} did not list the alarm {alarm[1]} of {alarm[0]:x}"
+                fail(tally, "alarms", Code.ALARM_NOT_LISTED, text, operation)
+    if run.direct:  # else somebody else may lower them
+        for operation, request, alarms in told:
+            for alarm in alarms if request.get("action", "GET") == "GET" else ():
+                raised[alarm].given.append(moment(operation))
+        full = [span for (_, kind), each in raised.items() if kind == "NOSPACE" for span in each.spans()]
+        others = [at for (_, kind), each in raised.items() if kind != "NOSPACE" for at in each.taken]
+        _without_space(run.history, sorted(full), others, tally)
+
+
+def _may_corrupt(fault: Fields) -> bool:
+    """Damage that a member can notice has to be repaired or refused."""
+    harmless = fault.get("only_holds") or fault.get("noticeable") or "refused" in fault.get("evidence", ())
+    return fault.get("kind") == "machine" and not harmless
+
+
+def _without_space(
+    history: Iterable[Operation], full: Sequence[tuple[int, int]], others: Sequence[Moment], tally: Tally
+) -> None:
+    """full: from when to when an alarm was on for certain, in order. others: when others were lowered."""
+    ends = list(accumulate((end for _, end in full), max))
+    for operation in history:
+        place = bisect_left(full, (operation.call_time_ns, 0))
+        if not place or ends[place - 1] <= returned_at(operation):
+            continue
+        tally.saw("alarms", isinstance(operation.call, (Put, Txn, Grant)))
+        depth = _takes_space(operation.response) if operation.is_ok else None
+        if depth is not None:
+            text = (
+                f"{operation_words(operation)} was applied by {who(operation)}, although the alarm "
+                f"NOSPACE was on since {seconds(full[place - 1][0])} at the latest"
+            )
+            label = Code.INNER_TXN_PUT_KEY_WITHOUT_SPACE if depth > 1 else Code.WRITE_WITHOUT_SPACE
+            if depth <= 1 and any(at.call < returned_at(operation) for at in others):
+                label = Code.WRITE_WITHOUT_SPACE_AFTER_LOWERED_ALARM
+            fail(tally, "alarms", label, text, operation)
+
+
+def _takes_space(answer: object) -> int | None:
+    """Within how many txns, at the least, it tells of a put or a grant; None if it tells of none."""
+    if isinstance(answer, TxnAnswer):
+        inner = (depth for each in answer.answers or () if (depth := _takes_space(each)) is not None)
+        return min((depth + 1 for depth in inner), default=None)
+    return 0 if isinstance(answer, (PutAnswer, GrantAnswer)) else None
+
+
+def _alarm(message: Mapping[str, Any]) -> tuple[int, str]:
+    return message.get("memberID", 0), message.get("alarm", ALL_ALARMS)

@@ -1,0 +1,61 @@
+"""The cluster check: what members say of themselves must agree. The modules beside it have the rules."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from gauntlet.checkers.check import checker
+from gauntlet.checkers.cluster.alarms import judge_alarms
+from gauntlet.checkers.cluster.hashes import (
+    inherited_revisions,
+    judge_compaction,
+    judge_hashes,
+    judge_snapshots,
+)
+from gauntlet.checkers.cluster.headers import by_cluster, judge_identity, judge_progress
+from gauntlet.checkers.cluster.members import judge_learners, judge_members
+from gauntlet.checkers.cluster.service import judge_leaders, judge_service
+from gauntlet.checkers.guarantees import Tally
+from gauntlet.checkers.run import Run
+from gauntlet.checkers.timeline.presence import NEVER
+from gauntlet.checkers.verdict import CheckResult
+
+NAME: Final = "cluster"
+
+
+@checker(
+    NAME,
+    "What members say of themselves agrees: terms, hashes, members and alarms.",
+    hashes="members compacted alike have the same hash at the same revision, and none calls its store "
+    "corrupt",
+    terms="the term of a member never goes back",
+    revisions="the revision in a member's headers never goes back; events may be one ahead, as in etcd",
+    identity="all responses come from one cluster, and each member keeps its own ID",
+    learners="a learner becomes a voter only by MemberPromote, and only if it has started",
+    compaction="a hash names a compaction no older than the last that its member acknowledged",
+    members="a linearizable list of members has all that were added, and none that was removed; the response "
+    "to a change has the change, and an update that was refused changes nothing",
+    alarms="an alarm is reported until it is disarmed; under NOSPACE no key is put and no lease granted",
+    snapshots="a snapshot has the length and the digest that it states",
+    service="a member that serves other requests responds to every kind of request, and "
+    "offers by JSON what it offers by gRPC",
+    leaders="a replaced leader stops claiming to lead within five election timeouts of running",
+)
+def check_cluster(run: Run, tally: Tally) -> CheckResult:
+    """By the headers of all answers, and what members told of themselves."""
+    judge_hashes(run, tally)
+    judge_progress(run, tally)
+    for headers in by_cluster(run):
+        judge_identity(headers, run.direct, tally)
+    judge_learners(run, tally)
+    judge_compaction(run.history, range(1, NEVER) if run.others_compact else inherited_revisions(run), tally)
+    judge_members(run, tally)
+    judge_alarms(run, tally)
+    judge_snapshots(run, tally)
+    if run.direct:
+        judge_service(run, tally)
+    if run.election_ms is not None:
+        judge_leaders(run, run.election_ms, tally)
+    asked = sum(tally.checked.values())
+    nothing = None if asked else "no client requested cluster information"
+    return tally.result(NAME, f"{asked} responses of members", {}, run.faults, nothing)

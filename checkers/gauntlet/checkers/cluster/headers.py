@@ -1,0 +1,143 @@
+"""What the headers of responses say of their members.
+
+- terms, revisions: the term of a member never goes back, nor does the revision that it has reached; in the
+  header of no answer. But etcd hands the events of a revision to its watchers a moment before the store
+  counts it: they prove only that the member has reached the one before.
+- identity: all responses come from one cluster, and each member keeps its own ID. A restore from a
+  snapshot begins another cluster.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Iterable
+
+from gauntlet.checkers.codes import Code
+from gauntlet.checkers.guarantees import Finding, Tally, seconds
+from gauntlet.checkers.run import PROCESS, REBUILD, Header, Run
+from gauntlet.checkers.timeline.restarts import may_restart
+from gauntlet.checkers.timeline.windows import Windows
+from porcupine.history import Operation
+
+
+class _Highest:
+    """The most that each member has told of something that never goes back.
+
+    A member that starts anew while the others are away may not know any more how far the log was committed:
+    what it told before is then forgotten here too.
+    """
+
+    def __init__(self, restarts: Windows) -> None:
+        self._restarts = restarts
+        self._told: dict[object, tuple[list[int], list[tuple[int, Header]]]] = defaultdict(lambda: ([], []))
+
+    def more_before(self, value: int, reached: int, header: Header) -> tuple[int, Header] | None:
+        """An answer that had come when this one was asked for, and proved more than its `value`. `reached` is
+        what this one proves."""
+        times, told = self._told[header.member_id or header.member]
+        if not told or reached > told[-1][0]:
+            times.append(header.back)
+            told.append((reached, header))
+            return None
+        if value >= told[-1][0]:
+            return None
+        place = bisect_left(times, header.call)
+        if not place or told[place - 1][0] <= value:
+            return None
+        if self._restarts.touches(times[place - 1], header.call):
+            times[:], told[:] = [header.back], [(reached, header)]
+            return None
+        return told[place - 1]
+
+
+def judge_progress(run: Run, tally: Tally) -> None:
+    restarts = Windows([each for each in run.faults if may_restart(each)])
+    terms, revisions = _Highest(restarts), _Highest(restarts)
+    statuses = {operation.id: status for operation, _, status in run.answered("Maintenance/Status")}
+    for header in run.headers:
+        status = statuses.get(header.id)
+        term = header.raft_term if status is None else status.get("raftTerm", 0)
+        for what, code, highest, value, reached in (
+            ("term", Code.TERM_WENT_BACK, terms, term, term),
+            (
+                "revision",
+                Code.REVISION_WENT_BACK,
+                revisions,
+                header.revision,
+                header.revision - header.of_events,
+            ),
+        ):
+            before = highest.more_before(value, reached, header) if value else None
+            if before is not None:
+                more, by = before
+                text = f"{_of(header)} was at {what} {value}, after {_of(by)} had been at {more}"
+                _accuse(tally, f"{what}s", code, text, by, header)
+    tally.saw("terms", sum(1 for each in run.headers if each.raft_term) + len(statuses))
+    tally.saw("revisions", sum(1 for each in run.headers if each.revision))
+
+
+def rebuilds(run: Run) -> list[Operation]:
+    return [
+        each for each in run.objects if (each.tags.get("object"), each.tags.get("key")) == (PROCESS, REBUILD)
+    ]
+
+
+def by_cluster(run: Run) -> list[list[Header]]:
+    """The headers between restores. A stream stays with the cluster that first responded to it."""
+    restores = [each.call_time_ns for each in rebuilds(run) if not each.response]
+    parts: list[list[Header]] = [[] for _ in range(len(restores) + 1)]
+    part_of: dict[tuple[str, int], int] = {}
+    for header in run.headers:
+        part = part_of.setdefault((header.member, header.call), bisect_left(restores, header.back))
+        parts[part].append(header)
+    return parts
+
+
+def judge_identity(headers: Iterable[Header], direct: bool, tally: Tally) -> None:
+    """A machine that left the cluster joins it with another id, and never has the old one again."""
+    cluster: Header | None = None
+    told = 0
+    first: dict[int, Header] = {}  # by the id of a member
+    current: dict[str, Header] = {}  # the first answer with the id that a member has now
+    for header in headers:
+        if header.cluster_id:
+            cluster = cluster or header
+            told += 1
+            if cluster.cluster_id != header.cluster_id:
+                text = (
+                    f"{_of(cluster)} is of the cluster {cluster.cluster_id:x}, {_of(header)} of the cluster "
+                    f"{header.cluster_id:x}"
+                )
+                _accuse(tally, "identity", Code.TWO_CLUSTER_IDS, text, cluster, header)
+        if not (direct and header.member_id):
+            continue
+        told += 1
+        owner = first.setdefault(header.member_id, header)
+        if owner.member != header.member:
+            text = f"{_of(owner)} and {_of(header)} both had the id {header.member_id:x}"
+            _accuse(tally, "identity", Code.TWO_MEMBERS_WITH_ONE_ID, text, owner, header)
+            continue
+        now = current.setdefault(header.member, header)
+        if now.member_id == header.member_id:
+            continue
+        if owner is not header:
+            if now.back >= header.call:
+                continue
+            text = (
+                f"{_of(header)} had the id {header.member_id:x}, which it had given up: {_of(now)} had "
+                f"{now.member_id:x}"
+            )
+            _accuse(tally, "identity", Code.MEMBER_ID_CHANGED, text, owner, now, header)
+        current[header.member] = header
+    tally.saw("identity", told)
+
+
+def _of(header: Header) -> str:
+    return f"{header.member or 'a member'} at {seconds(header.back)}"
+
+
+def _accuse(tally: Tally, guarantee: str, label: str, text: str, *headers: Header) -> None:
+    """Of single answers, also messages of a stream."""
+    at_ns = max(header.back for header in headers)
+    tally.fail(Finding(guarantee, label, f"{text}.", (), [header.id for header in headers], at_ns))

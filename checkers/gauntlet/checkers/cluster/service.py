@@ -1,0 +1,119 @@
+"""What a running member has to do.
+
+- service: a member that serves others leaves no kind of request without an answer, and its JSON gateway
+  offers what it offers by gRPC.
+- leaders: a leader that was replaced stops saying that it leads. It has to notice within two election
+  time-outs that no majority answers it (Ongaro's thesis, 6.2); here it gets five, of time in which it runs.
+
+That a term has one leader cannot be seen here: etcd tells the leader of now, and the term of the last entry
+that it applied. Members' logs tell who became leader (`gauntlet.harness.analysis.member_logs`).
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from itertools import pairwise
+from operator import itemgetter
+from typing import Any, Final
+
+from gauntlet.checkers.cluster.report import fail, returned_at, who
+from gauntlet.checkers.codes import Code
+from gauntlet.checkers.etcd.calls import (
+    Other,
+    Put,
+)
+from gauntlet.checkers.guarantees import Finding, Tally, seconds
+from gauntlet.checkers.run import Fields, Run, error_of
+from gauntlet.checkers.timeline.windows import Windows
+from porcupine.history import Operation
+
+WAITING: Final = frozenset({"Lock/Lock", "Election/Campaign"})  # for others, as long as it takes
+GIVEN_UP: Final = frozenset({"DEADLINE_EXCEEDED", "UNAVAILABLE", "CANCELLED"})
+PATIENCE: Final = 1_000_000_000  # ns that a call must have had
+SETTLED: Final = 3_000_000_000  # ns after a fault or an election
+MEANWHILE: Final = 10  # writes that the member carried out while such calls waited
+TIMES: Final = 3  # that it happened, and never otherwise
+STEP_DOWN: Final = 5  # election time-outs
+AWAKE: Final = 500_000_000  # ns for which an answer shows that its member ran
+
+
+def judge_leaders(run: Run, election_ms: int, tally: Tally) -> None:
+    """Only a leader that answers beside its successor can be seen to step down, or not to."""
+    replaced: dict[tuple[str, int], list[Fields]] = defaultdict(list)
+    for each in run.rivals:
+        replaced[min(each["terms"].items(), key=itemgetter(1))].append(each)
+    for (member, term), seen in replaced.items():
+        tally.saw("leaders")
+        times = [each["at_ns"] for each in seen]
+        awake = sum(min(later - earlier, AWAKE) for earlier, later in pairwise(times))
+        if awake > STEP_DOWN * election_ms * 1_000_000:
+            successor, its_term = max(reversed(seen[-1]["terms"].items()), key=itemgetter(1))
+            text = (
+                f"From {seconds(times[0])} to {seconds(times[-1])} {member} said {len(times)} times that it "
+                f"leads, in term {term}, and each time another member did too: in the end {successor}, in "
+                f"term {its_term}. An election timeout is at most {election_ms} ms."
+            )
+            suffered = (
+                {"fault": each.get("name"), "member": member}
+                for each in run.faults
+                if member in each.get("targets", ()) and Windows([each]).touches(times[0], times[-1])
+            )
+            label, records = Code.REPLACED_LEADER_DID_NOT_STEP_DOWN, (seen[0], seen[-1], *suffered)
+            tally.fail(Finding("leaders", label, text, records, at_ns=times[-1]))
+
+
+def judge_service(run: Run, tally: Tally) -> None:
+    """One lost answer is nothing; all of a kind are, while everything else is answered."""
+    changes = [{"start_ns": at, "end_ns": at} for at in run.leader_changes or ()]
+    disturbed = Windows([*run.faults, *changes[1:]])  # the first leader was there before the run
+    writes: dict[Any, list[Operation]] = {}
+    kinds: dict[tuple[Any, str], list[Operation]] = {}
+    for operation in run.history:
+        member, call = operation.tags.get("member"), operation.call
+        if isinstance(call, Put) and operation.is_ok:
+            writes.setdefault(member, []).append(operation)
+        else:
+            kind = call.rpc if isinstance(call, Other) else type(call).__name__
+            kinds.setdefault((member, kind), []).append(operation)
+
+    _gateway(kinds, tally)
+
+    def meanwhile(operation: Operation) -> int:
+        """How many writes the member carried out while it left this call without an answer; 0 where that says
+        nothing against it."""
+        begun, back = operation.call_time_ns, returned_at(operation)
+        if back - begun < PATIENCE or disturbed.touches(begun - SETTLED, back):
+            return 0
+        others = writes.get(operation.tags.get("member"), ())
+        return sum(begun < each.call_time_ns and returned_at(each) < back for each in others)
+
+    for (_, kind), operations in kinds.items():
+        if kind in WAITING or len(operations) < TIMES:
+            continue
+        tally.saw("service")
+        if not all(map(_given_up, operations)):
+            continue
+        carried_out = [number for each in operations if (number := meanwhile(each))]
+        if len(carried_out) >= TIMES and sum(carried_out) >= MEANWHILE:
+            text = (
+                f"{who(operations[0])} did not respond to {kind}, nor the {len(operations) - 1} times after "
+                "that, while it served other requests"
+            )
+            finding = Finding.of("service", Code.NEVER_ANSWERED, f"{text}.", *operations[:TIMES])
+            finding.brief = f"{who(operations[0])} responded to none of {len(operations)} {kind} requests"
+            tally.fail(finding, *operations[:TIMES])
+
+
+def _given_up(operation: Operation) -> bool:
+    return error_of(operation).get("code") in GIVEN_UP
+
+
+def _gateway(kinds: Mapping[tuple[Any, str], Sequence[Operation]], tally: Tally) -> None:
+    for (_, kind), operations in kinds.items():
+        by_json = [each for each in operations if each.tags.get("gateway")]
+        unknown = [each for each in by_json if error_of(each).get("code") == "UNIMPLEMENTED"]
+        tally.saw("service", len(by_json))
+        if unknown and any(each.is_ok and not each.tags.get("gateway") for each in operations):
+            text = f"{who(unknown[0])} knew no {kind}, which the same member serves over gRPC"
+            fail(tally, "service", Code.NOT_OFFERED_BY_GATEWAY, text, unknown[0])

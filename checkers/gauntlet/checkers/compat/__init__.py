@@ -1,0 +1,1 @@
+"""Adapters for programs and files of earlier releases. Only entry points import them."""

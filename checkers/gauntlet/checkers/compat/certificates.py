@@ -1,0 +1,86 @@
+"""Verifies an order or a contradiction of the check `etcd`.
+
+An order is ``{"order": [ids]}``, in pieces. The expiry of a lease is a negative number: -1 for that of the
+first grant. A contradiction is ``{"operations": [ids]}``, and its head says ``by`` what:
+
+- "clash": they contradict each other whatever else happened;
+- "search": they do when every other write is taken as of unknown outcome;
+- "whole": nothing smaller than the history was found; it is judged again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from typing import Any
+
+from gauntlet.checkers.compat.format1.names import check_store
+from gauntlet.checkers.compat.store_model.clash import clash, contradict
+from gauntlet.checkers.compat.store_model.decide import considered, first_state
+from gauntlet.checkers.compat.store_model.model import Etcd, relaxed, unordered
+from gauntlet.checkers.compat.store_model.replay import certify
+from gauntlet.checkers.compat.store_model.start import beginning
+from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.run import Fields, Run
+from porcupine.history import Operation, Outcome
+from porcupine.search import Budget, Verdict, search
+from porcupine.shrink import UNREDUCED
+from porcupine.verify import CertificateError
+
+_BUDGET = Budget(20_000)
+
+
+def recheck(head: Fields, lines: Sequence[Fields], run: Run) -> str:
+    """How the lines prove their verdict; CertificateError where they do not."""
+    operations = considered([each for each in run.history if not isinstance(each.call, c.Other)])
+    if head["certificate"] == "order":
+        order = _named(lines, "order", operations)
+        flaw = certify(operations, order, beginning(operations), unordered)
+        if flaw is not None:
+            whose = f" (operation {flaw.operation.id})" if flaw.operation is not None else ""
+            raise CertificateError(f"the order explains nothing: {flaw.reason}{whose}")
+        if not order or check_store(run).verdict is Verdict.INVALID:  # by calls that no order covers
+            raise CertificateError("the history, checked again, is not valid")
+        return f"the verifier accepts the order of {len(order)} operations"
+    by, named = head.get("by"), _named(lines, "operations", operations)
+    if by == "clash":
+        if not (len(named) == 2 and contradict(*named)) and clash(named) is None:
+            raise CertificateError("the operations that it names do not contradict each other")
+        return f"the {len(named)} operations that it names contradict each other, whatever else happened"
+    if by == "search" and named and _still_fails(operations, set(map(id, named))):
+        return f"no order of the {len(named)} operations that it names, all others as of unknown outcome"
+    if by != "whole":
+        raise CertificateError(f"{by!r} of these {len(named)} operations is no contradiction")
+    if check_store(run).verdict is not Verdict.INVALID:
+        raise CertificateError("the history, checked again, is not invalid")
+    return "the whole history was checked again"
+
+
+def _still_fails(operations: Sequence[Operation], chosen: set[int]) -> bool:
+    model = Etcd(first_state(beginning(operations)))
+    kept = [_weaker(each, chosen) for each in operations if _stays(each, chosen, model)]
+    return search(relaxed(kept), model.for_part(kept), UNREDUCED, _BUDGET).verdict is Verdict.INVALID
+
+
+def _stays(operation: Operation, chosen: set[int], model: Etcd) -> bool:
+    if operation.outcome is Outcome.FAILED:
+        return False
+    return id(operation) in chosen or not model.is_read(operation)
+
+
+def _weaker(operation: Operation, chosen: set[int]) -> Operation:
+    if id(operation) in chosen or operation.is_unknown:
+        return operation
+    call: Any = operation.call
+    if isinstance(call, c.Grant) and isinstance(operation.response, c.GrantAnswer):
+        call = call._replace(id=operation.response.id)
+    return replace(operation, call=call, outcome=Outcome.UNKNOWN, response=None, return_time_ns=None)
+
+
+def _named(lines: Iterable[Fields], field: str, operations: Sequence[Operation]) -> list[Operation]:
+    left = {each.id: each for each in operations if each.id >= 0}
+    left |= {-1 - place: each for place, each in enumerate(each for each in operations if each.id < 0)}
+    try:
+        return [left.pop(number) for line in lines for number in line.get(field) or ()]
+    except KeyError as error:
+        raise CertificateError(f"operation {error} is named twice, or is not in the history") from error

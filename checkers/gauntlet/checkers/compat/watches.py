@@ -1,0 +1,74 @@
+"""Files of watches, read and written as in release 00ec67c. `v1.watches` describes the lines."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any
+
+from gauntlet.checkers.compat.format1.watches import watchers_of
+from gauntlet.checkers.etcd.watches import Delivery, Event, KeyValue, Watcher, _plain, event_json, text_of
+from gauntlet.checkers.robustness import shown, watches
+from porcupine.jsonl import read_records
+
+read_robustness_watches = watches.read
+
+
+def shown_value(value: bytes) -> str:
+    """A value as etcd's robustness tests record it."""
+    return text_of(shown(value))
+
+
+def read_watches(lines: Iterable[str]) -> list[Watcher]:
+    """HistoryError names a broken line by its number."""
+    return watchers_of(read_records(lines))
+
+
+def write_watches(watchers: Sequence[Watcher]) -> Iterator[dict[str, Any]]:
+    """The watchers as lines again, one watcher after the other; fragments stay joined."""
+    for watcher in watchers:
+        who = {"client": watcher.client, "watcher": watcher.id}
+        request = watcher.request
+        yield {
+            "kind": "create",
+            **who,
+            "at_ns": watcher.call_ns,
+            "member": watcher.member,
+            "request": {
+                "key": _plain(request.key),
+                "range_end": _plain(request.range_end),
+                "start_revision": request.start_revision,
+                "filters": ["noput"] * request.noput + ["nodelete"] * request.nodelete,
+                "prev_kv": request.prev_kv,
+                "progress_notify": request.progress_notify,
+                "fragment": request.fragment,
+            },
+        }
+        for delivery in watcher.deliveries:
+            yield {"kind": delivery.kind, **who, "at_ns": delivery.at_ns, **_delivery_json(delivery)}
+
+
+def _delivery_json(delivery: Delivery) -> dict[str, Any]:
+    match delivery.kind:
+        case "created" | "progress":
+            return {"revision": delivery.revision}
+        case "canceled":
+            return {
+                "revision": delivery.revision,
+                "compact_revision": delivery.compact_revision,
+                "reason": delivery.reason,
+            }
+        case "error":
+            code, _, message = delivery.reason.partition(": ")
+            return {"error": {"code": code, "message": message}}
+        case "events":
+            events = [
+                _with_previous(event, prev)
+                for event, prev in zip(delivery.events, delivery.prev, strict=True)
+            ]
+            return {"revision": delivery.revision, "fragment": not delivery.whole, "events": events}
+    return {}
+
+
+def _with_previous(event: Event, prev: KeyValue | None) -> dict[str, Any]:
+    before = None if prev is None else {name: _plain(field) for name, field in prev._asdict().items()}
+    return {**event_json(event), "prev_kv": before}

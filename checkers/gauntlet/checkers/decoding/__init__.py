@@ -1,0 +1,1 @@
+"""From the lines of a history to a `Run`. `gauntlet.checkers.history` describes the lines."""

@@ -1,0 +1,56 @@
+"""What was meant for a cancelled watcher, and went to the next one with its ID.
+
+That breaks `ended`, once. Held against the new watcher it would break nearly every guarantee, and mislead
+those who learn from watchers what a revision did. So it goes back to the cancelled one, and is judged there.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from gauntlet.checkers.etcd.watches import Delivery, Request, Watcher
+
+
+def return_leftovers(watcher: Watcher, before: Watcher) -> None:
+    """Leftovers come first, go on where `before` stopped, and cannot be the watcher's own."""
+    end = max(place for place, each in enumerate(before.deliveries) if each.kind == "canceled")
+    newest = before.deliveries[end].revision
+    start = watcher.request.start_revision or newest + 1
+    told = [each for each in watcher.deliveries if each.kind in ("events", "canceled")]
+    for place in reversed(range(_continuing(before, newest, told))):
+        if _foreign(told[place], told[place + 1 :], watcher.request, start):
+            before.deliveries[end:end] = leftovers = told[: place + 1]
+            for delivery in leftovers:
+                watcher.deliveries.remove(delivery)
+            watcher.leftover = told[place], before
+            return
+
+
+def _continuing(before: Watcher, newest: int, told: Sequence[Delivery]) -> int:
+    """How many of the first deliveries could have been on their way to `before` at revision `newest`."""
+    start = before.request.start_revision or before.deliveries[0].revision
+    reached = max(start - 1, *map(_reach, before.deliveries))
+    for count, delivery in enumerate(told):
+        if delivery.kind == "canceled":
+            return count + (reached + 1 < delivery.compact_revision <= newest)
+        due = all(before.request.wants(e) and reached < e.mod_revision <= newest for e in delivery.events)
+        if not due or delivery.revision > newest:
+            return count
+        reached = _reach(delivery)
+    return len(told)
+
+
+def _reach(delivery: Delivery) -> int:
+    if delivery.kind == "progress":
+        return delivery.revision
+    return max((event.mod_revision for event in delivery.events), default=0)
+
+
+def _foreign(delivery: Delivery, later: Sequence[Delivery], request: Request, start: int) -> bool:
+    """Is it something that the watcher did not ask for, or do its own events begin only after it?"""
+    if delivery.kind == "canceled":
+        return delivery.compact_revision <= start
+    if any(event.mod_revision < start or not request.wants(event) for event in delivery.events):
+        return True
+    following = next((each.events[0] for each in later if each.events), None)
+    return following is not None and following.mod_revision <= delivery.events[0].mod_revision

@@ -1,0 +1,148 @@
+"""Streams whose messages become calls: keep-alives, ranges, observations of an election, snapshots."""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Any
+
+from gauntlet.checkers.decoding.lines import Decoded, failure_of, tags_of
+from gauntlet.checkers.decoding.messages import range_of, range_response, revision_of
+from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.run import Fields
+from porcupine.history import Operation, Outcome
+
+
+class Stream:
+    """One that no check looks at: its messages are passed over."""
+
+    def __init__(self, found: Decoded, first: Fields) -> None:
+        self.found = found
+        self.first = first
+
+    def take(self, record: Fields, number: int) -> None: ...
+
+    def owes(self) -> bool:
+        """Is the client waiting for a response?"""
+        return False
+
+    def note_end(self, record: Fields) -> None:
+        if record["ended"]["code"] != "OK" or self.owes():
+            request = self.first.get("request", {})
+            self.found.failures.append(failure_of(self.first, record, record["ended"], request))
+
+    def end(self) -> None:
+        """At the end of the history."""
+
+
+class _Asking(Stream):
+    """Requests that are answered one after the other, as calls of their own."""
+
+    def __init__(self, found: Decoded, first: Fields) -> None:
+        super().__init__(found, first)
+        self.asked: deque[Fields] = deque()
+        self.over: Fields | None = None
+
+    def take(self, record: Fields, number: int) -> None:
+        if "request" in record:
+            self.asked.append(record)
+        elif "response" in record:
+            self.answer(record)
+        elif self.over is None:
+            self.over = record
+
+    def answer(self, record: Fields) -> None:
+        raise NotImplementedError
+
+    def add(
+        self, asked: Fields, call: Any, outcome: Outcome, answer: Any, at: int | None, **more: Any
+    ) -> None:
+        over = {} if self.over is None or outcome is Outcome.OK else {"error": self.over.get("ended")}
+        tags = {**tags_of(asked), **more, **{name: value for name, value in over.items() if value}}
+        client = f"{asked['client']}/{asked['stream']}"
+        self.found.operations.append(
+            Operation(client, call, asked["at_ns"], at, outcome, answer, asked["id"], tags)
+        )
+
+
+class KeepAlives(_Asking):
+    def owes(self) -> bool:
+        return bool(self.asked) and self.over is None
+
+    def answer(self, record: Fields) -> None:
+        if not self.asked:
+            raise ValueError("a keep-alive response has no request")
+        asked, response = self.asked.popleft(), record["response"]
+        call = c.KeepAlive(asked["request"].get("ID", 0))
+        answer = c.KeepAliveAnswer(revision_of(response), response.get("ID", 0), response.get("TTL", 0))
+        self.add(asked, call, Outcome.OK, answer, record["at_ns"])
+
+    def end(self) -> None:
+        at = None if self.over is None else self.over["at_ns"]
+        for asked in self.asked:
+            self.add(asked, c.KeepAlive(asked["request"].get("ID", 0)), Outcome.UNKNOWN, None, at)
+
+
+class RangeStream(_Asking):
+    """One range, its answer put together from the pieces of one snapshot."""
+
+    def __init__(self, found: Decoded, first: Fields) -> None:
+        super().__init__(found, first)
+        self.pieces: list[Fields] = []
+
+    def answer(self, record: Fields) -> None:
+        self.pieces.append(record["response"].get("range_response", {}))
+
+    def end(self) -> None:
+        for asked in self.asked:
+            call = range_of(asked["request"])
+            ended = None if self.over is None else self.over.get("ended")
+            at = None if self.over is None else self.over["at_ns"]
+            if ended is None or ended["code"] != "OK":
+                self.add(asked, call, Outcome.FAILED, None, at)
+                continue
+            headers = [piece["header"] for piece in self.pieces if "header" in piece]
+            whole = {
+                "header": headers[0] if headers else {},
+                "kvs": [kv for piece in self.pieces for kv in piece.get("kvs", ())],
+                "count": max((piece.get("count", 0) for piece in self.pieces), default=0),
+                "more": any(piece.get("more", False) for piece in self.pieces),
+            }
+            sizes = tuple(len(piece.get("kvs", ())) for piece in self.pieces)
+            self.add(asked, call, Outcome.OK, range_response(call, whole), at, pieces=sizes)
+
+
+class Observed(Stream):
+    """What an observer of an election is told, message by message, as calls of their own."""
+
+    def __init__(self, found: Decoded, first: Fields) -> None:
+        super().__init__(found, first)
+        self.request: Fields = {}
+
+    def take(self, record: Fields, number: int) -> None:
+        if "request" in record:
+            self.request = {**record["request"], "observer": str(record["stream"])}
+        elif "response" in record:
+            at, client = record["at_ns"], f"{record['client']}/{record['stream']}"
+            call, answer = c.Other(record["rpc"], self.request), record["response"]
+            self.found.operations.append(
+                Operation(client, call, at, at, Outcome.OK, answer, record["id"], tags_of(record))
+            )
+
+
+class Snapshot(Stream):
+    """A copy of a member's store that came as a whole is the answer to one call: its messages."""
+
+    def __init__(self, found: Decoded, first: Fields) -> None:
+        super().__init__(found, first)
+        self.pieces: list[Fields] = []
+
+    def take(self, record: Fields, number: int) -> None:
+        if "response" in record:
+            self.pieces.append(record["response"])
+        elif "ended" in record and record["ended"]["code"] == "OK":
+            first, client = self.first, f"{record['client']}/{record['stream']}"
+            call = c.Other(first["rpc"], first["request"])
+            answer: Any = {"messages": self.pieces}
+            times = first["at_ns"], record["at_ns"]
+            operation = Operation(client, call, *times, Outcome.OK, answer, first["id"], tags_of(first))
+            self.found.operations.append(operation)

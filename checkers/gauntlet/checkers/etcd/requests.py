@@ -1,0 +1,98 @@
+"""The parts of a request, and the keys that it concerns."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Container, Iterable, Iterator, Sequence
+from typing import Any
+
+from gauntlet.checkers.etcd import calls as c
+
+
+def within(key: bytes, start: bytes, end: bytes) -> bool:
+    return key == start if not end else key >= start and (end == c.FROM_KEY or key < end)
+
+
+def each_of(call: Any) -> Iterator[Any]:
+    """All that it may do; of a txn both ways."""
+    if isinstance(call, c.Txn):
+        for each in (*call.success, *call.failure):
+            yield from each_of(each)
+    else:
+        yield call
+
+
+def puts(call: Any) -> Iterator[c.Put]:
+    return (each for each in each_of(call) if isinstance(each, c.Put))
+
+
+def deletes(call: Any) -> Iterator[tuple[bytes, bytes]]:
+    return ((each.key, each.end) for each in each_of(call) if isinstance(each, c.Delete))
+
+
+def as_answered(call: Any, answer: Any) -> Any:
+    """Of a txn only the way that it took."""
+    if not isinstance(call, c.Txn) or not isinstance(answer, c.TxnAnswer) or answer.succeeded is None:
+        return call
+    way = call.success if answer.succeeded else call.failure
+    if answer.answers is None or len(answer.answers) != len(way):
+        return c.Txn((), way)
+    return c.Txn((), tuple(as_answered(each, got) for each, got in zip(way, answer.answers, strict=True)))
+
+
+def written_by(call: Any, names: Iterable[bytes]) -> set[bytes]:
+    """The keys that it may put or delete; of a range those among the names."""
+    found = {put.key for put in puts(call)}
+    for key, end in deletes(call):
+        found.update((name for name in names if within(name, key, end)) if end else (key,))
+    return found
+
+
+def spans(call: Any) -> Iterator[tuple[bytes, bytes]]:
+    """The ranges that it reads or writes."""
+    if isinstance(call, c.Txn):
+        for each in (*call.compare, *call.success, *call.failure):
+            yield from spans(each)
+    elif isinstance(call, (c.Range, c.Put, c.Delete, c.Compare)):
+        yield call.key, getattr(call, "end", b"")
+
+
+def inside(names: Sequence[bytes], key: bytes, end: bytes) -> Sequence[bytes]:
+    """Of sorted names, those in a range."""
+    start = bisect_left(names, key)
+    if not end:
+        return names[start : start + 1] if start < len(names) and names[start] == key else ()
+    return names[start:] if end == c.FROM_KEY else names[start : bisect_left(names, end)]
+
+
+def concerned(call: Any, names: Sequence[bytes]) -> frozenset[bytes]:
+    """Of sorted names, those that the call reads or writes."""
+    return frozenset(name for span in spans(call) for name in inside(names, *span))
+
+
+def may_delete(call: Any, key: bytes) -> bool:
+    """Does any way of the call delete the key?"""
+    if isinstance(call, c.Delete):
+        return within(key, call.key, call.end)
+    if not isinstance(call, c.Txn):
+        return False
+    ways = (*call.success, *call.failure) if call.compare else call.success
+    return any(may_delete(each, key) for each in ways)
+
+
+def recipe(call: object) -> bytes | None:
+    """The name of the lock or election that the call is about."""
+    if not isinstance(call, c.Other) or not call.rpc.startswith(("Lock/", "Election/")):
+        return None
+    request = call.request
+    leader = request.get("leader", request)
+    # Who proclaims or resigns names a key, and that is what is written, whatever its name says.
+    name = str(leader.get("key", "")).rpartition("/")[0] or leader.get("name", "")
+    return c.data(name)
+
+
+def lies_below(key: bytes, names: Container[bytes]) -> bool:
+    """Does the key belong to one of these locks and elections? One without a name has keys that begin with a
+    slash."""
+    name, slash, _ = key.rpartition(b"/")
+    return bool(slash) and name in names

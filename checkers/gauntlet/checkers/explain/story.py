@@ -1,0 +1,152 @@
+"""What an explanation needs so that somebody who was not there can read it: of every operation that it names
+who, where, what and when, and the faults that were active then."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+from gauntlet.checkers.codes import Code
+from gauntlet.checkers.etcd.calls import CALLS, Other
+from gauntlet.checkers.etcd.words import operation_words, text
+from gauntlet.checkers.explain.headline import headline
+from gauntlet.checkers.guarantees import active
+from gauntlet.checkers.objects.checking import WORDS
+from gauntlet.checkers.run import Run
+from gauntlet.checkers.txn.records import is_txn
+from gauntlet.checkers.txn.words import operation_text
+from gauntlet.checkers.verdict import Explanation
+from porcupine import explain
+from porcupine.history import Operation
+from porcupine.labels import moment
+from porcupine.models.keyed import On
+
+MOST_TOLD = 20
+_WITH_FIX = (Code.WRITE_UNDER_LOST_LOCK.id, Code.WRITE_WITHOUT_LOCK.id)  # their text ends with the usual fix
+
+
+def describe(operation: Operation) -> str:
+    """The operation and its answer in words, whatever model it is for."""
+    call = operation.call
+    if isinstance(call, Other):
+        return other_words(operation)
+    if isinstance(call, CALLS):
+        return operation_words(operation)
+    if is_txn(operation):
+        return operation_text(operation)
+    if isinstance(call, On):
+        return f"{WORDS.describe(replace(operation, call=call.call))} on {call.key!r}"
+    return WORDS.describe(operation)
+
+
+def other_words(operation: Operation) -> str:
+    """A call that no model knows, by its name in the protocol."""
+    call: Any = operation.call
+    asked = ", ".join(f"{name} {value!r}" for name, value in call.request.items())
+    return f"{call.rpc}({asked[:200]}) -> {operation.outcome.value}"
+
+
+def subject(operation: Operation) -> tuple[str, Hashable]:
+    """(what was done, on which key)."""
+    call: Any = operation.call
+    if is_txn(operation):
+        return "txn", None
+    if isinstance(call, CALLS):
+        key = getattr(call, "key", None)
+        return type(call).__name__.lower(), text(key) if isinstance(key, bytes) else None
+    if isinstance(call, Other):
+        return call.rpc, None
+    if isinstance(call, On):
+        inner: Any = call.call
+        return str(inner[0]), call.key
+    if not isinstance(call, tuple) or not call:
+        return str(call), None
+    key = operation.tags.get("key")
+    return str(call[0]), key if isinstance(key, str) else None
+
+
+def tell(explanation: Explanation, run: Run) -> None:
+    """Adds ``story`` (its operations, the first called first), ``headline`` (all of it in one short sentence)
+    and ``faults``, and names the faults in its text."""
+    wanted = set(explanation.get("operations") or ())
+    every = (*run.history, *run.objects) if wanted else ()
+    named = [operation for operation in every if operation.id in wanted]
+    told = [_told(operation, run.faults) for operation in named[:MOST_TOLD]]
+    explanation["story"] = told
+    if "headline" not in explanation:
+        explanation["headline"] = headline(explanation, named, run.history)
+    if not explanation.get("faults"):
+        during = list(dict.fromkeys(fault for each in told for fault in each["faults"]))
+        explanation["faults"] = during
+        if during:
+            explanation["text"] = f"{explanation['text']} Faults active then: {', '.join(during)}."
+
+
+def _told(operation: Operation, faults: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
+    called, returned = operation.call_time_ns, operation.return_time_ns
+    return {
+        "id": operation.id,
+        "client": operation.client if isinstance(operation.client, int | str) else str(operation.client),
+        "member": operation.tags.get("member"),
+        "text": describe(operation),
+        "outcome": operation.outcome.value,
+        "called": moment(operation, called),
+        "returned": None if returned is None else moment(operation, returned),
+        "faults": active(faults, called, returned if returned is not None else called),
+    }
+
+
+def what_was_due(explanation: Explanation) -> str:
+    """The heading of its expectations: of a search they are what it could not place."""
+    searched = "explained_operations" in explanation
+    return (
+        "what could have come next, and why it could not" if searched else "what was due, and what was given"
+    )
+
+
+def in_words(explanation: Explanation) -> list[str]:
+    """The explanation as lines of text: the headline, the operations, then expected against got. The long
+    text only where neither the headline nor the operations tell the same."""
+    label, told = explanation.get("label", "no label"), explanation.get("story") or ()
+    headline = explanation.get("headline") or explanation.get("text", "")
+    lines = [f"{label}: {headline.removeprefix(f'{label}: ')}"]
+    adds = len(told) < 2 or explanation.get("code") in _WITH_FIX
+    if adds and explanation.get("text", "").rstrip(".") != headline.rstrip("."):
+        lines += ["", explanation["text"]]
+    if told:
+        lines += ["", "the operations:"]
+    for each in told:
+        where = f" on {each['member']}" if each.get("member") else ""
+        when = (
+            f"{each['called']} to {each['returned']}" if each["returned"] else f"called at {each['called']}"
+        )
+        lines.append(f"  #{each['id']}  {each['text']}, client {each['client']}{where}, {when}")
+        if each["faults"]:
+            lines.append(f"      faults then: {', '.join(each['faults'])}")
+    expectations = explanation.get("expectations") or ()
+    if expectations:
+        lines += ["", f"{what_was_due(explanation)}:"]
+    for each in expectations[:5]:
+        lines.append(
+            f"  {each['description']}: {each['reason']}; expected {each['expected']}, got {each['got']}"
+        )
+    return lines
+
+
+def explained(explanation: explain.Explanation) -> Explanation:
+    """An explanation of porcupine as JSON: operations by their ids."""
+    told = ("description", "reason", "expected", "got")
+    return {
+        "code": explanation.label.replace(" ", "-"),
+        "label": explanation.label,
+        "text": explanation.text,
+        "operations": [operation.id for operation in explanation.operations],
+        "expectations": [
+            {"operation": each.operation.id} | {name: getattr(each, name) for name in told}
+            for each in explanation.expectations
+        ],
+        "shrunk": [operation.id for operation in explanation.shrunk],
+        "explained_operations": explanation.placed,
+        "part": None if explanation.part is None else str(explanation.part),
+    }

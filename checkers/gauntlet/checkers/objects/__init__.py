@@ -1,0 +1,1 @@
+"""The checks `set`, `counter` and `queue`."""

@@ -1,0 +1,156 @@
+"""A run as checks see it: its calls, watches, headers and errors, and what is known of its cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final, NamedTuple
+
+from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.etcd.watches import Watcher
+from porcupine.history import Operation
+
+Fields = Mapping[str, Any]
+PROCESS: Final = "process"  # the object of an operation that starts a member; its key is the peer URL
+REBUILD: Final = "rebuild"  # its key for a disaster recovery; the response is the ID of the member kept, or 0
+
+
+class Header(NamedTuple):
+    """What an answer, or a message of a stream, says of the member that gave it, at a moment between `call`
+    and `back`. 0: it does not tell."""
+
+    id: int  # of the line in the history
+    member: str
+    call: int
+    back: int
+    cluster_id: int
+    member_id: int
+    revision: int
+    raft_term: int
+    of_events: bool  # does it stand on what a watcher was told of keys?
+
+
+WATCH_REFUSED, WATCH_CANCELLED = "watch refused", "watch cancelled"
+
+
+class Failure(NamedTuple):
+    """An error of a call, the end of a stream that owes responses, or a watch that the server ended.
+
+    For such a watch `code` is one of the two above, and `request` has `pending`, the create requests that may
+    be meant, and `provoked`: whether the client had cancelled it, or chosen an ID that was in use.
+    """
+
+    id: int  # of the line in the history
+    rpc: str
+    member: str
+    called: int
+    back: int
+    code: str
+    message: str
+    request: Fields
+    call: Any  # the request as one of `etcd.calls`
+    tags: Fields
+
+
+class Process(NamedTuple):
+    """A copy of an application. `life`: how often it had been restarted."""
+
+    name: str
+    life: int
+
+
+class Undecoded(NamedTuple):
+    """Traffic whose meaning the history does not have."""
+
+    member: str
+    process: str
+    at_ns: int
+    reason: str
+
+
+class Load(NamedTuple):
+    """The workload among all who asked."""
+
+    name: str
+    clients: Collection[Hashable]
+    answered: bool  # any of its calls or streams
+    probes: Collection[Hashable] = ()  # clients that give calls up at once: that says nothing of the service
+
+
+@dataclass(slots=True)
+class Run:
+    """Everything a check may look at. Times are ns since the run began.
+
+    `history`: the calls on an etcd, by the time of the call. `objects`: operations that clients composed of
+    them. `headers`: of all answers, in the order in which they came. `leader_changes`: when etcd elected
+    leaders, None where nobody wrote that down. `clock` gives seconds (`time.monotonic`); with one, a check
+    gives up after `seconds` and says unknown.
+    `memory` gives the most bytes that the process has held so far.
+    """
+
+    history: Sequence[Operation] = ()
+    watches: Sequence[Watcher] = ()
+    objects: Sequence[Operation] = ()
+    headers: Sequence[Header] = ()
+    faults: Sequence[Fields] = ()
+    leader_changes: Sequence[int] | None = None
+    rivals: Sequence[Fields] = ()
+    """Each time that several members said they lead: `at_ns`, and their `terms` by their names, first of
+    the one who has said so for longest."""
+    election_ms: int | None = None
+    """The longest election time-out that a member has, where that is known."""
+    clock: Callable[[], float] | None = None
+    seconds: float | None = 120.0
+    memory: Callable[[], int] | None = None
+    direct: bool = False
+    """Is the cluster ours? Behind somebody's endpoint may be any member, and others may add some."""
+    known: Callable[..., str | None] | None = None
+    """Names the bug that a finding shows, where the cluster is known to have it (`guarantees.Known`)."""
+    notes: dict[str, Any] = field(default_factory=dict)
+    others_compact: bool = False
+    """May the store have been compacted without a request in the history?"""
+    own_prefix: bytes | None = None
+    """Where other clients write too: the keys that they leave alone. None: the history has every write."""
+    within: Callable[[float, Callable[[], Any]], Any] | None = None
+    """Calls a function and gives its result, or None if it has to be stopped after about so many seconds."""
+    failures: Sequence[Failure] = ()
+    processes: Mapping[Hashable, Process] = field(default_factory=dict)
+    """By client, for those of an application."""
+    undecoded: Sequence[Undecoded] = ()
+    """With any, no check of the history is decided."""
+    omitted: Mapping[int, int] = field(default_factory=dict)
+    """By line ID: the bytes of its request's values of which only a digest was recorded."""
+    continued: bool = False
+    """Is it an epoch of a long run that inherits keys, leases and members from the one before?"""
+
+    @property
+    def private(self) -> bool:
+        """Whether the history has every request that the cluster got during the run."""
+        return self.direct and self.own_prefix is None
+
+    @property
+    def alone(self) -> bool:
+        """Whether the history has every request that the cluster ever got."""
+        return self.private and not self.continued
+
+    def answered(self, what: type | str) -> Iterator[tuple[Operation, Any, Any]]:
+        """(operation, call, answer) of each call of a kind that was answered and not refused. what: a class
+        of `etcd.calls`; or the name of an RPC that has none there, as "Cluster/MemberList": its call and its
+        answer are then as they stand in the history."""
+        kind = what if isinstance(what, type) else c.Other
+        for operation in self.history:
+            if not (isinstance(operation.call, kind) and operation.is_ok):
+                continue
+            call: Any = operation.call
+            if isinstance(operation.response, c.Refused):
+                continue
+            if kind is what:
+                yield operation, call, operation.response
+            elif call.rpc == what:
+                yield operation, call.request, operation.response
+
+
+def error_of(operation: Operation) -> Fields:
+    """The `code` and the `message` with which it failed; empty if it did not."""
+    error = operation.tags.get("error")
+    return error if isinstance(error, Mapping) else {}

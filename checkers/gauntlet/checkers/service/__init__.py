@@ -1,0 +1,1 @@
+"""Whether the cluster served its clients."""

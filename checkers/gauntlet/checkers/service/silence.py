@@ -1,0 +1,175 @@
+"""What nothing in a history explains: a watch that stops, lost responses, and claims to be unavailable.
+
+No rule goes by the clock alone. Time counts only in the ticks in which the same member promptly answered
+other requests, so a slow machine, a pause or a partition adds nothing. Nor does it count while a fault of
+clients may hold up a single connection.
+"""
+
+from __future__ import annotations
+
+import re
+from bisect import bisect_left, bisect_right
+from collections import defaultdict
+from collections.abc import Collection, Hashable, Sequence
+from typing import Final
+
+from gauntlet.checkers.codes import Code
+from gauntlet.checkers.etcd.calls import Other, Range
+from gauntlet.checkers.etcd.watches import Event, Watcher
+from gauntlet.checkers.guarantees import Finding, Tally, seconds
+from gauntlet.checkers.run import Failure, Run, error_of
+from gauntlet.checkers.service.stats import SEEN
+from gauntlet.checkers.timeline.windows import Windows
+from porcupine.history import Operation
+
+TICK: Final = 100_000_000  # ns; a prompt response takes no longer
+WATCH_TICKS: Final = 25
+RESPONSE_TICKS: Final = 10
+LOSSES: Final = 3  # of responses: fewer may be chance
+SETTLED: Final = 2_000_000_000  # ns after a fault or an election
+NEARBY: Final = 3 * TICK
+_ALWAYS_SERVED: Final = ("KV/", "Watch/", "Lease/", "Lock/", "Election/")
+_STREAMS: Final = ("Watch/Watch", "Lease/LeaseKeepAlive")
+_UNAVAILABLE: Final = ("etcdserver: no leader", "etcdserver: too many requests")
+_NOT_OF_A_MEMBER: Final = re.compile(  # the client library's own, or for a deadline that the client chose
+    "connect|transport|socket|stream|ping|cancel|eof|timed? ?out", re.IGNORECASE
+)
+_OF_MEMBERS: Final = ("network", "process", "recovery", "machine", "admin")  # kinds of faults
+
+
+class Promptness:
+    """When each member was answering promptly."""
+
+    def __init__(self, run: Run) -> None:
+        ticks: dict[object, set[int]] = defaultdict(set)
+        for each in run.history:
+            local = isinstance(each.call, Other) or getattr(each.call, "serializable", False)
+            if each.is_ok and not local and (each.return_time_ns or 0) - each.call_time_ns <= TICK:
+                ticks[each.tags.get("member")].add(each.call_time_ns // TICK)
+        self._ticks = {}
+        for member, its in ticks.items():
+            # TCP backs off for as long again as its packets were lost.
+            held = Windows(
+                [
+                    {"start_ns": each["start_ns"], "end_ns": 2 * each["end_ns"] - each["start_ns"]}
+                    for each in run.faults
+                    if each.get("kind") not in _OF_MEMBERS and each.get("end_ns")
+                    if each.get("kind") != "client" or f"client>{member}" in each.get("targets", ())
+                ]
+            )
+            self._ticks[member] = sorted(tick for tick in its if not held.touches(tick * TICK, tick * TICK))
+
+    def between(self, member: object, start_ns: int, end_ns: int) -> int:
+        ticks = self._ticks.get(member, ())
+        return bisect_left(ticks, end_ns // TICK) - bisect_right(ticks, start_ns // TICK)
+
+
+def lost_responses(run: Run, clients: Collection[Hashable], prompt: Promptness, tally: Tally) -> None:
+    """Of reads of one key, and of writes that took effect: raft may drop a proposal, but not its result."""
+    disturbed, applied = _disturbances(run), run.notes.get(SEEN, ())
+    lost: list[Operation] = []
+    for each in run.history:
+        if each.client in clients and error_of(each).get("code") == "DEADLINE_EXCEEDED":
+            begun, back = each.call_time_ns, each.return_time_ns or 0
+            owed = each.id in applied or (isinstance(each.call, Range) and not each.call.end)
+            overtaken = prompt.between(each.tags.get("member"), begun, back) >= RESPONSE_TICKS
+            lost += [each] * (owed and overtaken and not disturbed.touches(begun - SETTLED, back))
+    if len({each.call_time_ns // SETTLED for each in lost}) >= LOSSES:
+        text = (
+            f"{len(lost)} requests got no response, outside faults and elections, while their member promptly"
+            " responded to later ones."
+        )
+        tally.fail(Finding.of("responds", Code.RESPONSES_LOST, text, *lost[:LOSSES], brief=text[:-1]))
+
+
+def needless_unavailability(run: Run, prompt: Promptness, tally: Tally) -> None:
+    """Calls refused at once, and ended streams. To lose its leader takes a member longer than NEARBY."""
+    disturbed = _disturbances(run)
+    needless = [
+        each
+        for each in run.failures
+        if each.rpc.startswith(_ALWAYS_SERVED) and _claims_unavailability(each)
+        if each.rpc in _STREAMS or each.back - each.called <= TICK
+        if not disturbed.touches(each.called - SETTLED, each.back + SETTLED)
+        if prompt.between(each.member, each.back - NEARBY, each.back)
+        if prompt.between(each.member, each.back, each.back + NEARBY)
+    ]
+    if len({each.back // SETTLED for each in needless}) >= LOSSES:
+        first = needless[0]
+        brief = f"{first.member} failed {first.rpc} with {first.message[:200]!r} while it was healthy"
+        text = (
+            f"{brief}. {len(needless)} requests failed like this outside faults and elections, although their"
+            " member promptly served others just before and after."
+        )
+        tally.fail(
+            Finding("responds", Code.ERROR_WITHOUT_CAUSE, text, (), [first.id], first.back, brief=brief)
+        )
+
+
+def _claims_unavailability(failure: Failure) -> bool:
+    claimed = failure.code == "UNAVAILABLE" or failure.message.endswith(_UNAVAILABLE)
+    return claimed and not (failure.tags.get("gateway") or _NOT_OF_A_MEMBER.search(failure.message))
+
+
+def _disturbances(run: Run) -> Windows:
+    changes = [{"start_ns": at - SETTLED, "end_ns": at} for at in (run.leader_changes or ())[1:]]
+    return Windows([*run.faults, *changes])
+
+
+def stalled_watches(run: Run, clients: Collection[Hashable], prompt: Promptness, tally: Tally) -> None:
+    """clients: those who read their streams without delay. An event is owed once the member has sent it to
+    any watcher."""
+    sent: dict[str, dict[Event, int]] = defaultdict(dict)  # member -> event -> when it was first received
+    of_client: dict[Hashable, list[Watcher]] = defaultdict(list)
+    for watcher in run.watches:
+        first = sent[watcher.member]
+        of_client[watcher.client].append(watcher)
+        for delivery in watcher.deliveries:
+            for event in delivery.events:
+                first[event] = min(delivery.at_ns, first.get(event, delivery.at_ns))
+    ordered = {member: sorted(events, key=_revision) for member, events in sent.items()}
+    for watcher in run.watches:
+        if watcher.client not in clients or (silence := _last_silence(watcher)) is None:
+            continue
+        tally.saw("delivers")
+        member, (revision, since, until) = watcher.member, silence
+        # A machine that loses power resets no connection, so a stream can outlast its server unnoticed.
+        for fault in run.faults:
+            restarted = fault.get("restarts") and member in fault.get("targets", ())
+            if restarted and (fault.get("end_ns") or until) >= since:
+                until = min(until, fault["start_ns"])
+        if prompt.between(member, since, until) < WATCH_TICKS:
+            continue
+        later = ordered[member][bisect_left(ordered[member], revision, key=_revision) :]
+        if (owed := next(filter(watcher.request.wants, later), None)) is None:
+            continue
+        since = max(since, sent[member][owed], _backlog(of_client[watcher.client], sent[member], until))
+        if prompt.between(member, since, until) >= WATCH_TICKS:
+            text = (
+                f"{watcher} stayed open until {seconds(until)} and never received {owed}. {member} had sent"
+                f" that event to another watcher at {seconds(sent[member][owed])}, and kept responding."
+            )
+            tally.fail(Finding("delivers", Code.WATCH_STALLED, text, at_ns=until, part=watcher.name))
+
+
+def _revision(event: Event) -> int:
+    return event.mod_revision
+
+
+def _last_silence(watcher: Watcher) -> tuple[int, int, int] | None:
+    """The first revision that it still waited for, and from when to when it did."""
+    revision, since = watcher.request.start_revision, 0
+    for each in watcher.deliveries if not watcher.request.from_negative else ():
+        if each.kind in ("closed", "error", "canceled"):
+            return (revision, since, min(each.at_ns, watcher.left_ns or each.at_ns)) if since else None
+        if each.kind != "created" or not revision:
+            revision = max(revision, 1 + (each.events[-1].mod_revision if each.events else each.revision))
+        since = each.at_ns
+    return None
+
+
+def _backlog(watchers: Sequence[Watcher], sent: dict[Event, int], until: int) -> int:
+    """When their connection was last busy with old events, behind which others may have waited."""
+    deliveries = (each for watcher in watchers for each in watcher.deliveries if each.events)
+    late = (each.at_ns for each in deliveries if each.at_ns - sent.get(each.events[0], 0) > 5 * TICK)
+    return max((at for at in late if at <= until), default=0)

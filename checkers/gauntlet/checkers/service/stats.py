@@ -1,0 +1,199 @@
+"""How the run went: counts, latencies, availability in and out of faults, and whether it proves anything.
+
+A cluster that refuses everything never contradicts itself. So when fewer than half of the operations that ran
+clear of every fault succeeded, the run is unknown, whatever the other checks say. A write without an answer
+succeeded as well when those who watched the store saw what it did: it was judged like the others. The same is
+asked of the workload's own calls, so that an administrator who is served cannot make up for them.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Collection, Mapping, Sequence
+from itertools import pairwise
+from typing import Any
+
+from gauntlet.checkers.check import checker
+from gauntlet.checkers.etcd.calls import Other, Put, Refused, Txn
+from gauntlet.checkers.guarantees import Tally
+from gauntlet.checkers.run import Load, Run, error_of
+from gauntlet.checkers.timeline.windows import Windows
+from gauntlet.checkers.verdict import CheckResult
+from porcupine.history import Operation, Outcome
+from porcupine.search import Verdict
+
+QUANTILES = (0.5, 0.9, 0.99, 0.999, 1.0)
+LEAST_SUCCESS = 0.5
+SEEN = "seen"  # in Run.notes: ids of the writes without an answer that the store shows
+LOAD = "load"  # in Run.notes: a Load, where the history has the calls of others as well
+ENOUGH = 20  # calls of the workload outside faults, to tell anything of their share
+OUTAGE_NS = 1_000_000_000  # no operation succeeded for so long: the cluster was out of service
+REST_NS = 250_000_000  # after a call, in which its client is about to ask again
+
+
+def quantiles(latencies_ns: Sequence[int]) -> dict[str, float]:
+    """Latency quantiles in ms by nearest rank; empty for no latencies."""
+    ordered = sorted(latencies_ns)
+    if not ordered:
+        return {}
+    last = len(ordered) - 1
+    return {f"p{100 * q:g}": ordered[min(last, int(q * len(ordered)))] / 1e6 for q in QUANTILES}
+
+
+def _service(operations: Sequence[Operation]) -> dict[str, float]:
+    """What clients got of the whole run: successes a second, the latency that 99 % kept to, and the seconds
+    of all outages together. While nobody asks there is none."""
+    succeeded = [each for each in operations if each.is_ok]
+    ends = sorted(each.return_time_ns or each.call_time_ns for each in succeeded)
+    if not ends:
+        return {}
+    latencies = [(each.return_time_ns or each.call_time_ns) - each.call_time_ns for each in succeeded]
+    silences = [gap for gap in pairwise([0, *ends]) if gap[1] - gap[0] >= OUTAGE_NS]
+    asked = Windows(
+        [
+            {"start_ns": each.call_time_ns, "end_ns": (each.return_time_ns or each.call_time_ns) + REST_NS}
+            for each in (operations if silences else ())
+        ]
+    )
+    gaps = [asked.within(*gap) for gap in silences]
+    return {
+        "ok_per_second": round(len(ends) / max(ends[-1] / 1e9, 1e-9), 1),
+        "p99_ms": round(quantiles(latencies)["p99"], 3),
+        "outage_seconds": round(sum(gap for gap in gaps if gap >= OUTAGE_NS) / 1e9, 3),
+    }
+
+
+def _name(operation: Operation) -> str:
+    call = operation.call
+    return call.rpc if isinstance(call, Other) else type(call).__name__.lower()
+
+
+ANSWERS = frozenset(
+    {
+        *("INVALID_ARGUMENT", "NOT_FOUND", "ALREADY_EXISTS", "PERMISSION_DENIED"),
+        *("FAILED_PRECONDITION", "OUT_OF_RANGE", "UNAUTHENTICATED"),
+    }
+)
+"""Errors by which a member that serves says no."""
+FAILURES = ("UNAVAILABLE", "DEADLINE_EXCEEDED", "INTERNAL")
+
+
+def _served(operation: Operation) -> bool:
+    return operation.is_ok or error_of(operation).get("code") in ANSWERS
+
+
+def _availability(operations: Sequence[Operation]) -> dict[str, Any]:
+    succeeded = sum(map(_served, operations))
+    share = succeeded / len(operations) if operations else None
+    return {"operations": len(operations), "ok": succeeded, "share": share}
+
+
+@checker("stats", "Enough operations succeeded outside faults for the run to prove anything.")
+def check_stats(run: Run, tally: Tally) -> CheckResult:
+    """Valid, or unknown when too little succeeded for the other checks to mean anything."""
+    windows = Windows(run.faults)
+    inside: list[Operation] = []
+    outside: list[Operation] = []
+    counts: dict[str, dict[Outcome, int]] = defaultdict(lambda: dict.fromkeys(Outcome, 0))
+    latencies: dict[str, list[int]] = defaultdict(list)
+    errors: dict[str, int] = {}
+    probes = run.notes[LOAD].probes if LOAD in run.notes else ()
+    history = [each for each in run.history if each.client not in probes]
+    for operation in history:
+        end = operation.return_time_ns if operation.return_time_ns is not None else operation.call_time_ns
+        if operation.is_ok or not operation.tags.get("hurried"):
+            (inside if windows.touches(operation.call_time_ns, end) else outside).append(operation)
+        name = _name(operation)
+        counts[name][operation.outcome] += 1
+        if operation.is_ok:
+            latencies[name].append(end - operation.call_time_ns)
+        if error := error_of(operation):
+            text = f"{error.get('code')}: {error.get('message')}"
+            errors[text] = errors.get(text, 0) + 1
+    clear, faulty = _availability(outside), _availability(inside)
+    seen = run.notes.get(SEEN, frozenset())
+    clear["seen"] = sum(operation.id in seen for operation in outside)
+    details = {
+        "operations": len(history),
+        "probes": len(run.history) - len(history),
+        "counts": {
+            name: {outcome.value: count for outcome, count in by_outcome.items()}
+            for name, by_outcome in sorted(counts.items())
+        },
+        "latency_ms": {name: quantiles(values) for name, values in sorted(latencies.items())},
+        "service": _service(history),
+        "elections": max(0, len(run.leader_changes) - 1) if run.leader_changes is not None else None,
+        "outside_faults": clear,
+        "inside_faults": faulty,
+        "faults": len(run.faults),
+        "errors": dict(sorted(errors.items(), key=lambda item: -item[1])[:20]),
+    }
+    verdict, summary = _judge(clear, faulty, bool(run.faults))
+    if verdict is Verdict.VALID and (load := run.notes.get(LOAD)):
+        why = (
+            _unserved(load, outside, seen) or _no_write(load, history, seen) or _never(outside, inside, seen)
+        )
+        verdict, summary = (Verdict.UNKNOWN, why + _usual_error(load, history)) if why else (verdict, summary)
+    return CheckResult("stats", verdict, summary, details)
+
+
+def _usual_error(load: Load, history: Sequence[Operation]) -> str:
+    said = (
+        each.response.message if isinstance(each.response, Refused) else error_of(each).get("message")
+        for each in history
+        if each.client in load.clients
+    )
+    return "".join(f" (most often: {text})" for text, _ in Counter(filter(None, said)).most_common(1))
+
+
+def _unserved(load: Load, outside: Sequence[Operation], seen: Collection[int]) -> str | None:
+    if not load.answered:
+        return f"no call of the workload {load.name} succeeded"
+    own = [_served(each) or each.id in seen for each in outside if each.client in load.clients]
+    if len(own) >= ENOUGH and sum(own) / len(own) < LEAST_SUCCESS:
+        return f"only {sum(own)} of {len(own)} calls of the workload {load.name} outside faults succeeded"
+    return None
+
+
+def _no_write(load: Load, history: Sequence[Operation], seen: Collection[int]) -> str | None:
+    """A refusal counts as served, so reads and refusals alone could make up the share. A workload that
+    grants permissions itself is refused on purpose."""
+    if any(each.client in load.clients and _name(each) == "Auth/UserGrantRole" for each in history):
+        return None
+    writes = [each for each in history if each.client in load.clients and _puts(each.call)]
+    done = (each.id in seen or (each.is_ok and not isinstance(each.response, Refused)) for each in writes)
+    return f"none of the workload's {len(writes)} writes succeeded" if writes and not any(done) else None
+
+
+def _never(outside: Sequence[Operation], inside: Sequence[Operation], seen: Collection[int]) -> str | None:
+    """A kind of call on keys or leases that one member never served, although it served writes: learners do
+    not. A store may say that it lacks the call, and an alarm may forbid it."""
+    good = [each for each in (*outside, *inside) if _served(each) or each.id in seen]
+    served = {(each.tags.get("member"), _name(each)) for each in good}
+    voters = {each.tags.get("member") for each in good if each.is_ok and _puts(each.call)}
+    failed = Counter(
+        (each.tags.get("member"), _name(each))
+        for each in outside
+        if not isinstance(each.call, Other) and error_of(each).get("code") in FAILURES
+    )
+    for (member, name), times in failed.items():
+        if times >= ENOUGH // 2 and member in voters and (member, name) not in served:
+            return f"{member} served no {name} request, and failed {times} outside faults"
+    return None
+
+
+def _puts(call: object) -> bool:
+    return isinstance(call, Put) or (isinstance(call, Txn) and any(map(_puts, call.success + call.failure)))
+
+
+def _judge(outside: Mapping[str, Any], inside: Mapping[str, Any], faults: bool) -> tuple[Verdict, str]:
+    total, ok, seen = outside["operations"], outside["ok"], outside["seen"]
+    if total + inside["operations"] == 0:
+        return Verdict.UNKNOWN, "no operation was recorded"
+    if ok + seen + inside["ok"] == 0:
+        return Verdict.UNKNOWN, "no operation succeeded"
+    if total and (ok + seen) / total < LEAST_SUCCESS:
+        return Verdict.UNKNOWN, f"only {ok + seen} of {total} operations outside faults succeeded"
+    during = f"{inside['ok']} of {inside['operations']} during faults" if faults else "no faults"
+    late = f", {seen} of them without a response" if seen else ""
+    return Verdict.VALID, f"{ok + seen} of {total} operations outside faults succeeded{late}; {during}"

@@ -1,0 +1,1 @@
+"""The check `etcd`: every response against the model."""

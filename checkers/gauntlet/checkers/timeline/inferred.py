@@ -1,0 +1,542 @@
+"""What those revisions did of which nobody tells, inferred from all answers together.
+
+Every revision up to the greatest that was shown is some write's. One that no watcher and no answered write
+speaks of (a gap) was taken by a write of unknown outcome, called before anybody had been shown the revision,
+or a lease ended there. Who it was is guessed, in this order:
+
+1. A pair that was read with this mod_revision, or told to a watcher of some keys, names its writer.
+2. Between two reads of a key its version tells how often it was written. Where answered writes are too few,
+   the others happened in gaps. The key that is read again soonest comes first: earliest deadline first misses
+   no deadline that any order could meet (Jackson 1955, for jobs of one unit).
+3. Then come writes of which nobody can have seen anything, then the rest.
+
+Where other clients write too, any gap that no watcher has passed may be theirs.
+
+Where an answer does not fit what comes out, other choices are tried, within bounds. None of this decides
+anything: `answers` judges the result as if watchers had told it, and what is still wrong then is a finding
+only where no other guess can explain it (`Inference.proves`).
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections import defaultdict, deque
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from itertools import chain
+from operator import attrgetter, itemgetter
+from types import MappingProxyType
+from typing import Any, Final
+
+from gauntlet.checkers.codes import Code
+from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.etcd.requests import as_answered, concerned, puts, recipe, written_by
+from gauntlet.checkers.guarantees import Finding
+from gauntlet.checkers.model.compare import agrees, carry_out, check
+from gauntlet.checkers.store.audit import covered
+from gauntlet.checkers.timeline.observations import Observation, named, observations
+from gauntlet.checkers.timeline.possible import Done, Possible, Write, after, anything
+from gauntlet.checkers.timeline.shown import Shown
+from gauntlet.checkers.timeline.store import Change, Store, View
+from porcupine.history import Operation
+
+NEVER: Final = 1 << 62
+STEPS: Final = 20_000  # writes that are tried in some place, and ten more for each operation
+TRIES: Final = 500  # for one answer
+
+Candidates = Iterator[tuple[Write, Sequence[Change]]]
+_until = attrgetter("until")
+
+
+_OTHERS: Final = Write(c.Txn(), 0, NEVER, frozenset())  # any write of another client
+
+
+@dataclass(eq=False, slots=True)
+class Segment:
+    """How often a key was put and deleted in gaps after `since`, up to `until`. None: nothing tells."""
+
+    key: bytes
+    since: int
+    until: int
+    puts: int | None
+    deletes: int | None
+
+
+@dataclass(eq=False, slots=True)
+class _Choice:
+    gap: int
+    write: Write
+    others: Candidates
+
+
+class Inference:
+    """Fills the store up to `last`; `told` and `answered` have what watchers and answered writes say."""
+
+    def __init__(
+        self,
+        operations: Sequence[Operation],
+        store: Store,
+        told: Mapping[int, Sequence[Change]],
+        answered: Mapping[int, Operation],
+        shown: Shown,
+        last: int,
+        glimpses: Mapping[int, Mapping[bytes, c.KV]] = MappingProxyType({}),
+    ) -> None:
+        """`glimpses`: pairs that watchers of some keys were told of, by revision."""
+        self.store, self.last = store, last
+        self._glimpses = glimpses
+        self.told, self.answered = told, answered
+        self.gaps = [at for at in range(store.last + 1, last + 1) if at not in told and at not in answered]
+        self.nobodys: list[int] = []  # gaps for which nobody was found
+        self._refuted = False  # was every choice tried in vain?
+        self._recipes = False
+        self._open_to_others: Collection[int] = ()
+        self._own = store
+        self._names: Sequence[bytes] = ()  # the keys that are looked at, sorted
+        self._unwritten: set[int] = set()  # gaps at which a value was read that nobody can have written
+        self._contradictions: dict[bytes, set[int]] = {}
+        self._asked: dict[int, list[Operation]] = defaultdict(list)  # by the revision that they show
+        self._steps = STEPS + 10 * len(operations)
+        self._sure = not self.gaps and store.whole and not any(map(_logged, operations))
+        if not self._sure:
+            self._study(operations, shown)
+
+    def allow_others(self, gaps: Collection[int], own_prefix: bytes) -> None:
+        """Before `run`: in these gaps other clients may have written keys outside the prefix."""
+        self._open_to_others = gaps
+        self._own = Store(scope=(own_prefix, own_prefix[:-1] + bytes([own_prefix[-1] + 1])))
+
+    @property
+    def guessed(self) -> Iterator[int]:
+        """The gaps, and behind the first what only an answer tells of, where it wrote a key that may have
+        been written in a gap: how often before depends on who took that."""
+        for at in range(min(self.gaps, default=NEVER), self.last + 1):
+            changed = {change.key for change in self.store.changes.get(at, ())}
+            if at not in self.told and (at not in self.answered or changed & self.keys):
+                yield at
+
+    # ---- what is known ----
+
+    def _study(self, operations: Sequence[Operation], shown: Shown) -> None:
+        self._recipes = any(recipe(each.call) is not None for each in operations)
+        calls = [each for each in operations if isinstance(each.call, (c.Range, c.Put, c.Delete, c.Txn))]
+        calls = [
+            each
+            for each in calls
+            if each.is_unknown or (each.is_ok and not isinstance(each.response, c.Refused))
+        ]
+        leased: dict[int, set[bytes]] = defaultdict(set)
+        every = [*store_pairs(self.store), *(put for each in calls for put in puts(each.call))]
+        for kv in every:
+            if kv.lease:
+                leased[kv.lease].add(kv.key)
+        self.writes = list(_unsure(calls, dict.fromkeys(kv.key for kv in every), shown))
+        self.keys: frozenset[bytes] = frozenset().union(
+            *(write.keys for write in self.writes), *leased.values()
+        )
+        self._ends = {
+            lease: Write(c.Expire(lease), 0, NEVER, frozenset(keys)) for lease, keys in leased.items()
+        }
+        looked_at = set(self.keys)
+        if not self.store.whole:
+            looked_at.update(key for each in calls for key in named(each))
+        self._names = names = sorted(looked_at)
+        self._observations: dict[bytes, list[Observation]] = {key: [] for key in names}
+        self._done: dict[bytes, list[Done]] = {key: [] for key in names}
+        self._by_key: dict[bytes, list[Write]] = {key: [] for key in names}
+        for write in self.writes:
+            for key in write.keys:
+                self._by_key[key].append(write)
+        for operation in calls:
+            if operation.is_ok and c.answer_of(operation).revision is not None:
+                self._look(operation)
+        for revision, changes in self.told.items():
+            for key in {change.key for change in changes} & looked_at:
+                self._done[key].append((revision, changes))
+        self._revoked = {
+            each.response.revision: each.call.id
+            for each in operations
+            if isinstance(each.call, c.Revoke) and isinstance(each.response, c.RevokeAnswer)
+        }
+        for key in names:
+            self._observations[key].sort(key=attrgetter("revision"))
+            self._done[key].sort(key=itemgetter(0))
+        self._seen = self._seen_in_gaps()
+        self._segments = {key: list(self._cut(key)) for key in names}
+        those = chain.from_iterable(self._segments.values())
+        self._demands = sorted((each for each in those if each.puts or each.deletes), key=_until)
+        self._reserve()
+        self._left: set[int] = set()  # id() of answers that do not fit, whatever was tried
+        self._used: set[Write] = set()
+        self._choices: list[_Choice] = []
+        self._plan: deque[tuple[Write, Candidates | None]] = deque()
+
+    def _look(self, operation: Operation) -> None:
+        call, answer = operation.call, c.answer_of(operation)
+        revision = answer.revision or 0
+        for key, observation in observations(operation, self._names):
+            if observation.revision >= self.store.first:
+                self._observations[key].append(observation)
+        keys = concerned(call, self._names)
+        if self.answered.get(revision) is operation and revision not in self.told:
+            for key in keys & written_by(as_answered(call, answer), self._names):
+                self._done[key].append((revision, operation))
+        if keys:
+            at = call.revision if isinstance(call, c.Range) and call.revision > 0 else revision
+            self._asked[at].append(operation)
+
+    def _seen_in_gaps(self) -> dict[int, dict[bytes, c.KV]]:
+        """What was read of the pairs that were written at each gap, or made there."""
+        seen: dict[int, dict[bytes, c.KV]] = {gap: {} for gap in self.gaps}
+        for key, those in self._observations.items():
+            for kv in (observation.kv for observation in those if observation.kv is not None):
+                made = kv.create_revision or 0
+                if made in seen and made != kv.mod_revision:
+                    seen[made].setdefault(key, c.KV(key, None, made, made, 1, None))
+                known = seen.get(kv.mod_revision or 0)
+                if known is not None and (key not in known or known[key].value is None):
+                    known[key] = kv
+        for gap in seen.keys() & self._glimpses.keys():
+            seen[gap] = {**self._glimpses[gap], **seen[gap]}
+        return seen
+
+    def _cut(self, key: bytes) -> Iterator[Segment]:
+        """Rule 2, for one key."""
+        since, kv = self.store.first, self.store.get(key, self.store.first)
+        done = [
+            (revision, after(key, None, revision, what) is not None) for revision, what in self._done[key]
+        ]
+        revisions = [revision for revision, _ in done]
+        for at, seen, _ in self._observations[key]:
+            between = done[bisect_right(revisions, since) : bisect_right(revisions, at)]
+            last, there = between[-1] if between else (since, kv is not None)
+            if seen is None and there:
+                yield Segment(key, since, at, None, 1)
+            elif seen is None:
+                yield Segment(key, since, last, None, None)
+                yield Segment(key, last, at, 0, 0)
+            elif seen.mod_revision is not None:
+                if seen.mod_revision > since:
+                    yield from self._written(key, since, kv, seen, between)
+                yield Segment(key, max(seen.mod_revision, since), at, 0, 0)
+            since, kv = at, seen
+        yield Segment(key, since, NEVER, None, None)
+
+    def _written(
+        self, key: bytes, since: int, kv: c.KV | None, seen: c.KV, between: Sequence[tuple[int, bool]]
+    ) -> Iterator[Segment]:
+        """From a pair, or none, to one that was written later; `between`: (revision, was it put) as known."""
+        mod, made = seen.mod_revision or 0, seen.create_revision
+        gone = max((revision for revision, put in between if not put), default=0)
+        begun, version = since, 0 if kv is None else kv.version
+        if kv is None or gone or (None not in (made, kv.create_revision) and made != kv.create_revision):
+            begun, version = (made or gone or since) - 1, 0  # it was made anew
+            yield Segment(
+                key, since, begun, None, 1 if kv is not None and not since < gone <= begun else None
+            )
+        puts_known = sum(put for revision, put in between if begun < revision <= mod)
+        in_gaps = len({made if (made or 0) > begun else mod, mod} & self._seen.keys())
+        missing = None
+        if seen.version is not None and version is not None:
+            missing = max(0, seen.version - version - puts_known - in_gaps)
+        yield Segment(key, begun, mod, missing, None if missing is None else 0)
+
+    def _reserve(self) -> None:
+        """Rule 1. Of several writers the one that was called last leaves most for earlier gaps."""
+        writers: dict[tuple[bytes, bytes | None], dict[Write, None]] = defaultdict(dict)
+        for write in self.writes:
+            for put in puts(write.call):
+                writers[put.key, None if put.ignore_value else put.value][write] = None
+        self._owner: dict[int, Write] = {}
+        self._reserved: set[Write] = set()
+        times: dict[tuple[bytes, bytes], int] = defaultdict(int)  # that a value was written in gaps
+        for gap, seen in self._seen.items():
+            for key, kv in seen.items():
+                if kv.value is None:
+                    continue
+                able = [write for write in writers.get((key, kv.value), ()) if write.may_take(gap)]
+                if times[key, kv.value] >= len(able) and (key, None) not in writers:
+                    self._unwritten.add(gap)
+                times[key, kv.value] += 1
+                able = [write for write in able if write not in self._reserved and seen.keys() <= write.keys]
+                if able and gap not in self._owner:
+                    self._owner[gap] = able[-1]
+                    self._reserved.add(able[-1])
+
+    # ---- the guess ----
+
+    def run(self) -> None:
+        """Takes every revision up to the last."""
+        while (wrong := self._forward(self.last)) is not None:
+            self._mend(wrong)
+
+    def _forward(self, until: int) -> Operation | int | None:
+        """Goes on to that revision, or to an answer that does not fit, or a gap for which there is nobody."""
+        store = self.store
+        while store.last < until:
+            revision = store.last + 1
+            changes = self.told.get(revision)
+            if changes is None:
+                operation = self.answered.get(revision)
+                changes = self._choose(revision) if operation is None else self._carried_out(operation)
+                if changes is None:
+                    return revision
+            store.take(revision, changes)
+            for asked in self._asked.get(revision, ()):
+                if id(asked) not in self._left and not self._fits(asked):
+                    return asked
+        return None
+
+    def _carried_out(self, operation: Operation) -> Sequence[Change]:
+        view = View(self.store, self.store.last)
+        carry_out(view, as_answered(operation.call, operation.response))
+        return view.changes
+
+    def _fits(self, operation: Operation) -> bool:
+        call: Any = operation.call
+        answer = c.answer_of(operation)
+        revision = answer.revision or 0
+        took = self.answered.get(revision) is operation
+        view = View(self.store, revision - took)
+        if view.revision < self.store.first:
+            return True
+        right = check(view, call, answer) is None
+        return right and (took or not view.changes or c.untold(answer))
+
+    def _choose(self, gap: int) -> Sequence[Change] | None:
+        if self._plan:
+            write, others = self._plan.popleft()
+            return self._take(gap, write, self._would(write), others or self._candidates(gap))
+        if gap in self.nobodys:
+            return [Change(key, kv) for key, kv in self._seen[gap].items()]
+        candidates = self._candidates(gap)
+        for write, changes in candidates:
+            return self._take(gap, write, changes, candidates)
+        return None
+
+    def _take(
+        self, gap: int, write: Write, changes: Sequence[Change], others: Candidates
+    ) -> Sequence[Change]:
+        self._choices.append(_Choice(gap, write, others))
+        self._count(gap, changes, -1)
+        if not isinstance(write.call, c.Expire) and write is not _OTHERS:
+            self._used.add(write)
+        return changes
+
+    def _count(self, gap: int, changes: Sequence[Change], by: int) -> None:
+        for key, kv in changes:
+            segment = self._segment(key, gap)
+            if kv is not None and segment.puts is not None:
+                segment.puts += by
+            elif kv is None and segment.deletes is not None:
+                segment.deletes += by
+
+    def _segment(self, key: bytes, gap: int) -> Segment:
+        segments = self._segments[key]
+        return segments[bisect_left(segments, gap, key=_until)]
+
+    def _would(self, write: Write) -> Sequence[Change]:
+        """What the write does at the next revision."""
+        self._steps -= 1
+        view = View(self.store, self.store.last)
+        if isinstance(write.call, c.Expire):
+            for key in sorted(write.keys):
+                kv = view.get(key)
+                if kv is not None and kv.lease == write.call.id:
+                    view.set(key, None)
+        else:
+            carry_out(view, write.call)
+        return () if view.refused else view.changes
+
+    def _candidates(self, gap: int) -> Candidates:
+        """The likeliest first; those that are reserved for another gap last."""
+        seen, owner, lease = self._seen[gap], self._owner.get(gap), self._revoked.get(gap)
+        first = [] if owner is None else [owner]
+        first += [self._ends[lease]] if lease in self._ends else []
+        needed = () if seen else self._needed(gap)
+        unrecorded = [_OTHERS] if gap in self._open_to_others else []
+        others = chain(needed, unrecorded, self._unseen(gap), self.writes, self._ends.values())
+        tried = set()
+        for write in chain(first, (each for each in others if each not in self._reserved), self.writes):
+            if write in tried or write in self._used or not write.may_take(gap):
+                continue
+            tried.add(write)
+            changes = self._would(write)
+            made = {key: kv for key, kv in changes if kv is not None}
+            if (changes or write is _OTHERS) and all(
+                key in made and agrees(made[key], due) for key, due in seen.items()
+            ):
+                yield write, changes
+
+    def _needed(self, gap: int) -> Iterator[Write]:
+        """By the next reads of their keys."""
+        for place in range(bisect_left(self._demands, gap, key=_until), len(self._demands)):
+            segment = self._demands[place]
+            if segment.since >= gap or not (segment.puts or segment.deletes):
+                continue
+            for write in self._by_key[segment.key]:
+                if (next(puts(write.call), None) is None) is bool(segment.deletes):
+                    yield write
+            kv = self.store.get(segment.key, gap - 1)
+            if segment.deletes and kv is not None and kv.lease in self._ends:
+                yield self._ends[kv.lease]
+
+    def _unseen(self, gap: int) -> Iterator[Write]:
+        """On keys that nobody looks at again, then on those that others write before that."""
+        free = [(self._segment(key, gap), writes) for key, writes in self._by_key.items() if writes]
+        for never_again in (True, False):
+            for segment, writes in free:
+                if segment.puts is None and segment.deletes != 0 and (segment.until == NEVER) is never_again:
+                    yield from writes
+
+    # ---- other choices ----
+
+    def _mend(self, wrong: Operation | int) -> None:
+        """Tries others until the answer fits, or the gap is filled; else it is left as it is."""
+        if isinstance(wrong, int):
+            until, keys = wrong, self.keys
+        else:
+            until, keys = self.store.last, concerned(wrong.call, self._names)
+            if any(id(wrong) in self._contradicting(key) for key in keys):
+                self._left.add(id(wrong))
+                return
+        chosen = [choice.write for choice in self._choices]
+        found = None
+        for those in (keys, self.keys) if self._steps > 0 else ():
+            found = self._tried_others(until, those)
+            if found:
+                return
+            while self._choices:
+                self._undo()
+            self._plan = deque((write, None) for write in chosen)
+            self._forward(until)
+        if found is False and not (self._left or self.nobodys or self._recipes or self._open_to_others):
+            self._refuted = True
+        if isinstance(wrong, int):
+            self.nobodys.append(wrong)
+        else:
+            self._left.add(id(wrong))
+
+    def _tried_others(self, until: int, keys: frozenset[bytes]) -> bool | None:
+        """Did another choice that concerns these keys lead past that revision? None: not all were tried."""
+        for _ in range(TRIES):
+            if self._steps < 0:
+                return None
+            if not self._another(keys):
+                return False
+            wrong = self._forward(until)
+            if wrong is None:
+                return True
+            keys |= self.keys if isinstance(wrong, int) else concerned(wrong.call, self._names)
+        return None
+
+    def _another(self, keys: frozenset[bytes]) -> bool:
+        """Goes back to the last choice that concerns one of the keys, and makes another one there."""
+        while self._choices:
+            choice = self._undo()
+            for write, _ in choice.others:
+                if keys & choice.write.keys or keys & write.keys:
+                    self._plan.append((write, choice.others))
+                    return True
+        return False
+
+    def _undo(self) -> _Choice:
+        choice = self._choices.pop()
+        self._count(choice.gap, self.store.changes.get(choice.gap, ()), 1)
+        self.store.back(choice.gap - 1)
+        self._used.discard(choice.write)
+        return choice
+
+    # ---- proof ----
+
+    def proves(self, finding: Finding, operations: Sequence[Operation]) -> bool:
+        """Is it so whichever of these writes happened, and when?"""
+        if self._refuted or self._sure:
+            return True
+        if finding.guarantee == "real_time" or finding.has(Code.TWO_WRITES_WITH_ONE_REVISION):
+            return True
+        if self._recipes or (
+            self._open_to_others and not all(covered(self._own, each.call) for each in operations)
+        ):
+            return False
+        keys = {key for each in operations for key in concerned(each.call, self._names)}
+        changes = self.store.changes.get(finding.revision or 0, ())
+        keys.update(key for key, _ in changes if key in self._observations)
+        return (
+            finding.revision in self._unwritten
+            or not keys
+            or any(map(self._contradicting, keys))
+            or any(map(self._wrong_elsewhere, operations))
+        )
+
+    def certainly_nobodys(self, gap: int) -> bool:
+        """Are there more gaps up to this one than writes that can have taken them?"""
+        if self._refuted or self._ends or self._recipes or self._open_to_others:
+            return self._refuted
+        return bisect_right(self.gaps, gap) > sum(write.first <= gap for write in self.writes)
+
+    def undone(self) -> Iterator[tuple[Operation, bool]]:
+        """What happened by the log of a server, and cannot have; and whether that is certain."""
+        for write in () if self._sure else self.writes:
+            if write.logged is None or write in self._used:
+                continue
+            places = range(max(write.first - 1, self.store.first), min(write.last, self.store.last) + 1)
+            if all(self._changes(write, place) for place in places):
+                yield write.logged, not any(write.may_take(gap) for gap in self.gaps)
+
+    def _changes(self, write: Write, revision: int) -> bool:
+        view = View(self.store, revision)
+        carry_out(view, write.call)
+        return bool(view.changes)
+
+    def _contradicting(self, key: bytes) -> set[int]:
+        """id() of the answers that show the key as it cannot have been."""
+        found = self._contradictions.get(key)
+        if found is None:
+            begin = {self.store.get(key, self.store.first)} if self.store.whole else anything(key)
+            observations, done, writes = self._observations[key], self._done[key], self._by_key[key]
+            possible = Possible(key, begin, observations, done, self.gaps, writes, bool(self._ends))
+            found = self._contradictions[key] = set(map(id, possible.contradictions()))
+        return found
+
+    def _wrong_elsewhere(self, operation: Operation) -> bool:
+        """Does a read show a wrong pair of a key that none of these writes can have touched?"""
+        call, answer = operation.call, operation.response
+        if not isinstance(call, c.Range) or not isinstance(answer, c.RangeAnswer) or call.keys_only:
+            return False
+        at = call.revision if call.revision > 0 else answer.revision or 0
+        for kv in answer.kvs or ():
+            due = self.store.get(kv.key, at)
+            if kv.key not in self._observations and (due is None or not agrees(kv, due)):
+                return True
+        return False
+
+
+def store_pairs(store: Store) -> list[Any]:
+    """What it held at first."""
+    return store.range(*store.scope, store.first)
+
+
+def _logged(operation: Operation) -> bool:
+    """Is it a write that happened at a revision that nobody tells?"""
+    answer = operation.response
+    return isinstance(answer, (c.PutAnswer, c.DeleteAnswer, c.TxnAnswer)) and answer.revision is None
+
+
+def _unsure(calls: Sequence[Operation], names: Mapping[bytes, None], shown: Shown) -> Iterator[Write]:
+    """The writes that no answer puts at a revision for certain, in the order of their calls."""
+    for operation in calls:
+        call: Any = operation.call
+        if not c.writes(call):
+            continue
+        logged = operation if operation.is_ok else None
+        at = None if logged is None else c.answer_of(logged).revision
+        if at is None:
+            newest = shown.before(operation.call_time_ns)
+            first = 0 if newest is None else newest[1] + 1
+            last = NEVER if logged is None else shown.after(logged.return_time_ns or 0)
+        elif c.untold(c.answer_of(operation)):
+            first = last = at
+        else:
+            continue
+        yield Write(call, first, last, frozenset(written_by(call, names)), logged)

@@ -1,0 +1,168 @@
+"""The store at every revision, as those who watched all of it were told.
+
+One watch of all keys at each member says what every revision did, whoever's answer was lost. So nothing has
+to be guessed or searched: each answer is held against the store at its revision (`answers`).
+
+What it knows: the contents at `first`, from a read of everything, and each change from there to `last`. Where
+no watcher was told of a revision (it was cut off, and the store was compacted before it came back), an
+answered write of that revision fills the gap; else knowledge ends there.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right, insort
+from collections.abc import Iterable, Sequence
+from operator import attrgetter
+from typing import Final, NamedTuple
+
+from gauntlet.checkers.etcd.calls import FROM_KEY, KV
+from gauntlet.checkers.etcd.requests import within
+
+WIDE: Final = 32  # keys that a range ever had
+REMEMBERED: Final = 256  # wide ranges
+
+_key = attrgetter("key")
+
+
+class Change(NamedTuple):
+    """What a revision did to a key. kv: None for a delete."""
+
+    key: bytes
+    kv: KV | None
+
+
+class Store:
+    """Revisions are taken one after the other; a range of keys may be all there is to know (`scope`)."""
+
+    def __init__(
+        self,
+        first: int = 1,
+        kvs: Iterable[KV] = (),
+        scope: tuple[bytes, bytes] = (b"\0", FROM_KEY),
+        whole: bool = True,
+    ) -> None:
+        self.first = self.last = first
+        self.scope = scope
+        self.whole = whole  # else there may have been more at first than `kvs`
+        self.changes: dict[int, Sequence[Change]] = {}
+        self._versions: dict[bytes, tuple[list[int], list[KV | None]]] = {}
+        self._keys: list[bytes] = []
+        self._read: dict[tuple[bytes, bytes], tuple[int, list[KV]]] = {}  # wide ranges, as last read
+        for kv in kvs:
+            self._add(kv.key, first, kv)
+
+    def take(self, revision: int, changes: Sequence[Change]) -> None:
+        """The next revision."""
+        assert revision > self.last
+        self.last = revision
+        if changes:
+            self.changes[revision] = changes
+        for key, kv in changes:
+            self._add(key, revision, kv)
+
+    def back(self, revision: int) -> None:
+        """Forgets all that came after that revision."""
+        self._read.clear()
+        for later in range(self.last, revision, -1):
+            for key, _ in self.changes.pop(later, ()):
+                for known in self._versions[key]:
+                    known.pop()
+        self.last = revision
+
+    def _add(self, key: bytes, revision: int, kv: KV | None) -> None:
+        known = self._versions.get(key)
+        if known is None:
+            known = self._versions[key] = ([], [])
+            insort(self._keys, key)
+        known[0].append(revision)
+        known[1].append(kv)
+
+    def get(self, key: bytes, revision: int) -> KV | None:
+        known = self._versions.get(key)
+        if known is None:
+            return None
+        place = bisect_right(known[0], revision)
+        return known[1][place - 1] if place else None
+
+    def changed(self, key: bytes, revision: int) -> int | None:
+        """The last revision up to this one that put or deleted the key."""
+        revisions, _ = self._versions.get(key, ((), ()))
+        place = bisect_right(revisions, revision)
+        return revisions[place - 1] if place else None
+
+    def keys(self, key: bytes, end: bytes) -> Sequence[bytes]:
+        """All keys of the range that ever were, in order."""
+        if not end:
+            return (key,) if key in self._versions else ()
+        start = bisect_left(self._keys, key)
+        return self._keys[start:] if end == FROM_KEY else self._keys[start : bisect_left(self._keys, end)]
+
+    def range(self, key: bytes, end: bytes, revision: int) -> list[KV]:
+        """Queues and locks leave thousands of deleted keys behind. So a wide range begins with what it held
+        when it was last read, and looks only at the keys that changed between."""
+        if not end:
+            return self._held((key,), revision)
+        keys = self.keys(key, end)
+        if len(keys) < WIDE or not self.first <= revision <= self.last:
+            return self._held(keys, revision)
+        then, held = self._read.pop((key, end), (None, []))
+        if then is None or abs(revision - then) >= len(keys):
+            held = self._held(keys, revision)
+        else:
+            between = range(min(then, revision) + 1, max(then, revision) + 1)
+            changed = {change.key for each in between for change in self.changes.get(each, ())}
+            for each in changed:
+                if within(each, key, end):
+                    place = bisect_left(held, each, key=_key)
+                    was_there = place < len(held) and held[place].key == each
+                    held[place : place + was_there] = self._held((each,), revision)
+        self._read[key, end] = revision, held
+        if len(self._read) > REMEMBERED:
+            del self._read[next(iter(self._read))]
+        return held.copy()
+
+    def _held(self, keys: Iterable[bytes], revision: int) -> list[KV]:
+        return [kv for each in keys if (kv := self.get(each, revision)) is not None]
+
+    def covers(self, key: bytes, end: bytes) -> bool:
+        """Does all of the range lie in what it knows?"""
+        start, stop = self.scope
+        if key < start:
+            return False
+        if stop == FROM_KEY:
+            return True
+        return end <= stop and end != FROM_KEY if end else key < stop
+
+
+class View:
+    """The store at a revision, and what a txn under way has done to it since."""
+
+    __slots__ = ("changed", "changes", "refused", "revision", "store")
+
+    def __init__(self, store: Store, revision: int) -> None:
+        self.store = store
+        self.revision = revision
+        self.changes: list[Change] = []
+        self.changed: dict[bytes, KV | None] = {}
+        self.refused = False  # something was to be kept of a key that was not there
+
+    def at(self, revision: int) -> View:
+        """As a range inside the txn reads it: 0 for the newest, what the txn did so far included."""
+        if revision <= 0 or revision > self.revision:
+            return self
+        return View(self.store, revision)
+
+    def get(self, key: bytes) -> KV | None:
+        return self.changed[key] if key in self.changed else self.store.get(key, self.revision)
+
+    def range(self, key: bytes, end: bytes) -> list[KV]:
+        before = self.store.range(key, end, self.revision)
+        if not self.changed:
+            return before
+        inside = (each for each in self.changed if within(each, key, end))
+        keys = sorted({*(kv.key for kv in before), *inside})
+        return [kv for each in keys if (kv := self.get(each)) is not None]
+
+    def set(self, key: bytes, kv: KV | None) -> None:
+        self.changed[key] = kv
+        self.changes.append(Change(key, kv))
