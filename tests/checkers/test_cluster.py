@@ -7,7 +7,8 @@ from hashlib import sha256
 from typing import Any
 
 import pytest
-from gauntlet.checkers.cluster.check import NOT_READY, URLS_TAKEN, check_cluster
+from gauntlet.checkers.cluster.check import check_cluster
+from gauntlet.checkers.cluster.members import NOT_READY, URLS_TAKEN
 from gauntlet.checkers.history import Run
 from porcupine.search import Verdict
 from support.history_lines import SECOND, Line, answer, call, kv, message, run_of, stream, watcher
