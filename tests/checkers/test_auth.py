@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from gauntlet.checkers.auth.check import check_auth
+from gauntlet.checkers.registry import by_name
 from porcupine.search import Verdict
 from support.history_lines import Line, answer, call, kv, message, run_of, watcher
 
@@ -104,34 +104,34 @@ RIGHT = {
 
 @pytest.mark.parametrize("label", WRONG)
 def test_contradictions_are_found(label: str) -> None:
-    found = check_auth(run_of(*WRONG[label]))
+    found = by_name("auth")(run_of(*WRONG[label]))
     assert found.verdict is Verdict.INVALID
     assert label in found.details["labels"]
 
 
 @pytest.mark.parametrize("label", RIGHT)
 def test_what_can_be_explained_is_valid(label: str) -> None:
-    found = check_auth(run_of(*RIGHT[label]))
+    found = by_name("auth")(run_of(*RIGHT[label]))
     assert found.verdict is Verdict.VALID, found.summary
 
 
 def test_rights_count_again_when_authentication_is_on_again() -> None:
-    assert check_auth(run_of(READER, *OFF_AND_ON, READ)).verdict is Verdict.INVALID
+    assert by_name("auth")(run_of(READER, *OFF_AND_ON, READ)).verdict is Verdict.INVALID
 
 
 def test_a_member_that_has_caught_up_knows_that_it_is_on_again() -> None:
     caught_up = call("KV/Range", 1.2, {"key": "b"}, answer(1))
-    assert check_auth(run_of(READER, *OFF_AND_ON, caught_up, STALE_READ)).verdict is Verdict.INVALID
+    assert by_name("auth")(run_of(READER, *OFF_AND_ON, caught_up, STALE_READ)).verdict is Verdict.INVALID
 
 
 def test_a_user_who_is_gone_is_not_listed() -> None:
     gone = [ANN, auth("UserDelete", 1, name="ann"), auth("UserList", 2, {"users": ["ann"]})]
-    assert check_auth(run_of(*gone)).verdict is Verdict.INVALID
-    assert check_auth(run_of(ANN, auth("UserList", 2))).verdict is Verdict.INVALID
+    assert by_name("auth")(run_of(*gone)).verdict is Verdict.INVALID
+    assert by_name("auth")(run_of(ANN, auth("UserList", 2))).verdict is Verdict.INVALID
 
 
 def test_the_keys_of_a_lease_are_told_only_to_their_readers() -> None:
-    assert check_auth(run_of(READER, allow(0.5, "WRITE"), KEYS)).verdict is Verdict.INVALID
+    assert by_name("auth")(run_of(READER, allow(0.5, "WRITE"), KEYS)).verdict is Verdict.INVALID
 
 
 @pytest.mark.parametrize(("kind", "verdict"), [("READ", Verdict.INVALID), ("WRITE", Verdict.VALID)])
@@ -140,7 +140,7 @@ def test_a_lease_is_revoked_only_by_who_may_write_its_keys(kind: str, verdict: V
     everything = {"key": "\0", "range_end": "\0", "start_revision": 2}
     store = watcher(everything, (0, {"created": True}), (3, answer(3, events=events)))
     revoke = of_ann(call("Lease/LeaseRevoke", 2, {"ID": 7}, answer(3)))
-    assert check_auth(run_of(READER, allow(0.5, kind), store, revoke)).verdict is verdict
+    assert by_name("auth")(run_of(READER, allow(0.5, kind), store, revoke)).verdict is verdict
 
 
 @pytest.mark.parametrize(("later", "verdict"), [(1, Verdict.INVALID), (2, Verdict.VALID)])
@@ -148,14 +148,14 @@ def test_an_invalid_token_stays_invalid(later: int, verdict: Verdict) -> None:
     early = of_ann(call("KV/Range", 1, {"key": "a"}, error="etcdserver: invalid auth token"))
     run = run_of(READER, allow(0.5), {**early, "token": 1}, {**READ, "token": later})
     run.direct = True
-    assert check_auth(run).verdict is verdict
+    assert by_name("auth")(run).verdict is verdict
 
 
 def test_a_token_that_was_refused_as_the_time_of_a_call_ran_out_may_be_taken_later() -> None:
     early = of_ann(call("KV/Range", 1, {"key": "a"}, error="etcdserver: invalid auth token"))
     run = run_of(READER, allow(0.5), {**early, "token": 1, "hurried": True}, {**READ, "token": 1})
     run.direct = True
-    assert check_auth(run).verdict is Verdict.VALID
+    assert by_name("auth")(run).verdict is Verdict.VALID
 
 
 @pytest.mark.parametrize(("reached", "which"), [(1, "a new key"), (2, "keys")])
@@ -164,14 +164,14 @@ def test_a_key_is_new_to_a_member_that_may_not_have_had_it(reached: int, which: 
     events = answer(2, events=[{"kv": kv("a", "1", 2, 2, 1, 7)}])
     store = watcher(everything, (0, {"created": True}), (2.5, events))
     before, after = (call("KV/Range", at, {"key": "b"}, answer(each)) for at, each in ((1, reached), (3, 2)))
-    found = check_auth(run_of(READER, store, before, KEYS, after))
+    found = by_name("auth")(run_of(READER, store, before, KEYS, after))
     assert found.details["labels"] == {f"told {which} of a lease without the right": 1}
 
 
 def test_a_promise_that_a_known_bug_broke_is_not_kept() -> None:
     run = run_of(READER, READ)
     run.known = lambda _finding, _operations: "etcd#1"
-    found = check_auth(run)
+    found = by_name("auth")(run)
     assert found.verdict is Verdict.VALID
     assert found.details["guarantees"]["denied"]["state"] == "broken by a known bug"
     assert found.summary.endswith("known bugs found: etcd#1, which broke: denied")

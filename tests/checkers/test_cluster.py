@@ -7,9 +7,9 @@ from hashlib import sha256
 from typing import Any
 
 import pytest
-from gauntlet.checkers.cluster.check import check_cluster
 from gauntlet.checkers.cluster.members import NOT_READY, URLS_TAKEN
 from gauntlet.checkers.history import Run
+from gauntlet.checkers.registry import by_name
 from porcupine.search import Verdict
 from support.history_lines import SECOND, Line, answer, call, kv, message, run_of, stream, watcher
 
@@ -243,14 +243,14 @@ def of(lines: list[Line]) -> Run:
 
 @pytest.mark.parametrize("label", WRONG)
 def test_contradictions_are_found(label: str) -> None:
-    found = check_cluster(of(WRONG[label]))
+    found = by_name("cluster")(of(WRONG[label]))
     assert found.verdict is Verdict.INVALID
     assert found.details["labels"] == {label: 1}
 
 
 @pytest.mark.parametrize("name", RIGHT)
 def test_what_can_be_explained_is_valid(name: str) -> None:
-    found = check_cluster(of(RIGHT[name]))
+    found = by_name("cluster")(of(RIGHT[name]))
     assert found.verdict is Verdict.VALID, found.summary
 
 
@@ -258,16 +258,16 @@ def test_who_starts_anew_may_have_forgotten_the_last_revisions() -> None:
     run = of(WRONG["revision went back"])
     for kind, verdict in (("network", Verdict.INVALID), ("process", Verdict.VALID)):
         run.faults = [{"kind": kind, "start_ns": 500_000_000, "end_ns": 600_000_000}]
-        assert check_cluster(run).verdict is verdict
+        assert by_name("cluster")(run).verdict is verdict
     run.faults = [{**run.faults[0], "name": "pause", "only_holds": True}]
-    assert check_cluster(run).verdict is Verdict.INVALID
+    assert by_name("cluster")(run).verdict is Verdict.INVALID
 
 
 @pytest.mark.parametrize(("restart", "after"), [(0.5, ""), (2, " after a refusal and a restart"), (4, "")])
 def test_a_wrong_list_says_whether_a_refused_update_was_read_again(restart: float, after: str) -> None:
     run = of([ADDED, NOT_MOVED, BEFORE | {"call_ns": 3 * SECOND, "return_ns": 3 * SECOND}])
     run.faults = [{"restarts": True, "start_ns": int(restart * SECOND), "end_ns": int(restart * SECOND)}]
-    assert check_cluster(run).details["labels"] == {f"not told of a member{after}": 1}
+    assert by_name("cluster")(run).details["labels"] == {f"not told of a member{after}": 1}
 
 
 @pytest.mark.parametrize(
@@ -278,20 +278,20 @@ def test_a_restart_explains_only_an_update_that_came_into_the_log(why: str, afte
     earlier = NOT_MOVED | {"request": {"ID": 2, "peerURLs": ["http://here"]}}
     run = of([BEFORE, earlier, call("Cluster/MemberUpdate", 2.5, MOVE, error=f"etcdserver: {why}"), AFTER])
     run.faults = [{"restarts": True, "start_ns": 2 * SECOND, "end_ns": 2 * SECOND}]
-    assert check_cluster(run).details["labels"] == {f"refused update was carried out{after}": 1}
+    assert by_name("cluster")(run).details["labels"] == {f"refused update was carried out{after}": 1}
 
 
 @pytest.mark.parametrize(("then", "verdict"), [(8, Verdict.VALID), (7, Verdict.INVALID)])
 def test_an_event_may_be_one_revision_ahead_of_its_member(then: int, verdict: Verdict) -> None:
     event = answer(9, events=[{"kv": kv("a", "1", 9, 9, 1)}])
     watch = watcher({"key": "a"}, (0.1, answer(5, created=True)), (0.2, event))
-    assert check_cluster(of([*watch, told(1, revision=then)])).verdict is verdict
+    assert by_name("cluster")(of([*watch, told(1, revision=then)])).verdict is verdict
 
 
 def test_behind_somebody_s_endpoint_may_be_any_member() -> None:
     run = run_of(*WRONG["two members with one id"], *WRONG["member with another id"])
     assert not run.direct
-    assert check_cluster(run).exercised is False
+    assert by_name("cluster")(run).exercised is False
 
 
 def test_a_slow_member_is_accused_when_it_answers_others_all_the_same() -> None:
@@ -301,7 +301,7 @@ def test_a_slow_member_is_accused_when_it_answers_others_all_the_same() -> None:
     for answered, verdict in ((writes, Verdict.INVALID), (writes[:12], Verdict.VALID)):
         run = run_of(*calls, *answered)
         run.direct, run.leader_changes = True, [0, SECOND // 2]
-        assert check_cluster(run).verdict is verdict
+        assert by_name("cluster")(run).verdict is verdict
 
 
 @pytest.mark.parametrize(("at", "verdict"), [(0.5, Verdict.VALID), (1.5, Verdict.INVALID)])
@@ -314,7 +314,8 @@ def test_a_learner_is_promoted_after_its_start_whatever_it_tells(at: float, verd
     told = voter if verdict is Verdict.VALID else {**voter, "clientURLs": ["http://2"]}
     promoted = members("MemberPromote", 1, ONE, voter, ID=2)
     assert (
-        check_cluster(run_of(ADDED, start, promoted, members("MemberList", 2, ONE, told))).verdict is verdict
+        by_name("cluster")(run_of(ADDED, start, promoted, members("MemberList", 2, ONE, told))).verdict
+        is verdict
     )
 
 
@@ -332,14 +333,14 @@ def test_only_a_fault_that_touches_files_excuses_a_corrupt_store(
 ) -> None:
     run = run_of(WRONG["member calls its store corrupt"])
     run.faults = [{"kind": "machine", **fault, "start_ns": 0, "end_ns": SECOND}]
-    assert (check_cluster(run).verdict is not Verdict.INVALID) == excused
+    assert (by_name("cluster")(run).verdict is not Verdict.INVALID) == excused
 
 
 @pytest.mark.parametrize(("begins_at", "verdict"), [(9, Verdict.VALID), (8, Verdict.INVALID)])
 def test_a_hash_may_be_that_of_a_compaction_before_the_run(begins_at: int, verdict: Verdict) -> None:
     read = call("KV/Range", 0, {"key": "a"}, answer(begins_at))
     compacted = call("KV/Compact", 1, {"revision": 5}, answer(9))
-    assert check_cluster(run_of(read, compacted, hashed(2, 7, 3))).verdict is verdict
+    assert by_name("cluster")(run_of(read, compacted, hashed(2, 7, 3))).verdict is verdict
 
 
 @pytest.mark.parametrize(("revision", "store"), [(3, "a store without keys"), (2, "its store")])
@@ -347,14 +348,14 @@ def test_a_store_may_lose_its_last_key_while_it_is_compacted(revision: int, stor
     """It does so at revision 3, which explains no alarm that was there before."""
     compacted = call("KV/Compact", 2, {"revision": 2}, answer(2))
     told = call("Maintenance/Alarm", 3, {}, answer(revision, alarms=[{"memberID": 1, "alarm": "CORRUPT"}]))
-    result = check_cluster(of([*emptied(), compacted, told]))
+    result = by_name("cluster")(of([*emptied(), compacted, told]))
     assert [*result.details["labels"]] == [f"member calls {store} corrupt"]
 
 
 def test_a_promotion_that_was_refused_makes_no_voter_of_one_that_never_started() -> None:
     error = {"code": "FAILED_PRECONDITION", "message": f"etcdserver: {NOT_READY} with leader"}
     refused = {**call("Cluster/MemberPromote", 1, {"ID": 2}, outcome="unknown"), "error": error}
-    result = check_cluster(run_of(ADDED, refused, members("MemberList", 2, ONE, VOTER)))
+    result = by_name("cluster")(run_of(ADDED, refused, members("MemberList", 2, ONE, VOTER)))
     assert [*result.details["labels"]] == ["learner became a voter by itself"]
 
 
@@ -382,7 +383,7 @@ TWO = {"m3": 3, "m1": 2}
 def test_a_leader_that_was_replaced_has_to_step_down(
     seen: list[Line], election_ms: int | None, state: str
 ) -> None:
-    found = check_cluster(Run(rivals=seen, election_ms=election_ms))
+    found = by_name("cluster")(Run(rivals=seen, election_ms=election_ms))
     assert found.details["guarantees"]["leaders"]["state"] == state
     for finding in found.details["findings"]:
         assert "m1 said 30 times that it leads, in term 2" in finding["text"]

@@ -19,7 +19,7 @@ ETCD = recognise(affecting(["3.7.4"]))
 
 
 def codes(check, *lines, flags=(), direct=True, known=None, faults=()):
-    run = replace(run_of(*lines), direct=direct, known=known, faults=faults, notes={"flags": flags})
+    run = replace(run_of(*lines), direct=direct, known=known, faults=faults, flags=flags)
     result = judge_one(check, run)
     assert FAILED not in result.details, result.summary
     return {each["code"] for each in result.findings}

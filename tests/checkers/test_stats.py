@@ -6,7 +6,7 @@ import pytest
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.registry import by_name, judge
 from gauntlet.checkers.run import Load
-from gauntlet.checkers.service.stats import LOAD, quantiles
+from gauntlet.checkers.service.stats import quantiles
 from gauntlet.checkers.timeline.windows import Windows
 from gauntlet.checkers.verdict import CheckResult, first_explanation, overall
 from porcupine import Verdict
@@ -94,7 +94,7 @@ def test_a_served_administrator_does_not_make_up_for_the_workload(
         call("KV/Put", at, {"key": "a"}, answer(2) if at % 5 == 0 else None, client=1) for at in range(20)
     ]
     run = run_of(*puts, *(call("Maintenance/Status", at, {}, answer(2), client=2) for at in range(20)))
-    run.notes[LOAD] = Load("register", clients, answered=True)
+    run.load = Load("register", clients, answered=True)
     assert by_name("stats")(run).verdict is verdict
 
 
@@ -102,7 +102,7 @@ def test_a_served_administrator_does_not_make_up_for_the_workload(
 def test_calls_that_probes_give_up_do_not_count(probes: set[int], verdict: Verdict) -> None:
     given_up = [call("KV/Put", at, {"key": "b"}, None, client=2) for at in range(5)]
     run = run_of(call("KV/Put", 0, {"key": "a"}, answer(2), client=1), *given_up)
-    run.notes[LOAD] = Load("register", {1}, answered=True, probes=probes)
+    run.load = Load("register", {1}, answered=True, probes=probes)
     assert by_name("stats")(run).verdict is verdict
 
 

@@ -118,7 +118,7 @@ def alterations(lines):
 
 
 def noticed(lines, checks):
-    run = replace(decoded(enumerate(lines, 1)), direct=True, leader_changes=[], notes={"flags": []})
+    run = replace(decoded(enumerate(lines, 1)), direct=True, leader_changes=[], flags=[])
     limit(run, 60)
     for check in checks:
         result = judge_one(check, run)

@@ -88,7 +88,7 @@ class Script:
         ]
         run = run_of(lines, watcher({"key": "\0", "range_end": "\0", "start_revision": 1}, *self.observed))
         assert judge_one("etcd", run).verdict is store
-        run.notes["locks"] = locks
+        run.locks = [*map(tuple, locks)]
         for name, value in fields.items():
             setattr(run, name, value)
         return judge_one("application", run)

@@ -14,14 +14,14 @@ _EXPORTS: Final = {
     "": {".compat.checks": "by_name judge"},
     ".etcd": {
         ".compat.checks": "check_etcd",
-        ".compat.store_model.decide": "Judgement decide",
-        ".compat.store_model.model": "Etcd with_expiries",
-        ".compat.store_model.values": "check_values",
+        ".compat.decide": "Judgement decide",
+        ".compat.model": "Etcd with_expiries",
+        ".compat.values": "check_values",
     },
     ".watch": {
-        ".compat.checks": "check_watch",
+        ".compat.checks": "check_watch judge_watchers",
         ".compat.watches": "read_robustness_watches read_watches shown_value write_watches",
-        ".watch.check": "GUARANTEES judge_watchers",
+        ".watch.check": "GUARANTEES",
         ".watch.event_log": "Compaction Effect Effects",
         ".etcd.watches": "Delivery Event KeyValue Request Watcher",
     },
@@ -35,8 +35,8 @@ _EXPORTS: Final = {
         "refused thaw"
     },
     ".lease": {
-        ".compat.checks": "Bounds check_leases",
-        ".lease.check": "GUARANTEES Timeline judge_leases timelines",
+        ".compat.checks": "Bounds check_leases judge_leases",
+        ".lease.check": "GUARANTEES Timeline timelines",
     },
     ".lock": {".compat.checks": "World check_locks judge_locks recipes", ".lock.check": "GUARANTEES"},
     ".election": {".compat.checks": "check_elections judge_elections", ".election.check": "GUARANTEES"},

@@ -21,7 +21,8 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import wraps
 from typing import ClassVar, Concatenate, cast
 
 from gauntlet.checkers.guarantees import Guarantee, Tally
@@ -47,10 +48,14 @@ class Checker:
 
     def __call__(self, run: Run, *options: object, **named: object) -> CheckResult:
         """Every check gets a tally that knows the bugs of the run's cluster."""
-        tally = Tally(tuple(self.guarantees), run.known)
+        tally = Tally(tuple(self.guarantees), run.known, refine=run.refine)
         return tally.with_known_bugs(self.body(run, tally, *options, **named), run.faults)
 
     judge = __call__
+
+    def given(self, *options: object) -> Checker:
+        """The check with the arguments that it takes beside the run."""
+        return replace(self, body=wraps(self.body)(lambda run, tally: self.body(run, tally, *options)))
 
     def guarantee(self, name: str) -> Guarantee:
         """That of the whole check where the name has none of its own."""

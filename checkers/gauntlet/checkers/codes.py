@@ -28,6 +28,7 @@ class Code(StrEnum):
     FALSE_KEY_NOT_FOUND = "a key that is there is not found"
     FALSE_FUTURE_REVISION = "a known revision is refused as a future one"
     LOGGED_WRITE_HAS_NO_EFFECT = "logged write has no effect"
+    MISSING_ERROR = "request served that should have failed"
     PUT_IGNORED_MISSING_KEY = "put kept what was not there"
     PUT_WRONG_PREV_KV = "put with a wrong previous value"
     RANGE_WRONG_COUNT = "range counted wrong"

@@ -59,6 +59,8 @@ class Finding:
     code: str = ""
     """Names the kind of violation, whatever the label says. By default the `id` of a label that is a
     `Code`, and any other label itself."""
+    evidence: object = field(default=None, repr=False, compare=False)
+    """What the rule saw, as a type of its own. It is not stored."""
 
     def __post_init__(self) -> None:
         self.code = self.code or (self.label.id if isinstance(self.label, Code) else self.label)
@@ -123,6 +125,8 @@ class Tally:
     counts: dict[str, int] = field(default_factory=dict)
     labels: dict[str, int] = field(default_factory=dict)
     known_bugs: dict[str, list[Finding]] = field(default_factory=dict)
+    refine: Callable[[Finding], None] | None = None
+    """As in `Run`."""
 
     def saw(self, guarantee: str, times: int = 1) -> None:
         """Counts that the guarantee was tested, whether or not it held."""
@@ -148,6 +152,8 @@ class Tally:
 
     def excuses(self, finding: Finding, *operations: Operation) -> bool:
         """Whether a known bug explains the finding, which is then counted under that bug."""
+        if self.refine is not None:
+            self.refine(finding)
         bug = self.known(finding, operations) if self.known is not None else None
         if bug is not None:
             self.known_bugs.setdefault(bug, []).append(finding)
@@ -163,9 +169,11 @@ class Tally:
             }
         return result
 
-    def accuse(self, guarantee: str, label: str, text: str, *operations: Operation) -> None:
+    def accuse(
+        self, guarantee: str, label: str, text: str, *operations: Operation, evidence: object = None
+    ) -> None:
         """A finding whose evidence are these operations. text: whole sentences."""
-        self.fail(Finding.of(guarantee, label, text, *operations), *operations)
+        self.fail(Finding.of(guarantee, label, text, *operations, evidence=evidence), *operations)
 
     def remark(self, finding: Finding) -> None:
         """Notes something unusual that does not change the verdict."""

@@ -10,6 +10,7 @@ from importlib.metadata import entry_points
 from typing import Any, Final
 
 import msgspec
+from gauntlet.checkers import known_bugs
 from gauntlet.checkers.application.check import check_application
 from gauntlet.checkers.auth.check import check_auth
 from gauntlet.checkers.check import Check, Checker, of_class
@@ -115,6 +116,7 @@ def _isolated(check: Checker, run: Run, refusal: type[Exception]) -> CheckResult
     """A check that fails or runs out of time is unknown, and the results of the others are not lost."""
 
     def work() -> CheckResult:
+        run.refine = known_bugs.refine
         result = check(run)
         if run.undecoded and result.exercised and (check.name in CHECKERS or check.module):
             result = _incomplete(result, run)

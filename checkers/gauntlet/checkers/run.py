@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, NamedTuple
+from functools import wraps
+from typing import Any, Final, NamedTuple, TypeVar
 
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.watches import Watcher
+from gauntlet.checkers.guarantees import Finding
+from gauntlet.checkers.model.specification import Model
 from porcupine.history import Operation
 
+T = TypeVar("T")
 Fields = Mapping[str, Any]
+UNLIMITED: Final = 1 << 62
 PROCESS: Final = "process"  # the object of an operation that starts a member; its key is the peer URL
 REBUILD: Final = "rebuild"  # its key for a disaster recovery; the response is the ID of the member kept, or 0
 
@@ -75,6 +81,7 @@ class Load(NamedTuple):
     clients: Collection[Hashable]
     answered: bool  # any of its calls or streams
     probes: Collection[Hashable] = ()  # clients that give calls up at once: that says nothing of the service
+    triers: Collection[Hashable] = ()  # the clients of the liveness trials
 
 
 @dataclass(slots=True)
@@ -107,6 +114,7 @@ class Run:
     known: Callable[..., str | None] | None = None
     """Names the bug that a finding shows, where the cluster is known to have it (`guarantees.Known`)."""
     notes: dict[str, Any] = field(default_factory=dict)
+    """For users' own checks."""
     others_compact: bool = False
     """May the store have been compacted without a request in the history?"""
     own_prefix: bytes | None = None
@@ -122,6 +130,30 @@ class Run:
     """By line ID: the bytes of its request's values of which only a digest was recorded."""
     continued: bool = False
     """Is it an epoch of a long run that inherits keys, leases and members from the one before?"""
+    model: Model = field(default_factory=Model)
+    """What the store should return."""
+    flags: Sequence[str] | None = None
+    """Those of all members; None where they are configured elsewhere."""
+    load: Load | None = None
+    """Where the history has the calls of others as well."""
+    locks: Sequence[tuple[str | bytes, str | bytes]] = ()
+    """An application's: the name of a lock or election, and the prefix that it guards."""
+    isolation: str | None = None
+    """The consistency model for the check `txn`."""
+    locate: bool = False
+    """Search for an order also where a rule is broken, to show how far one gets."""
+    refine: Callable[[Finding], None] | None = None
+    """Gives a finding the code that names its circumstances (`known_bugs`)."""
+    derived: dict[object, Any] = field(default_factory=dict, init=False, repr=False, compare=False)
+    """The results of the functions with `once`."""
+
+    def limit(self, flag: str, default: int) -> tuple[int, int]:
+        """The least and the greatest value of that flag that a member can have."""
+        given = re.findall(rf"{flag}(\S*)", " ".join(self.flags or ()).lower().replace("_", "-"))
+        if self.flags is None or not all(re.fullmatch("=[1-9][0-9]*", value) for value in given):
+            return 0, UNLIMITED
+        values = [default, *(int(value[1:]) for value in given)]
+        return min(values), max(values)
 
     @property
     def private(self) -> bool:
@@ -154,3 +186,16 @@ def error_of(operation: Operation) -> Fields:
     """The `code` and the `message` with which it failed; empty if it did not."""
     error = operation.tags.get("error")
     return error if isinstance(error, Mapping) else {}
+
+
+def once(derive: Callable[[Run], T]) -> Callable[[Run], T]:
+    """For what several checks need of a run. The first to ask computes it, so their order does not matter."""
+
+    @wraps(derive)
+    def remembered(run: Run) -> T:
+        if remembered not in run.derived:
+            run.derived[remembered] = derive(run)
+        result: T = run.derived[remembered]
+        return result
+
+    return remembered

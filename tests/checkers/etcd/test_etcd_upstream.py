@@ -6,7 +6,7 @@ import asyncio
 import random
 import subprocess
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -14,32 +14,20 @@ import pytest
 import support
 from gauntlet.api.errors import RpcError
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.guarantees import Finding
 from gauntlet.checkers.history import Run
-from gauntlet.checkers.store.check import check_etcd
+from gauntlet.checkers.registry import by_name
 from gauntlet.harness.client import EtcdClient
+from gauntlet.harness.known_bugs.matching import affecting, recognise
 from porcupine.history import Operation, Outcome
 from porcupine.search import Verdict
+from support.random_calls import PATHS, RandomCalls, Wire
 
 pytestmark = pytest.mark.nightly
 
-PATHS = {
-    c.Range: "/etcdserverpb.KV/Range",
-    c.Put: "/etcdserverpb.KV/Put",
-    c.Delete: "/etcdserverpb.KV/DeleteRange",
-    c.Txn: "/etcdserverpb.KV/Txn",
-    c.Compact: "/etcdserverpb.KV/Compact",
-    c.Grant: "/etcdserverpb.Lease/LeaseGrant",
-    c.Revoke: "/etcdserverpb.Lease/LeaseRevoke",
-}
 
-
-def known_bug(finding: Finding, operations: Sequence[Operation]) -> str | None:
-    """Three of etcd's: it takes txns that change a key twice, tells no lease with keys_only, and cuts a range
-    with a limit before it sorts it, where no order is given."""
-    if finding.label in ("txn changed a key twice", "range gave a wrong lease in keys_only"):
-        return finding.label
-    return "cut before the sort" if any("sort_target='key'" not in repr(e.call) for e in operations) else None
+def judged(operations):
+    """With etcd's known bugs."""
+    return by_name("etcd")(Run(operations, known=recognise(affecting(["3.7.4"])), flags=()))
 
 
 @pytest.fixture
@@ -58,7 +46,6 @@ def etcd(tmp_path: Path) -> Iterator[str]:
 
 async def record(
     endpoint: str,
-    wire: Any,
     random_calls: Any,
     seed: int,
     count: int,
@@ -80,8 +67,8 @@ async def record(
                 answer: c.Answer | None = None
                 outcome = Outcome.OK
                 try:
-                    response: Any = await session.call(PATHS[type(call)], wire.request(call))
-                    answer = wire.answer(call, response)
+                    response: Any = await session.call(PATHS[type(call)], Wire().request(call))
+                    answer = Wire().answer(call, response)
                     chooser.revision = max(chooser.revision, response.header.revision)
                 except RpcError as error:
                     answer = c.Refused(error.message)
@@ -97,10 +84,10 @@ async def record(
     return operations
 
 
-def calm(random_calls: Any, ttl: tuple[int, int]) -> Any:
+def calm(ttl: tuple[int, int]) -> Any:
     """Calls whose leases have a TTL between these two."""
 
-    class Calm(random_calls):  # type: ignore[misc]  # a class from a fixture
+    class Calm(RandomCalls):
         """Without the puts that bring etcd down: keeping a value in a txn that deletes as well."""
 
         def next(self) -> c.Call:
@@ -119,24 +106,22 @@ def calm(random_calls: Any, ttl: tuple[int, int]) -> Any:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_real_etcd_is_judged_valid(seed: int, etcd: str, wire: Any, random_calls: Any) -> None:
-    operations = asyncio.run(record(etcd, wire, calm(random_calls, (600, 600)), seed, 120))
+def test_real_etcd_is_judged_valid(seed: int, etcd: str) -> None:
+    operations = asyncio.run(record(etcd, calm((600, 600)), seed, 120))
     assert sum(operation.is_ok for operation in operations) > 400
-    result = check_etcd(Run(operations, known=known_bug))
+    result = judged(operations)
     assert result.verdict is Verdict.VALID, f"seed {seed}: {result.summary} {result.explanation}"
 
 
 @pytest.mark.parametrize("seed", range(30))
-def test_leases_that_run_out_and_answers_that_are_lost(
-    seed: int, etcd: str, wire: Any, random_calls: Any
-) -> None:
+def test_leases_that_run_out_and_answers_that_are_lost(seed: int, etcd: str) -> None:
     """Leases of 2 to 5 s run out on the way, and are granted again under the same number; some answers come
     too late for their client."""
-    calls = calm(random_calls, (2, 5))
-    operations = asyncio.run(record(etcd, wire, calls, seed, 100, timeout=0.02, think=0.15))
+    calls = calm((2, 5))
+    operations = asyncio.run(record(etcd, calls, seed, 100, timeout=0.02, think=0.15))
     assert operations[-1].call_time_ns - operations[0].call_time_ns > 5_000_000_000
     assert sum(operation.is_ok for operation in operations) > 40
-    result = check_etcd(Run(operations, known=known_bug))
+    result = judged(operations)
     lost = sum(operation.is_unknown for operation in operations)
     told = f"seed {seed}: {lost} unknown, {result.summary} {result.explanation}"
     assert result.verdict is not Verdict.INVALID, told

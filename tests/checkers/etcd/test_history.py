@@ -15,6 +15,7 @@ from gauntlet.checkers.store.check import check_etcd
 from porcupine.history import HistoryError, Outcome
 from porcupine.search import Verdict
 from support.history_lines import answer, call, in_order, kv, run_of, stream
+from support.random_calls import RandomCalls, Wire
 
 RPCS = {
     c.Range: "KV/Range",
@@ -27,10 +28,10 @@ RPCS = {
 }
 
 
-def test_messages_become_the_calls_that_were_made(random_calls: Any, wire: Any) -> None:
-    chooser = random_calls(random.Random("history"), revision=9)
+def test_messages_become_the_calls_that_were_made() -> None:
+    chooser = RandomCalls(random.Random("history"), revision=9)
     asked = [chooser.next() for _ in range(400)]
-    lines = [call(RPCS[type(each)], at, plain(wire.request(each))) for at, each in enumerate(asked)]
+    lines = [call(RPCS[type(each)], at, plain(Wire().request(each))) for at, each in enumerate(asked)]
     assert [operation.call for operation in run_of(*lines).history] == asked
 
 

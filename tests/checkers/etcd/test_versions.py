@@ -6,7 +6,8 @@ import random
 
 import pytest
 from gauntlet.checkers.etcd.calls import KV
-from gauntlet.checkers.timeline.store import Change, Store
+from gauntlet.checkers.model.state import Change
+from gauntlet.checkers.timeline.store import Store
 
 
 @pytest.mark.parametrize("seed", range(10))

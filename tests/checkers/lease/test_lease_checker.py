@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from gauntlet.checkers.lease.check import judge_leases
+from gauntlet.checkers.lease import judge_leases
 from gauntlet.checkers.registry import judge_one
 from gauntlet.checkers.verdict import CheckResult
 from porcupine.history import Operation

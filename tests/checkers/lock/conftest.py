@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 from gauntlet.checkers.etcd.calls import CALLS, KV
 from gauntlet.checkers.lock.records import recipes
-from gauntlet.checkers.timeline.store import Change, Store
+from gauntlet.checkers.model.state import Change
+from gauntlet.checkers.timeline.store import Store
 from porcupine.history import Operation
 from support.history_lines import Line, answer, call, kv, run_of, stream
 

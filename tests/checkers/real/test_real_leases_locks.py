@@ -35,7 +35,7 @@ def broken(result: CheckResult) -> list[str]:
 def bent(run: Run, chosen: Operation, response: Any) -> Run:
     """The run with one answer altered."""
     history = [replace(each, response=response) if each is chosen else each for each in run.history]
-    return replace(run, history=history, notes={})
+    return replace(run, history=history)
 
 
 def calls(run: Run, rpc: str) -> Sequence[Operation]:
@@ -142,7 +142,7 @@ def test_real_locks_are_valid_and_two_holders_are_seen(recorded: Callable[..., R
     assert "fencing" in broken(check_locks(bent(run, writes[0], late)))
     # The first to let go keeps what it holds: the next one overlaps, and its lease lives.
     released = calls(run, "Lock/Unlock")[0]
-    without = replace(run, history=[each for each in run.history if each is not released], notes={})
+    without = replace(run, history=[each for each in run.history if each is not released])
     assert check_locks(without).verdict is Verdict.INVALID
 
 

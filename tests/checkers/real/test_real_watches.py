@@ -91,5 +91,5 @@ def test_real_watches_are_valid_and_a_lost_event_is_seen(recorded: Callable[...,
         place = rng.randrange(len(chosen.events))
         del chosen.events[place], chosen.prev[place]
         others = [each if each is not watcher else bent for each in run.watches]
-        result = check_watch(replace(run, watches=others, notes={}))
+        result = check_watch(replace(run, watches=others))
         assert result.verdict is Verdict.INVALID, f"{watcher} without an event"

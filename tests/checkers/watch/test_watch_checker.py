@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from gauntlet.checkers.etcd.watches import Delivery, Watcher
 from gauntlet.checkers.verdict import CheckResult
-from gauntlet.checkers.watch.check import judge_watchers
+from gauntlet.checkers.watch import judge_watchers
 from gauntlet.checkers.watch.event_log import Compaction, Effect
 from porcupine.search import Verdict
 from support.history_lines import Line, answer, kv, message, run_of, stream

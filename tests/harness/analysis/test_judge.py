@@ -16,8 +16,8 @@ import pytest
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.checkers import CheckResult, Run
 from gauntlet.checkers.codes import Code
-from gauntlet.harness.analysis.member_checks import CLUSTER, Cluster, check_hashes
-from gauntlet.harness.analysis.member_logs import FOLDER, check_logs, findings
+from gauntlet.harness.analysis.member_checks import Cluster, check_hashes
+from gauntlet.harness.analysis.member_logs import check_logs, findings
 from gauntlet.harness.analysis.pipeline import judge
 from gauntlet.harness.cli import call
 from gauntlet.harness.engine.aftermath import Hashes, _equal, compare_hashes
@@ -264,7 +264,7 @@ def hashes_of(*members: tuple[int, int] | str) -> Hashes:
 )
 def test_hashes(hashes: Hashes, equal: bool | None, verdict: Verdict) -> None:
     assert hashes.equal is equal
-    check = check_hashes(Run(notes={CLUSTER: Cluster(Members(hashes=hashes), [], {}, False, {})}))
+    check = check_hashes(Run(), Cluster(Members(hashes=hashes), [], {}, False, {}))
     assert check.verdict is verdict
     assert (check.explanation is not None) == (verdict is Verdict.INVALID)
 
@@ -320,16 +320,16 @@ def test_a_term_has_one_leader(tmp_path: Path) -> None:
     for name, terms in {"m1": (2, 4), "m2": (3, 5)}.items():
         led = [f'{{"msg":"{name[1:]}f became leader at term {term}"}}\n' for term in terms]
         (tmp_path / f"{name}.log").write_text("".join(led))
-    assert check_logs(Run(notes={FOLDER: tmp_path})).verdict is Verdict.VALID
+    assert check_logs(Run(), tmp_path).verdict is Verdict.VALID
     (tmp_path / "m3.log").write_text('{"msg":"3f became leader at term 4"}\n')
-    found = check_logs(Run(notes={FOLDER: tmp_path}))
+    found = check_logs(Run(), tmp_path)
     assert found.verdict is Verdict.INVALID
     assert "two leaders in a term" in found.summary
 
 
 def test_a_crash_of_the_harness_is_not_blamed_on_the_cluster(tmp_path: Path) -> None:
     (tmp_path / "switchboard.log").write_text("Traceback (most recent call last):\nAssertionError\n")
-    found = check_logs(Run(notes={FOLDER: tmp_path}))
+    found = check_logs(Run(), tmp_path)
     assert found.verdict is Verdict.UNKNOWN
     assert "the harness failed" in found.summary
 
@@ -348,7 +348,7 @@ def test_an_exception_that_our_node_survives_is_a_finding(form: str, tmp_path: P
         subprocess.run(
             [sys.executable, "-c", script, f"--log-format={form}"], stderr=log, check=True, cwd=tmp_path
         )
-    found = check_logs(Run(notes={FOLDER: tmp_path}))
+    found = check_logs(Run(), tmp_path)
     assert found.verdict is Verdict.INVALID
     assert "ZeroDivisionError: division by zero" in found.summary
 

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from gauntlet import checkers
 from gauntlet.api.errors import RpcError
-from gauntlet.harness.analysis.member_logs import FOLDER, check_logs
+from gauntlet.harness.analysis.member_logs import check_logs
 from gauntlet.harness.faults import FaultPlan, Phase, PlannedFault, known_faults, make_plan, parse_faults
 from gauntlet.harness.hunt.draw import drawn
 from gauntlet.harness.plan import Plan, PlanError
@@ -78,7 +78,7 @@ def test_the_interface_is_that_of_gofail(spec: str, run: Run, tmp_path: Path) ->
             target.check()
 
     run(main())
-    assert check_logs(checkers.Run(notes={FOLDER: tmp_path})).verdict is Verdict.VALID
+    assert check_logs(checkers.Run(), tmp_path).verdict is Verdict.VALID
 
 
 @pytest.mark.integration
@@ -143,7 +143,7 @@ def test_each_fault_takes_effect_and_is_healed(
     assert f"it ended at {asked[1][1]}" in recovered["proof"]
     assert f"did you mean {POINT}?" in misspelled["refused"]
     assert slept["took_effect"]
-    assert check_logs(checkers.Run(notes={FOLDER: tmp_path})).verdict is Verdict.VALID
+    assert check_logs(checkers.Run(), tmp_path).verdict is Verdict.VALID
 
 
 @pytest.mark.parametrize(

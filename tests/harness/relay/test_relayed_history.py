@@ -99,7 +99,7 @@ def test_digests_keep_the_size_that_explains_a_refusal(stored, size, expected):
     run = read(
         stored(put("x" * size, 2) | {"response": None, "outcome": "failed", "error": error}, digests=True)
     )
-    run.notes["flags"] = []
+    run.flags = []
     assert judge(run, ["responses"])[1][0].verdict.value == expected
 
 

@@ -18,7 +18,6 @@ from gauntlet.checkers.watch.check import check_watch
 from porcupine.search import Verdict
 
 NAME: Final = "application"
-LOCKS: Final = "locks"  # in Run.notes: pairs of a lock or election name and the prefix that it guards
 
 
 @checker(
@@ -32,9 +31,7 @@ def check_application(run: Run, tally: Tally) -> CheckResult:
     if not run.processes:
         return tally.result(NAME, "", {}, nothing="no application was recorded: there is nothing to check")
     traffic = Traffic(run)
-    locks = [
-        (_bytes(name), _bytes(prefix)) for name, prefix in dict.fromkeys(map(tuple, run.notes.get(LOCKS, ())))
-    ]
+    locks = [(_bytes(name), _bytes(prefix)) for name, prefix in dict.fromkeys(run.locks)]
     for note in repeated_writes(traffic):
         tally.remark(note)
     findings = [*fencing.unfenced_writes(traffic, locks, tally), *watch_gaps.watch_gaps(traffic, tally)]

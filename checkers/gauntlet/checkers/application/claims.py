@@ -17,9 +17,9 @@ from typing import Any, Final
 
 from gauntlet.checkers.application.traffic import Traffic
 from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.model.state import Change
 from gauntlet.checkers.run import Process
 from gauntlet.checkers.timeline.known import NEVER
-from gauntlet.checkers.timeline.store import Change
 from porcupine.history import Operation
 
 ACQUIRE: Final = ("Lock/Lock", "Election/Campaign")

@@ -21,9 +21,9 @@ from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.requests import within, written_by
 from gauntlet.checkers.etcd.words import text
 from gauntlet.checkers.guarantees import Finding, Tally, listed, seconds
-from gauntlet.checkers.model.compare import holds
+from gauntlet.checkers.model.specification import holds, succeeds
+from gauntlet.checkers.model.state import State
 from gauntlet.checkers.run import Process
-from gauntlet.checkers.timeline.store import View
 from porcupine.history import Operation
 
 GUARANTEE: Final = "fenced"
@@ -99,7 +99,7 @@ class _Write:
     process: Process
 
     def __post_init__(self) -> None:
-        self.before = View(self.traffic.store, self.revision - 1)
+        self.before = self.traffic.store.at(self.revision - 1)
         self.holder = self.lock.holder(self.revision - 1)
         self.own = self.lock.last_held(self.process, self.revision)
 
@@ -142,7 +142,7 @@ class _Write:
         """A comparison is proven useless only when a takeover has not changed its result."""
         if self.own is None or (compare.result == "=" and within(self.key, compare.key, compare.end)):
             return True
-        if holds(self.before, compare) != holds(View(self.traffic.store, self.own.ended - 1), compare):
+        if holds(self.before, compare) != holds(self.traffic.store.at(self.own.ended - 1), compare):
             return True
         if self.holder is not None and within(self.holder.key, compare.key, compare.end):
             return False
@@ -196,9 +196,9 @@ class _Write:
         )
 
 
-def _conditions(view: View, call: object, key: bytes) -> Iterator[c.Compare]:
+def _conditions(state: State, call: object, key: bytes) -> Iterator[c.Compare]:
     """The comparisons that led the call to write this key."""
     if isinstance(call, c.Txn) and key in written_by(call, (key,)):
         yield from call.compare
-        for each in call.success if all(holds(view, each) for each in call.compare) else call.failure:
-            yield from _conditions(view, each, key)
+        for each in call.success if succeeds(state, call) else call.failure:
+            yield from _conditions(state, each, key)

@@ -8,11 +8,9 @@ from functools import cached_property
 
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.requests import deletes, puts
-from gauntlet.checkers.model.compare import carry_out
+from gauntlet.checkers.model.compare import same_changes
 from gauntlet.checkers.run import Process, Run
-from gauntlet.checkers.store.audit import same
 from gauntlet.checkers.timeline.known import known_store
-from gauntlet.checkers.timeline.store import View
 from porcupine.history import Operation
 
 
@@ -73,6 +71,5 @@ class Traffic:
     def _explains(self, operation: Operation, revision: int) -> bool:
         if operation.call_time_ns > self.seen_ns(revision):
             return False
-        view = View(self.store, revision - 1)
-        carry_out(view, c.call_of(operation))
-        return not view.refused and same(view.changes, self.store.changes[revision])
+        changes = self.store.changes_of(self.known.model, c.call_of(operation), revision - 1)
+        return same_changes(changes, self.store.changes[revision])

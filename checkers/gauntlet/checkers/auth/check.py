@@ -203,6 +203,33 @@ class Rights:
         )
 
 
+class Unpermitted(NamedTuple):
+    """Evidence: an operation was served without these permissions. `lagging`: by one member alone."""
+
+    run: Run
+    rights: Rights
+    operation: Operation
+    missing: Sequence[Needed | None]
+    lagging: bool
+
+
+class UnpermittedWatch(NamedTuple):
+    """Evidence: a watcher got an event at that time without this permission."""
+
+    rights: Rights
+    watcher: Watcher
+    needed: Needed
+    at_ns: int
+
+
+class Listed(NamedTuple):
+    """Evidence: something that had been removed was listed by a call of these times."""
+
+    presence: Presence
+    call: int
+    back: int
+
+
 @checker(
     NAME,
     "Requests are served only with permission, and are not denied with it.",
@@ -272,31 +299,10 @@ def _judge(operation: Operation, leases: _Leases, rights: Rights, tally: Tally) 
         missing = [each for each in required if not rights.possible(user, each, begun, back, lagging)]
         if missing:
             text = f"{describe(operation)} of user {user} was served without {_words(missing)}"
-            kept = all(rights.possible(user, each, begun, back, lagging, kept=True) for each in missing)
-            label = Code.SERVED_BY_REPLACED_PERMISSION if kept else Code.SERVED_WITHOUT_PERMISSION
-            if isinstance(call, c.TimeToLive) and not kept:
-                new = all(leases.is_new(each.span[0], operation) for each in missing if each is not None)
-                label = Code.NEW_LEASE_KEY_DISCLOSED if new else Code.LEASE_KEYS_DISCLOSED
-            code = _unchecked_part(call, missing) if isinstance(call, c.Txn) and not kept else label
-            tally.fail(Finding.of(guarantee, label, f"{text}.", operation, code=code.id), operation)
-
-
-def _unchecked_part(txn: c.Txn, missing: Sequence[Needed | None]) -> Code:
-    """Names the part of a txn that alone needs the missing permissions."""
-    outer = [each for each in (*txn.success, *txn.failure) if not isinstance(each, c.Txn)]
-    if set(missing).isdisjoint(_needs(_without_prev_kv(txn))):
-        return Code.TXN_PREV_KV_WITHOUT_PERMISSION
-    if set(missing).isdisjoint(_needs(_without_prev_kv(c.Txn(txn.compare, tuple(outer))))):
-        return Code.INNER_TXN_WITHOUT_PERMISSION
-    return Code.SERVED_WITHOUT_PERMISSION
-
-
-def _without_prev_kv(call: Any) -> Any:
-    if isinstance(call, c.Txn):
-        return c.Txn(
-            call.compare, *(tuple(map(_without_prev_kv, way)) for way in (call.success, call.failure))
-        )
-    return call._replace(prev_kv=False) if isinstance(call, c.Put) else call
+            evidence = Unpermitted(leases.run, rights, operation, missing, lagging)
+            keys_listed = isinstance(call, c.TimeToLive)
+            label = Code.LEASE_KEYS_DISCLOSED if keys_listed else Code.SERVED_WITHOUT_PERMISSION
+            tally.accuse(guarantee, label, f"{text}.", operation, evidence=evidence)
 
 
 def _judge_watch(watcher: Watcher, rights: Rights, tally: Tally) -> None:
@@ -308,14 +314,10 @@ def _judge_watch(watcher: Watcher, rights: Rights, tally: Tally) -> None:
     needed = Needed(READ, _plain(order(watcher.request.key), order(watcher.request.range_end)))
     if not rights.possible(str(watcher.user), needed, watcher.call_ns, told.at_ns, lagging=True):
         text = f"{watcher} of user {watcher.user} received {told.events[0]} without {_words([needed])}."
-        first = Needed(READ, _plain(needed.span[0], b""))
-        label = (
-            Code.OPEN_WATCH_WITHOUT_PERMISSION
-            if needed.span[1] == c.FROM_KEY
-            and rights.possible(str(watcher.user), first, watcher.call_ns, told.at_ns, lagging=True)
-            else Code.WATCH_WITHOUT_PERMISSION
+        evidence = UnpermittedWatch(rights, watcher, needed, told.at_ns)
+        tally.fail(
+            Finding("denied", Code.WATCH_WITHOUT_PERMISSION, text, at_ns=told.at_ns, evidence=evidence)
         )
-        tally.fail(Finding("denied", label, text, at_ns=told.at_ns))
 
 
 def _strangers(run: Run, rights: Rights, tally: Tally) -> None:
@@ -324,7 +326,7 @@ def _strangers(run: Run, rights: Rights, tally: Tally) -> None:
         if (
             operation.tags.keys() & {"user", "token"}
             or _by_one_member(operation.call)
-            or not any(_needs(operation.call))
+            or not any(needs_of_call(operation.call))
         ):
             continue
         arrived = operation.call_time_ns + 1  # in simulated time it is sent the moment AuthEnable returns
@@ -432,9 +434,8 @@ def _told(operation: Operation, call: c.Other, rights: Rights, tally: Tally) -> 
         tally.saw("told")
         if shown and not item.possible(begun, back):
             text = f"{describe(operation)} listed {what}, which had been removed"
-            kept = item.possible(begun, back, kept=True)
-            label = Code.REPLACED_PERMISSION_LISTED if kept else Code.REVOKED_PERMISSION_LISTED
-            _fail(tally, "told", label, text, operation)
+            evidence = Listed(item, begun, back)
+            tally.accuse("told", Code.REVOKED_PERMISSION_LISTED, f"{text}.", operation, evidence=evidence)
         elif not shown and item.certain(begun, back):
             text = f"{describe(operation)} did not list {what}"
             _fail(tally, "told", Code.PERMISSION_NOT_LISTED, text, operation)
@@ -469,26 +470,26 @@ def _needs_of(operation: Operation, leases: _Leases) -> Iterator[Needed]:
             Needed(WRITE, _plain(key, b"")) for key in leases.revoked(operation, answer.revision or 0)
         )
     else:
-        yield from _needs(operation.call)
+        yield from needs_of_call(operation.call)
 
 
 class _Leases:
     """What the store tells of the keys of leases."""
 
     def __init__(self, run: Run) -> None:
-        self._run = run
+        self.run = run
 
     @cached_property
     def _deletes(self) -> tuple[set[int | None], list[Operation]]:
         """The revisions that answered writes took, and the writes without an answer."""
-        writes = [each for each in self._run.history if isinstance(each.call, (c.Delete, c.Txn))]
+        writes = [each for each in self.run.history if isinstance(each.call, (c.Delete, c.Txn))]
         answers = (c.answer_of(each) for each in writes if each.is_ok)
         taken = {answer.revision for answer in answers if c.effective(answer)}
         return taken, [each for each in writes if each.is_unknown]
 
     def revoked(self, operation: Operation, revision: int) -> list[bytes]:
         """The keys that went with the lease, where no delete can have taken them at that revision."""
-        known, lease = known_store(self._run), cast(c.Revoke, operation.call).id
+        known, lease = known_store(self.run), cast(c.Revoke, operation.call).id
         taken, unanswered = self._deletes
         if revision in taken or not (known.tells(revision - 1) and known.tells(revision)):
             return []
@@ -501,16 +502,8 @@ class _Leases:
             and not any(may_delete(each.call, key) for each in unanswered)
         ]
 
-    def is_new(self, key: bytes, operation: Operation) -> bool:
-        """May the key have come to its lease after the member had looked who may read them?"""
-        known, member = known_store(self._run), operation.tags.get("member")
-        before = (each for each in self._run.headers if each.back < operation.call_time_ns)
-        reached = max((each.revision for each in before if each.member == member), default=0)
-        last = known.shown.after(operation.return_time_ns or 0)
-        return known.watched and (not known.tells(last) or (known.store.changed(key, last) or 0) > reached)
 
-
-def _needs(call: Any) -> Iterator[Needed]:
+def needs_of_call(call: Any) -> Iterator[Needed]:
     match call:
         case c.Range():
             yield Needed(READ, _plain(call.key, call.end))
@@ -526,7 +519,7 @@ def _needs(call: Any) -> Iterator[Needed]:
             for compare in call.compare:
                 yield Needed(READ, _plain(compare.key, compare.end))
             for each in (*call.success, *call.failure):
-                yield from _needs(each)
+                yield from needs_of_call(each)
 
 
 def _plain(key: bytes, end: bytes) -> Span:

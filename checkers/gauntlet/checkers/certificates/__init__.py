@@ -120,8 +120,6 @@ def _judge(name: str, verdict: Verdict, section: Sequence[Line], run: Run) -> st
     if kind not in _PROVES[verdict]:
         raise CertificateError(f"a certificate {kind!r} does not prove the verdict {verdict.value}")
     if kind == NONE:
-        if name == "etcd":
-            by_name(name)(run)  # for what it tells `stats` in the notes
         return "nothing is proven"
     if kind == RULES:
         return _again(name, verdict, head, run)

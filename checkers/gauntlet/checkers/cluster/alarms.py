@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import accumulate
 from typing import Any, Final
 
-from gauntlet.checkers.cluster.hashes import _called_corrupt
+from gauntlet.checkers.cluster.evidence import CalledCorrupt, TookSpace
 from gauntlet.checkers.cluster.report import fail, returned_at, who
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd.calls import (
@@ -56,7 +56,14 @@ def judge_alarms(run: Run, tally: Tally) -> None:
         for member, kind in sorted(alarms - asked_for):
             if kind == "CORRUPT" and not broken:
                 text = f"{who(operation)} saw that {member:x} reports its store as corrupt"
-                fail(tally, "hashes", _called_corrupt(run, operation), text, operation)
+                fail(
+                    tally,
+                    "hashes",
+                    Code.CORRUPT_ALARM,
+                    text,
+                    operation,
+                    evidence=CalledCorrupt(run, operation),
+                )
         begun, back = operation.call_time_ns, returned_at(operation)
         wanted = _alarm(request)
         for alarm, presence in raised.items():
@@ -99,10 +106,8 @@ def _without_space(
                 f"{operation_words(operation)} was applied by {who(operation)}, although the alarm "
                 f"NOSPACE was on since {seconds(full[place - 1][0])} at the latest"
             )
-            label = Code.INNER_TXN_PUT_KEY_WITHOUT_SPACE if depth > 1 else Code.WRITE_WITHOUT_SPACE
-            if depth <= 1 and any(at.call < returned_at(operation) for at in others):
-                label = Code.WRITE_WITHOUT_SPACE_AFTER_LOWERED_ALARM
-            fail(tally, "alarms", label, text, operation)
+            evidence = TookSpace(operation, depth, others)
+            fail(tally, "alarms", Code.WRITE_WITHOUT_SPACE, text, operation, evidence=evidence)
 
 
 def _takes_space(answer: object) -> int | None:

@@ -12,9 +12,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from hashlib import sha256
-from itertools import chain
 from typing import Any
 
+from gauntlet.checkers.cluster.evidence import OlderCompaction, OtherHash
 from gauntlet.checkers.cluster.report import fail, returned_at, who
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd.calls import (
@@ -26,7 +26,6 @@ from gauntlet.checkers.etcd.calls import (
 )
 from gauntlet.checkers.guarantees import Tally
 from gauntlet.checkers.run import Run
-from gauntlet.checkers.timeline.known import EVERYTHING, known_store
 from porcupine.history import Operation
 
 
@@ -46,36 +45,7 @@ def judge_hashes(run: Run, tally: Tally) -> None:
                 f"at revision {revision}, compacted at {place[1]}, {who(by)} has the hash {hashed} and "
                 f"{who(operation)} the hash {response.get('hash', 0)}"
             )
-            empty = _without_keys(run, revision)
-            label = Code.EMPTY_STORE_HASH_CHANGED if empty else Code.HASH_MISMATCH
-            fail(tally, "hashes", label, text, by, operation)
-
-
-def _without_keys(run: Run, revision: int) -> bool:
-    known = known_store(run)
-    return known.tells(revision) and not known.store.range(*EVERYTHING, revision)
-
-
-def _called_corrupt(run: Run, told: Operation) -> Code:
-    """What kind of store, by the compactions that it has had. It may have been emptied during the last."""
-    compacted = [
-        each.call.revision
-        for each in run.history
-        if isinstance(each.call, Compact)
-        and each.call_time_ns < returned_at(told)
-        and not isinstance(each.response, Refused)
-    ]
-    if 0 in compacted:
-        return Code.CORRUPT_ALARM_AFTER_COMPACTION_AT_0
-    response: Any = told.response
-    meanwhile = range(max(compacted), response.get("header", {}).get("revision", 0) + 1) if compacted else ()
-    deleted = (
-        revision
-        for revision, changes in known_store(run).store.changes.items()
-        if revision in meanwhile and changes and changes[-1].kv is None
-    )
-    empty = any(_without_keys(run, each) for each in chain(compacted, deleted))
-    return Code.CORRUPT_ALARM_WITHOUT_KEYS if empty else Code.CORRUPT_ALARM
+            fail(tally, "hashes", Code.HASH_MISMATCH, text, by, operation, evidence=OtherHash(run, revision))
 
 
 def inherited_revisions(run: Run) -> range:
@@ -118,12 +88,10 @@ def judge_compaction(history: Iterable[Operation], inherited: range, tally: Tall
                     f"{who(by)} compacted up to revision {revision}; {who(operation)} had a hash that was "
                     f"compacted up to {told}"
                 )
-                label = (
-                    Code.HASH_OF_COMPACTION_AT_0
-                    if not asked and 0 in remembered
-                    else Code.HASH_OF_OLDER_COMPACTION
+                evidence = OlderCompaction(asked, remembered)
+                fail(
+                    tally, "compaction", Code.HASH_OF_OLDER_COMPACTION, text, by, operation, evidence=evidence
                 )
-                fail(tally, "compaction", label, text, by, operation)
 
 
 def judge_snapshots(run: Run, tally: Tally) -> None:

@@ -14,6 +14,7 @@ from collections.abc import Iterable, Sequence
 from itertools import chain
 from typing import Any, Final
 
+from gauntlet.checkers.cluster.evidence import WrongMembers
 from gauntlet.checkers.cluster.headers import rebuilds
 from gauntlet.checkers.cluster.report import error_text, fail, returned_at, who
 from gauntlet.checkers.codes import Code
@@ -138,16 +139,15 @@ def judge_members(run: Run, tally: Tally) -> None:
     refused = [operation for operation, call in asked if call.rpc == UPDATE and not operation.is_ok]
     for operation, listed in lists:
         begun, back = operation.call_time_ns, returned_at(operation)
+        evidence = WrongMembers(operation, refused, restarts)
         for number, presence in there.items():
             tally.saw("members")
             if number in listed and not presence.possible(begun, back):
                 text = f"{who(operation)} listed {number:x}, which had been removed"
-                label = _read_again(Code.REMOVED_MEMBER_LISTED, refused, operation, restarts)
-                fail(tally, "members", label, text, operation)
+                fail(tally, "members", Code.REMOVED_MEMBER_LISTED, text, operation, evidence=evidence)
             elif number not in listed and presence.certain(begun, back):
                 text = f"{who(operation)} did not list {number:x}, which was a member"
-                label = _read_again(Code.MEMBER_NOT_LISTED, refused, operation, restarts)
-                fail(tally, "members", label, text, operation)
+                fail(tally, "members", Code.MEMBER_NOT_LISTED, text, operation, evidence=evidence)
 
 
 def _added_unseen(run: Run, asked: Sequence[tuple[Operation, Other]], since: int) -> set[int]:
@@ -195,17 +195,10 @@ def _refused_updates(
                     f"{who(by)} refused to give {number:x} the peer URLs {', '.join(sorted(urls))}; "
                     f"{who(operation)} reported that it has them"
                 )
-                # A member that has read one refused update again finds URLs taken that others do not.
-                causes = chain(*refused.values()) if URLS_TAKEN in error_text(by) else ()
-                label = _read_again(Code.REFUSED_UPDATE_APPLIED, causes, operation, restarts)
-                fail(tally, "members", label, text, by, operation)
-
-
-def _read_again(code: Code, refused: Iterable[Operation], told: Operation, restarts: Windows) -> Code:
-    """May a member have read one of these updates from its log again before it told this?"""
-    logged = min((each.call_time_ns for each in refused if URLS_TAKEN in error_text(each)), default=NEVER)
-    again = logged < returned_at(told) and restarts.touches(logged, returned_at(told))
-    return code.variant("AFTER_RESTART") if again else code
+                # Only a refusal that comes after the change was logged has to do with earlier ones.
+                logged = [*chain(*refused.values())] if URLS_TAKEN in error_text(by) else []
+                evidence = WrongMembers(operation, logged, restarts)
+                fail(tally, "members", Code.REFUSED_UPDATE_APPLIED, text, by, operation, evidence=evidence)
 
 
 def _with_urls(member: Fields) -> tuple[int, frozenset[str]]:

@@ -20,5 +20,7 @@ def who(operation: Operation) -> str:
     return f"{operation.tags.get('member', 'a member')}{door} at {seconds(operation.call_time_ns)}"
 
 
-def fail(tally: Tally, guarantee: str, label: str, text: str, *operations: Operation) -> None:
-    tally.accuse(guarantee, label, f"{text}.", *operations)
+def fail(
+    tally: Tally, guarantee: str, label: str, text: str, *operations: Operation, evidence: object = None
+) -> None:
+    tally.accuse(guarantee, label, f"{text}.", *operations, evidence=evidence)

@@ -1,9 +1,9 @@
-"""Verifies an order or a contradiction of the check `etcd`.
+"""Verifies an order or a contradiction of the check `etcd`, as release 00ec67c wrote them.
 
 An order is ``{"order": [ids]}``, in pieces. The expiry of a lease is a negative number: -1 for that of the
 first grant. A contradiction is ``{"operations": [ids]}``, and its head says ``by`` what:
 
-- "clash": they contradict each other whatever else happened;
+- "clash": they contradict each other whatever else happened; the history is judged again;
 - "search": they do when every other write is taken as of unknown outcome;
 - "whole": nothing smaller than the history was found; it is judged again.
 """
@@ -14,18 +14,16 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Any
 
+from gauntlet.checkers.compat.decide import considered
 from gauntlet.checkers.compat.format1.names import check_store
-from gauntlet.checkers.compat.store_model.clash import clash, contradict
-from gauntlet.checkers.compat.store_model.decide import considered, first_state
-from gauntlet.checkers.compat.store_model.model import Etcd, relaxed, unordered
-from gauntlet.checkers.compat.store_model.replay import certify
-from gauntlet.checkers.compat.store_model.start import beginning
+from gauntlet.checkers.compat.model import Etcd, relaxed
+from gauntlet.checkers.compat.start import beginning
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.run import Fields, Run
 from porcupine.history import Operation, Outcome
 from porcupine.search import Budget, Verdict, search
 from porcupine.shrink import UNREDUCED
-from porcupine.verify import CertificateError
+from porcupine.verify import CertificateError, verify
 
 _BUDGET = Budget(20_000)
 
@@ -33,33 +31,26 @@ _BUDGET = Budget(20_000)
 def recheck(head: Fields, lines: Sequence[Fields], run: Run) -> str:
     """How the lines prove their verdict; CertificateError where they do not."""
     operations = considered([each for each in run.history if not isinstance(each.call, c.Other)])
+    operations, model = relaxed(operations), Etcd(beginning(operations).state())
     if head["certificate"] == "order":
         order = _named(lines, "order", operations)
-        flaw = certify(operations, order, beginning(operations), unordered)
-        if flaw is not None:
-            whose = f" (operation {flaw.operation.id})" if flaw.operation is not None else ""
-            raise CertificateError(f"the order explains nothing: {flaw.reason}{whose}")
+        verify(operations, order, model.for_part(operations))
         if not order or check_store(run).verdict is Verdict.INVALID:  # by calls that no order covers
             raise CertificateError("the history, checked again, is not valid")
         return f"the verifier accepts the order of {len(order)} operations"
     by, named = head.get("by"), _named(lines, "operations", operations)
-    if by == "clash":
-        if not (len(named) == 2 and contradict(*named)) and clash(named) is None:
-            raise CertificateError("the operations that it names do not contradict each other")
-        return f"the {len(named)} operations that it names contradict each other, whatever else happened"
-    if by == "search" and named and _still_fails(operations, set(map(id, named))):
-        return f"no order of the {len(named)} operations that it names, all others as of unknown outcome"
-    if by != "whole":
+    if by not in ("clash", "search", "whole") or not (named or by == "whole"):
         raise CertificateError(f"{by!r} of these {len(named)} operations is no contradiction")
-    if check_store(run).verdict is not Verdict.INVALID:
-        raise CertificateError("the history, checked again, is not invalid")
-    return "the whole history was checked again"
+    if by != "search" and check_store(run).verdict is Verdict.INVALID:
+        return "the whole history was checked again"
+    if by != "whole" and _still_fails(operations, set(map(id, named)), model):
+        return f"no order of the {len(named)} operations that it names, all others as of unknown outcome"
+    raise CertificateError("the history, checked again, shows no such contradiction")
 
 
-def _still_fails(operations: Sequence[Operation], chosen: set[int]) -> bool:
-    model = Etcd(first_state(beginning(operations)))
+def _still_fails(operations: Sequence[Operation], chosen: set[int], model: Etcd) -> bool:
     kept = [_weaker(each, chosen) for each in operations if _stays(each, chosen, model)]
-    return search(relaxed(kept), model.for_part(kept), UNREDUCED, _BUDGET).verdict is Verdict.INVALID
+    return search(kept, model.for_part(kept), UNREDUCED, _BUDGET).verdict is Verdict.INVALID
 
 
 def _stays(operation: Operation, chosen: set[int], model: Etcd) -> bool:

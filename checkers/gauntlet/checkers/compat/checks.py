@@ -4,12 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import wraps
+from inspect import signature
 from typing import Any
 
-from gauntlet.checkers import registry
+from gauntlet.checkers import known_bugs, registry
 from gauntlet.checkers.compat import run as records
 from gauntlet.checkers.election import check as election
 from gauntlet.checkers.etcd.watches import ALL_FROM, Delivery, Request, Watcher
+from gauntlet.checkers.guarantees import Tally
+from gauntlet.checkers.lease import check as lease
 from gauntlet.checkers.lease import evidence
 from gauntlet.checkers.lock import check as lock
 from gauntlet.checkers.lock import records as lock_records
@@ -17,6 +21,7 @@ from gauntlet.checkers.lock.holds import Context
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.timeline.known import NEVER, Known
 from gauntlet.checkers.verdict import CheckResult
+from gauntlet.checkers.watch import check as watch
 from gauntlet.checkers.watch.event_log import Effects, EventLog
 from porcupine.history import Operation
 from porcupine.search import Verdict
@@ -44,6 +49,21 @@ check_watch = by_name("watch")
 check_leases = by_name("lease")
 check_locks = by_name("lock")
 check_elections = by_name("election")
+
+
+def _refining(judge_all: Callable[..., CheckResult], names: Sequence[str]) -> Callable[..., CheckResult]:
+    """With the codes of known bugs, as the registry gives them."""
+
+    @wraps(judge_all)
+    def refining(*arguments: Any, **options: Any) -> CheckResult:
+        bound = signature(judge_all).bind(*arguments, **options).arguments
+        return judge_all(**bound | {"tally": bound.get("tally") or Tally(names, refine=known_bugs.refine)})
+
+    return refining
+
+
+judge_leases = _refining(lease.judge_leases, lease.GUARANTEES)
+judge_watchers = _refining(watch.judge_watchers, watch.GUARANTEES)
 
 
 class Bounds(evidence.Bounds):
@@ -75,7 +95,9 @@ def _context(world: World) -> Context:
     known = None
     if world.effects is not None:  # they are what a watch of all keys would have received in the end
         received = Delivery("events", NEVER, 0, events=EventLog(world.effects, ()).events)
-        known = Known((), [Watcher("", "", "", Request("\0", ALL_FROM, 1), 0, deliveries=[received])])
+        known = Known(
+            Run(watches=[Watcher("", "", "", Request("\0", ALL_FROM, 1), 0, deliveries=[received])])
+        )
     return Context(world.operations, known, world.faults, world.leader_changes, world.bounds)
 
 

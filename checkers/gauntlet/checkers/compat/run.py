@@ -34,7 +34,7 @@ class Run:
     watches: Sequence[Watcher] = ()
     leader_changes: Sequence[int] | None = None
     memory: Callable[[], int] | None = None
-    known = within = None  # not fields of that release
+    known = within = refine = isolation = None  # not fields of that release
 
     @property
     def objects(self) -> Sequence[Operation]:

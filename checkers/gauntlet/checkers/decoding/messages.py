@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.etcd.requests import NO_REQUEST
 from gauntlet.checkers.run import Fields
 
 
@@ -18,6 +19,11 @@ _TARGETS: Final = {"KEY": "key", "VERSION": "version", "CREATE": "create", "MOD"
 _RANGE_ONLY_KEYS: Final = frozenset({"key", "range_end"})
 
 
+def _enum(names: Mapping[str, str], value: str | int) -> str:
+    """A client can send a number that has no name."""
+    return str(value) if isinstance(value, int) else names[value]
+
+
 def range_of(request: Fields) -> c.Range:
     key, end = _span(request)
     if request.keys() <= _RANGE_ONLY_KEYS:
@@ -28,8 +34,8 @@ def range_of(request: Fields) -> c.Range:
         end,
         get("limit", 0),
         get("revision", 0),
-        _ORDERS[get("sort_order", "NONE")],
-        _TARGETS[get("sort_target", "KEY")],
+        _enum(_ORDERS, get("sort_order", "NONE")),
+        _enum(_TARGETS, get("sort_target", "KEY")),
         get("keys_only", False),
         get("count_only", False),
         get("min_mod_revision", 0),
@@ -56,21 +62,16 @@ def _delete(request: Fields) -> c.Delete:
     return c.Delete(*_span(request), request.get("prev_kv", False))
 
 
-_COMPARED: Final = {
-    "VERSION": ("version", "version"),
-    "CREATE": ("create", "create_revision"),
-    "MOD": ("mod", "mod_revision"),
-    "VALUE": ("value", "value"),
-    "LEASE": ("lease", "lease"),
-}
+_COMPARED: Final = {target.upper(): target for target in c.COMPARE_TARGETS}
 _RESULTS: Final = {"EQUAL": "=", "NOT_EQUAL": "!=", "GREATER": ">", "LESS": "<"}
 
 
 def _compare(request: Fields) -> c.Compare:
-    target, name = _COMPARED[request.get("target", "VERSION")]
+    target = _enum(_COMPARED, request.get("target", "VERSION"))
+    name = f"{target}_revision" if target in ("create", "mod") else target
     key, end = _span(request)
     operand = c.data(request.get(name, "")) if target == "value" else request.get(name, 0)
-    return c.Compare(key, target, _RESULTS[request.get("result", "EQUAL")], operand, end)
+    return c.Compare(key, target, _enum(_RESULTS, request.get("result", "EQUAL")), operand, end)
 
 
 def _txn(request: Fields) -> c.Txn:
@@ -92,7 +93,7 @@ _INNER: Final[Mapping[str, Callable[[Fields], Any]]] = {
 def _inner(operation: Fields) -> Any:
     for name, request in operation.items():
         return _INNER[name](request)
-    return c.Txn()  # an operation that names none does nothing
+    return NO_REQUEST
 
 
 def revision_of(response: Fields) -> int | None:
@@ -146,7 +147,7 @@ def _txn_done(call: c.Txn, response: Fields) -> c.TxnAnswer:
     given = response.get("responses", ())
     answers = []
     for request, each in zip(call.success if succeeded else call.failure, given, strict=False):
-        name, decode = _ANSWERS[type(request)]
+        name, decode = _ANSWERS[c.Txn if request is NO_REQUEST else type(request)]
         if name not in each:
             return c.TxnAnswer(revision_of(response), succeeded, None, (name, next(iter(each), "nothing")))
         answers.append(decode(request, each[name]))

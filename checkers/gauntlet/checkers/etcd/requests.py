@@ -4,13 +4,29 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Container, Iterable, Iterator, Sequence
-from typing import Any
+from typing import Any, Final
 
 from gauntlet.checkers.etcd import calls as c
 
 
+class _NoRequest(c.Txn):
+    """Equal only to itself: an empty txn is another request."""
+
+    __slots__ = ()
+    __eq__, __ne__, __hash__ = object.__eq__, object.__ne__, object.__hash__
+
+
+NO_REQUEST: Final = _NoRequest()
+"""An operation of a txn that names no request, as when a JSON gateway drops a misspelt name."""
+
+
 def within(key: bytes, start: bytes, end: bytes) -> bool:
     return key == start if not end else key >= start and (end == c.FROM_KEY or key < end)
+
+
+def overlap(one: tuple[bytes, bytes], other: tuple[bytes, bytes]) -> bool:
+    """Can two ranges have a key in common?"""
+    return within(one[0], *other) or within(other[0], *one)
 
 
 def each_of(call: Any) -> Iterator[Any]:
@@ -28,6 +44,23 @@ def puts(call: Any) -> Iterator[c.Put]:
 
 def deletes(call: Any) -> Iterator[tuple[bytes, bytes]]:
     return ((each.key, each.end) for each in each_of(call) if isinstance(each, c.Delete))
+
+
+def leases_of(call: Any) -> set[int]:
+    """Those that it may need: to attach a key, or to end one."""
+    if isinstance(call, (c.Revoke, c.Expire)):
+        return {call.id}
+    return {put.lease for put in puts(call) if put.lease}
+
+
+def executed(call: Any, response: Any) -> Iterator[c.Request]:
+    """The ranges, puts and deletes that the response shows to have run."""
+    if not isinstance(call, c.Txn):
+        yield call
+    elif isinstance(response, c.TxnAnswer) and response.succeeded is not None:
+        inner = iter(response.answers or ())
+        for operation in call.success if response.succeeded else call.failure:
+            yield from executed(operation, next(inner, None))
 
 
 def as_answered(call: Any, answer: Any) -> Any:

@@ -31,6 +31,7 @@ from gauntlet.checkers.etcd.calls import (
     TxnAnswer,
     call_of,
 )
+from gauntlet.checkers.etcd.requests import NO_REQUEST
 from porcupine.history import Operation
 
 # Labels of findings for which `headline` has a sentence.
@@ -73,6 +74,8 @@ def call_words(call: Call) -> str:
             return f"put({', '.join([text(call.key), repr(text(call.value)), *extra])})"
         case Delete():
             return f"delete({_span(call.key, call.end)})"
+        case Txn() if call is NO_REQUEST:
+            return "an operation without a request"
         case Txn():
             compares = " and ".join(_compare(compare) for compare in call.compare[:SHOWN]) or "true"
             then = _several([call_words(each) for each in call.success])

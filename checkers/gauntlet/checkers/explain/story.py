@@ -12,7 +12,7 @@ from gauntlet.checkers.etcd.calls import CALLS, Other
 from gauntlet.checkers.etcd.words import operation_words, text
 from gauntlet.checkers.explain.headline import headline
 from gauntlet.checkers.guarantees import active
-from gauntlet.checkers.objects.checking import WORDS
+from gauntlet.checkers.objects import WORDS
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.txn.records import is_txn
 from gauntlet.checkers.txn.words import operation_text

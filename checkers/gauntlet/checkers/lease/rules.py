@@ -25,7 +25,7 @@ from dataclasses import replace
 from functools import partial
 from itertools import accumulate, pairwise
 from operator import is_
-from typing import Any, TypeVar, cast
+from typing import Any, NamedTuple, TypeVar, cast
 
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
@@ -155,40 +155,6 @@ class Timeline:
             end += self.bounds.settle + longest
         return end + self.bounds.late
 
-    def too_soon(self, label: Code, call: int, back: int) -> Code:
-        """The label of a lease that was gone by then; another where the end may have been meant otherwise."""
-        settle = self.bounds.settle
-        woke = any(first - SECOND < back and call < last + settle for first, last in self.bounds.woken)
-        if woke:
-            return label.variant("AFTER_PAUSE")
-        return label.variant("WITH_REUSED_ID") if self._granted_at_an_end(call, back) else label
-
-    def _granted_at_an_end(self, call: int, back: int) -> bool:
-        """Did a client revoke an earlier lease with its id about when that ran out, and grant this one? And
-        was this one never seen again, once the leader had had the time to revoke the other?"""
-        late = self.bounds.late
-        grant = max((each for each in self.grants if each.call <= call), key=lambda g: g.call, default=None)
-        if grant is None:
-            return False
-        since = min(back, grant.back + late)
-        seen = (each for each in (*self.lease.alive, *self.lease.revokes) if each.firm and each.call >= since)
-        if any(not self.may_be_granted(grant.back + 1, each.back) for each in seen):
-            return False
-        ends = (
-            self.earliest_end(each) for each in self.lease.renewals if each.ttl and each.call < grant.call
-        )
-        return any(
-            end <= back and abs(end - grant.call) < late and self.may_be_revoked(end - late, grant.back)
-            for end in ends
-        )
-
-    def too_long(self, label: Code, until: int) -> Code:
-        """What to call a life that is longer than the renewals give it. A change of members renews nothing;
-        where one came in time, that may be the bug."""
-        longest = int((self.ttl or 0) * SECOND * (1 + self.bounds.drift))
-        changed = self.members.touches(until - longest - self.bounds.late - self.bounds.settle, until)
-        return label.variant("AFTER_MEMBER_CHANGE") if changed else label
-
     def undisturbed(self, until: int) -> bool:
         """No fault from the grant on, so that no leader extended anything."""
         return bool(self._calls) and not self.windows.touches(self._calls[0] - self.bounds.settle, until)
@@ -208,6 +174,29 @@ class Timeline:
     def is_ours(self, call: int) -> bool:
         """Until a grant is answered, its id may be that of a lease from before the history began."""
         return any(grant.sure and grant.back <= call for grant in self.grants)
+
+
+class EndedEarly(NamedTuple):
+    """Evidence: a lease or its key was gone at a moment from `call` to `back`, in spite of `renewal`."""
+
+    line: Timeline
+    call: int
+    back: int
+    renewal: Renewal | None = None
+
+
+class Outlived(NamedTuple):
+    """Evidence: at that moment a lease had more time than its renewals give it."""
+
+    line: Timeline
+    until: int
+
+
+class TooShort(NamedTuple):
+    """Evidence: that response leaves a lease less time than its renewals give it."""
+
+    line: Timeline
+    operation: Operation
 
 
 def credible(line: Timeline, tally: Tally) -> Timeline:
@@ -288,9 +277,7 @@ def _lives(line: Timeline, observations: Iterable[Observation], tally: Tally) ->
     wrong = []
     for gone, renewal in _renewed(line, observations):
         if gone.back < line.earliest_end(renewal):
-            _too_early(
-                line, renewal, gone, line.too_soon(Code.LEASE_ENDED_EARLY, gone.call, gone.back), tally
-            )
+            _too_early(line, renewal, gone, tally)
             wrong.append(gone)
     return wrong
 
@@ -302,16 +289,17 @@ def _overslept(line: Timeline, tally: Tally) -> None:
         for gone in line.lease.gone:
             early = gone.firm and renewal.back <= gone.call and gone.back < line.earliest_end(renewal)
             if early and not line.may_be_revoked(renewal.call, gone.back):
-                _too_early(line, renewal, gone, Code.RENEWAL_LOST_AFTER_PAUSE, tally)
+                _too_early(line, renewal, gone, tally)
                 return
 
 
-def _too_early(line: Timeline, renewal: Renewal, gone: Observation, label: str, tally: Tally) -> None:
+def _too_early(line: Timeline, renewal: Renewal, gone: Observation, tally: Tally) -> None:
     text = (
         f"Lease {line.lease.id:x} was gone by {words(gone.operation)}, although "
         f"{words(renewal.operation)} gave it {renewal.ttl} s and no client revoked it."
     )
-    tally.accuse("lives", label, text, renewal.operation, gone.operation)
+    evidence = EndedEarly(line, gone.call, gone.back, renewal)
+    tally.accuse("lives", Code.LEASE_ENDED_EARLY, text, renewal.operation, gone.operation, evidence=evidence)
 
 
 def _ends(line: Timeline, alive: Observation, tally: Tally) -> None:
@@ -326,8 +314,8 @@ def _ends(line: Timeline, alive: Observation, tally: Tally) -> None:
         f"Lease {line.lease.id:x} was still there for {words(alive.operation)}; the last that could renew it "
         f"was {words(last.operation)}, so that it should have been gone by {end / SECOND:.3f} s."
     )
-    label = line.too_long(Code.LEASE_OUTLIVED_TTL, alive.call)
-    tally.accuse("ends", label, text, last.operation, alive.operation)
+    evidence = Outlived(line, alive.call)
+    tally.accuse("ends", Code.LEASE_OUTLIVED_TTL, text, last.operation, alive.operation, evidence=evidence)
 
 
 def _final(line: Timeline, observations: Iterable[Observation], tally: Tally) -> list[Observation]:
@@ -412,9 +400,8 @@ def _answer(line: Timeline, operation: Operation, tally: Tally) -> None:
         least = (line.earliest_end(kept) - back) // SECOND
         if answer.ttl < least:
             text = f"{about} leaves it less than {least} s, which {words(kept.operation)} gave it."
-            paused = operation.id in line.lease.overslept
-            label = Code.TTL_TOO_SHORT_AFTER_PAUSE if paused else Code.TTL_TOO_SHORT
-            tally.accuse("ttl", label, text, kept.operation, operation)
+            short = TooShort(line, operation)
+            tally.accuse("ttl", Code.TTL_TOO_SHORT, text, kept.operation, operation, evidence=short)
     for key in answer.keys or () if ours else ():
         if key not in line.lease.keys:
             text = f"{about} lists the key {key!r}, which was never attached to it."
@@ -434,8 +421,8 @@ def _answer(line: Timeline, operation: Operation, tally: Tally) -> None:
         most = min(most, (end - operation.call_time_ns) / SECOND)
     if answer.ttl > int(most):  # whole seconds, cut off towards zero, as etcd does
         text = f"{about} leaves it more than the {most:.3f} s that the last renewal allows."
-        label = line.too_long(Code.TTL_TOO_LONG, operation.call_time_ns)
-        tally.accuse("ttl", label, text, *([grants[longest]] if longest in grants else []), operation)
+        named = [grants[longest], operation] if longest in grants else [operation]
+        tally.accuse("ttl", Code.TTL_TOO_LONG, text, *named, evidence=Outlived(line, operation.call_time_ns))
 
 
 class Keys:
@@ -512,8 +499,8 @@ class Keys:
             f"The key {key!r} was gone for {words(operation)}, although no client had deleted or "
             f"overwritten it since {words(put.operation)} and lease {put.lease:x} lived, by {words(proof)}."
         )
-        label = line.too_soon(Code.KEY_GONE_BEFORE_LEASE, call, back)
-        self.tally.accuse("keys_stay", label, text, put.operation, operation, proof)
+        label, evidence = Code.KEY_GONE_BEFORE_LEASE, EndedEarly(line, call, back)
+        self.tally.accuse("keys_stay", label, text, put.operation, operation, proof, evidence=evidence)
 
 
 class _Touches:

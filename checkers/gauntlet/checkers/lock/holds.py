@@ -36,7 +36,7 @@ from gauntlet.checkers.lease.check import timelines
 from gauntlet.checkers.lease.evidence import Bounds
 from gauntlet.checkers.lease.rules import Timeline
 from gauntlet.checkers.lock.records import Campaign, Held, Lock, Proclaim, Resign, Unlock, recipes, words
-from gauntlet.checkers.run import Run
+from gauntlet.checkers.run import Run, once
 from gauntlet.checkers.timeline.known import Known, watched_store
 from gauntlet.checkers.timeline.store import Store
 from porcupine.history import Operation
@@ -182,17 +182,12 @@ class Context:
         return timelines(self.operations, self.faults, self.leader_changes, self.bounds)[1]
 
 
+@once
 def recipes_in_context(run: Run) -> tuple[list[Operation], Context]:
     """The run's calls on locks and elections, and what they are judged by. Made once, for both checks."""
-    if "recipes" not in run.notes:
-        known = watched_store(run)
-        found = recipes(run, None if known is None else known.store)
-        run.notes["recipes"] = (
-            found,
-            Context(run.history if found else (), known, run.faults, run.leader_changes),
-        )
-    both: tuple[list[Operation], Context] = run.notes["recipes"]
-    return both
+    known = watched_store(run)
+    found = recipes(run, None if known is None else known.store)
+    return found, Context(run.history if found else (), known, run.faults, run.leader_changes)
 
 
 class Holders:

@@ -1,308 +1,165 @@
-"""What etcd answers to a read or a write, given the store at a revision; and where a given answer differs.
+"""Where a recorded response differs from the specified one.
 
-The rules are those of etcd's documentation. Where it leaves something open (the order of pairs that a range
-sorts as equal), every answer that fits is right. What an answer does not carry (None) agrees with anything.
+Every choice that the specification leaves open is right. A field that was not recorded, or is not known, is
+None and agrees with anything. Headers are not compared: the caller chose the state by them.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Any, Final, NamedTuple
+from collections.abc import Iterator, Sequence
+from typing import Any, NamedTuple
 
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.words import pairs, text
-from gauntlet.checkers.timeline.store import View
+from gauntlet.checkers.model.specification import Selection, field, passing
+from gauntlet.checkers.model.state import Change
+
+
+class WrongRange(NamedTuple):
+    """Evidence: a range, all that it held, and its response. `fields`: those of a pair that are wrong.
+    `pieces`: how many pairs each message had, if it was a stream."""
+
+    call: c.Range
+    found: Sequence[c.KV]
+    response: c.RangeAnswer
+    pieces: Sequence[int] = ()
+    fields: tuple[str, ...] = ()
 
 
 class Difference(NamedTuple):
-    """`label` names the kind of mistake, without its values."""
+    """`expected` and `got` are words; `label` is that of the code, or a more exact one."""
 
+    code: Code
     label: str
     expected: str
     got: str
-    code: str = ""  # where the label is no `Code`
+    evidence: WrongRange | None = None
 
 
-def _plain(found: Difference | None) -> bool:
-    """Is it wrong in another way than the two in which released etcd is? Those must hide nothing else."""
-    exact = Code.RANGE_KEYS_ONLY_WRONG_LEASE.id, Code.RANGE_SORTED_AFTER_LIMIT.id
-    return found is not None and found.code not in exact
+def agrees(one: c.KV, other: c.KV) -> bool:
+    """Equal in all that both have."""
+    return one == other or all(a is None or b is None or a == b for a, b in zip(one, other, strict=True))
 
 
-def _differ(label: str, expected: object, got: object) -> Difference:
-    return Difference(label, _words(expected), _words(got))
-
-
-def _words(value: object) -> str:
-    if isinstance(value, bytes):
-        return repr(text(value))
-    if isinstance(value, (list, tuple)) and (not value or isinstance(value[0], c.KV)):
-        return pairs(value)
-    if isinstance(value, (list, tuple)):
-        return ", ".join(text(each) if isinstance(each, bytes) else str(each) for each in value[:5])
-    return str(value)
-
-
-def check(view: View, call: c.Request, answer: Any) -> Difference | None:
-    """Carries the call out on the view, whole, and says where the answer is another one."""
-    if isinstance(call, c.Range):
-        return _range(view, call, answer)
-    if isinstance(call, c.Put):
-        before = _put(view, call)
-        if before is None and (call.ignore_value or call.ignore_lease):
-            return Difference(Code.PUT_IGNORED_MISSING_KEY, "a refusal", "no error")
-        return _previous(Code.PUT_WRONG_PREV_KV, call.prev_kv, [answer.prev_kv], [before])
-    if isinstance(call, c.Delete):
-        return _delete(view, call, answer)
-    return _txn(view, call, answer, _path(view, call))
-
-
-def carry_out(view: View, call: c.Call) -> None:
-    """Does to the view what the call does, whatever was answered."""
-    if isinstance(call, c.Put):
-        _put(view, call)
-    elif isinstance(call, c.Delete):
-        for kv in view.range(call.key, call.end):
-            view.set(kv.key, None)
-    elif isinstance(call, c.Txn):
-        _branch(view, call, _path(view, call))
-
-
-# ---- txns ----
-
-_Path = tuple[bool, tuple["_Path", ...]]
-"""Which way a txn goes, and its inner txns on that way: decided on the state before, for all of them."""
-
-
-def _path(view: View, txn: c.Txn) -> _Path:
-    succeeded = all(holds(view, compare) for compare in txn.compare)
-    inner = txn.success if succeeded else txn.failure
-    return succeeded, tuple(_path(view, each) for each in inner if isinstance(each, c.Txn))
-
-
-_ABSENT: Final = c.KV(b"", b"", 0, 0, 0, 0)
-
-
-def holds(view: View, compare: c.Compare) -> bool:
-    """A compare holds for every key of its range; of no key at all it sees zeros, and no value."""
-    found = view.range(compare.key, compare.end)
-    if not found:
-        return compare.target != "value" and related(compare, _ABSENT)
-    return all(related(compare, kv) for kv in found)
-
-
-def _branch(view: View, txn: c.Txn, path: _Path) -> None:
-    inner = iter(path[1])
-    for each in txn.success if path[0] else txn.failure:
-        if isinstance(each, c.Txn):
-            _branch(view, each, next(inner))
-        else:
-            carry_out(view, each)
-
-
-def _txn(view: View, txn: c.Txn, answer: Any, path: _Path) -> Difference | None:
-    found = None
-    requests = txn.success if path[0] else txn.failure
-    if answer.succeeded is not None and answer.succeeded != path[0]:
-        found = _differ(Code.TXN_WRONG_BRANCH, _way(path[0]), _way(answer.succeeded))
-    elif answer.misfit is not None:
-        found = _differ(Code.TXN_WRONG_RESPONSE_KIND, *answer.misfit)
-    elif answer.answers is not None and len(answer.answers) != len(requests):
-        found = _differ(Code.TXN_WRONG_RESPONSE_COUNT, len(requests), len(answer.answers))
-    if found is not None or answer.answers is None:
-        _branch(view, txn, path)
-        return found
-    inner = iter(path[1])
-    for request, given in zip(requests, answer.answers, strict=True):
-        if isinstance(request, c.Txn):
-            wrong = _txn(view, request, given, next(inner))
-        else:
-            wrong = check(view, request, given)
-        found = found if _plain(found) else wrong or found
-    return found
-
-
-def _way(succeeded: bool) -> str:
-    return "its compares hold" if succeeded else "its compares do not hold"
-
-
-# ---- writes ----
-
-
-def _put(view: View, call: c.Put) -> c.KV | None:
-    before = view.get(call.key)
-    revision = view.revision + 1
-    value, lease = call.value, call.lease
-    view.refused = view.refused or (before is None and (call.ignore_value or call.ignore_lease))
-    created: int | None = revision
-    version: int | None = 1
-    if before is not None:
-        created, version = before.create_revision, None if before.version is None else before.version + 1
-        value = before.value or b"" if call.ignore_value else value
-        lease = before.lease or 0 if call.ignore_lease else lease
-    view.set(call.key, c.KV(call.key, value, created, revision, version, lease))
-    return before
-
-
-def _delete(view: View, call: c.Delete, answer: c.DeleteAnswer) -> Difference | None:
-    gone = view.range(call.key, call.end)
-    for kv in gone:
-        view.set(kv.key, None)
-    if answer.deleted is not None and answer.deleted != len(gone):
-        return _differ(Code.DELETE_WRONG_COUNT, f"{len(gone)} deleted", f"{answer.deleted} deleted")
-    if answer.prev_kvs is None:
-        return None
-    return _previous(Code.DELETE_WRONG_PREV_KV, call.prev_kv, answer.prev_kvs, gone)
-
-
-def _previous(
-    code: Code, asked: bool, got: Sequence[c.KV | None], due: Sequence[c.KV | None]
-) -> Difference | None:
-    given = [kv for kv in got if kv is not None]
-    wanted = [kv for kv in due if kv is not None] if asked else []
-    if len(given) != len(wanted) or not all(map(agrees, given, wanted)):
-        return _differ(code, wanted, given)
-    return None
-
-
-# ---- ranges ----
-
-_FIELDS: Final = ("key", "value", "create_revision", "mod_revision", "version", "lease")
-
-
-def agrees(got: c.KV, due: c.KV) -> bool:
-    """Equal in all that is told."""
-    return got == due or all(a is None or b is None or a == b for a, b in zip(got, due, strict=True))
-
-
-def _range(view: View, call: c.Range, answer: c.RangeAnswer) -> Difference | None:
-    if answer.revision is not None and call.revision > answer.revision:
-        return _differ(Code.RANGE_OF_FUTURE_REVISION, "a refusal", f"revision {answer.revision}")
-    if 0 < call.revision < view.store.first:
-        return None  # of a time before all that is known
-    there = view.at(call.revision).range(call.key, call.end)
-    if answer.count is not None and answer.count != len(there):
-        listed = {kv.key for kv in answer.kvs or ()}
-        lost = (f", among them {text(kv.key)}" for kv in there if kv.key not in listed)
-        named = next(lost, "") if len(listed) == answer.count and not call.count_only else ""
-        return _differ(Code.RANGE_WRONG_COUNT, f"{len(there)} keys{named}", f"{answer.count} keys")
-    if answer.kvs is None:
-        return None
-    if call.count_only:
-        if answer.kvs:
-            return _differ(Code.RANGE_IGNORED_COUNT_ONLY, "no keys", answer.kvs)
-        return _differ(Code.RANGE_WRONG_MORE, False, True) if answer.more else None
-    passing = [kv for kv in there if _passes(call, kv)] if call.filters else there
-    target = call.sort_target
-    due = passing
-    if target != "key" or call.sort_order == "descend":
-        due = sorted(passing, key=lambda kv: element(kv, target), reverse=call.sort_order == "descend")
-    more = 0 < call.limit < len(due)
-    if more:
-        due = due[: call.limit]
-    if answer.more is not None and answer.more != more:
-        return _differ(Code.RANGE_WRONG_MORE, more, answer.more)
-    got = answer.kvs
-    if tuple(due) == got:
-        return None
-    known = {kv.key: kv for kv in passing}
-    no_lease = None
-    for kv in got:
-        right = known.get(kv.key)
-        if right is None:
-            return _differ(Code.RANGE_EXTRA_KEY, due, got)
-        if call.keys_only:
-            right = right._replace(value=b"")
-        if not agrees(kv, right):
-            told = zip(_FIELDS, kv, right, strict=True)
-            wrong = [(name, a, b) for name, a, b in told if None not in (a, b) and a != b]
-            about = " in keys_only" if call.keys_only else ""
-            label = f"range gave a wrong {' and '.join(name for name, _, _ in wrong)}{about}"
-            meant, told_so = (
-                f"{text(kv.key)} with {', '.join(f'{each[0]} {_words(each[side])}' for each in wrong)}"
-                for side in (2, 1)
-            )
-            only_lease = call.keys_only and agrees(kv._replace(lease=right.lease), right)
-            if not only_lease or target == "value" or any(each.lease for each in (() if no_lease else got)):
-                return Difference(label, meant, told_so, Code.RANGE_WRONG_FIELD.id)
-            no_lease = no_lease or Difference(label, meant, told_so, Code.RANGE_KEYS_ONLY_WRONG_LEASE.id)
-    if len({kv.key for kv in got}) != len(got):
-        return _differ(Code.RANGE_DUPLICATE_KEY, due, got)
-    elements = [element(known[kv.key], target) for kv in got]
-    wanted = [element(kv, target) for kv in due]
-    if elements != wanted:
-        same = sorted(elements) == sorted(wanted)
-        label = Code.RANGE_WRONG_ORDER if same else Code.RANGE_MISSING_KEYS
-        read = there[: call.limit + 1]
-        cut_first = (
-            more
-            and _sorts_without_order(call)
-            and all(kv.key <= read[-1].key for kv in got)
-            and elements == sorted(element(kv, target) for kv in read)[:-1]
-        )
-        return _differ(label, due, got)._replace(code=Code.RANGE_SORTED_AFTER_LIMIT.id if cut_first else "")
-    return no_lease
-
-
-def _sorts_without_order(call: c.Range) -> bool:
-    return call.sort_target != "key" and call.sort_order == "none" and not (call.filters or call.count_only)
-
-
-def sorted_by_piece(view: View, call: c.Range, answer: c.RangeAnswer, sizes: Sequence[int]) -> bool:
-    """Is it the stream that results if each piece is cut before it is sorted, and the next begins behind its
-    last key?"""
-    kvs, start, sent, more = answer.kvs or (), call.key, 0, True
-    for size in sizes:
-        piece, asked = kvs[sent : sent + size], call._replace(key=start, limit=size)
-        if not more or _plain(_range(view, asked, c.RangeAnswer(answer.revision, piece))):
-            return False
-        more = len(view.at(call.revision).range(start, call.end)) > size
-        start, sent = piece[-1].key + b"\0" if piece else start, sent + size
-    rest = len(view.at(call.revision).range(start, call.end)) if more else 0
-    ended = (answer.count, answer.more) == (sent + rest, more) and (not more or sent == call.limit)
-    return ended and _sorts_without_order(call)
-
-
-def _passes(call: c.Range, kv: c.KV) -> bool:
-    mod, create = kv.mod_revision or 0, kv.create_revision or 0
-    return (
-        (not call.min_mod_revision or mod >= call.min_mod_revision)
-        and (not call.max_mod_revision or mod <= call.max_mod_revision)
-        and (not call.min_create_revision or create >= call.min_create_revision)
-        and (not call.max_create_revision or create <= call.max_create_revision)
+def same_changes(one: Sequence[Change], other: Sequence[Change]) -> bool:
+    """Equal in all that both have, and in their order."""
+    return len(one) == len(other) and all(
+        a == b or (a.kv is not None and b.kv is not None and agrees(a.kv, b.kv))
+        for a, b in zip(one, other, strict=True)
     )
 
 
-def element(kv: c.KV, target: str) -> bytes | int:
-    """What a range is sorted by."""
-    match target:
-        case "key":
-            return kv.key
-        case "value":
-            return kv.value or b""
-        case "version":
-            return kv.version or 0
-        case "create":
-            return kv.create_revision or 0
-    return kv.mod_revision or 0
+def differences(call: Any, expected: Any, got: Any, pieces: Sequence[int] = ()) -> list[Difference]:
+    """Between two responses to the call, neither an error. One kind of difference hides no other."""
+    if expected == got:
+        return []
+    if isinstance(call, c.Txn):
+        return _txn(call, expected, got)
+    if isinstance(call, c.Range):
+        found = expected.found if isinstance(expected, Selection) else expected.kvs
+        return [] if found is None else list(_range(WrongRange(call, found, got, pieces), expected))
+    return [_difference(*found) for found in _other(call, expected, got)]
 
 
-def related(compare: c.Compare, kv: c.KV) -> bool:
-    """Does the compare hold for this pair?"""
-    wanted: Any = compare.value  # a number, or bytes, as what it is compared with
-    held: Any
-    if compare.target == "value":
-        held = kv.value or b""
-    elif compare.target == "lease":
-        held = kv.lease or 0
-    else:
-        held = element(kv, compare.target)
-    match compare.result:
-        case "=":
-            return bool(held == wanted)
-        case "!=":
-            return bool(held != wanted)
-        case ">":
-            return bool(held > wanted)
-    return bool(held < wanted)
+def _difference(code: Code, expected: object, got: object, evidence: WrongRange | None = None) -> Difference:
+    return Difference(code, code, _words(expected), _words(got), evidence)
+
+
+def _words(value: Any) -> str:
+    if isinstance(value, (list, tuple)) and all(isinstance(item, c.KV) for item in value):
+        return pairs(value)
+    return repr(text(value)) if isinstance(value, bytes) else str(value)
+
+
+def _txn(call: c.Txn, expected: Any, got: c.TxnAnswer) -> list[Difference]:
+    if got.succeeded not in (None, expected.succeeded):
+        ways = ["its compares do not hold", "its compares hold"]
+        return [_difference(Code.TXN_WRONG_BRANCH, ways[expected.succeeded], ways[not expected.succeeded])]
+    if got.misfit is not None:
+        return [_difference(Code.TXN_WRONG_RESPONSE_KIND, *got.misfit)]
+    if got.answers is None:
+        return []
+    if len(got.answers) != len(expected.answers):
+        return [_difference(Code.TXN_WRONG_RESPONSE_COUNT, len(expected.answers), len(got.answers))]
+    branch = call.success if expected.succeeded else call.failure
+    return [found for inner in map(differences, branch, expected.answers, got.answers) for found in inner]
+
+
+def _range(evidence: WrongRange, expected: Any) -> Iterator[Difference]:
+    call, found, got = evidence[:3]
+    if got.count not in (None, expected.count):
+        listed = {kv.key for kv in got.kvs or ()}
+        lost = (f", among them {text(kv.key)}" for kv in found if kv.key not in listed)
+        named = next(lost, "") if len(listed) == got.count and not call.count_only else ""
+        yield _difference(Code.RANGE_WRONG_COUNT, f"{len(found)} keys{named}", f"{got.count} keys", evidence)
+    elif got.kvs and call.count_only:
+        yield _difference(Code.RANGE_IGNORED_COUNT_ONLY, "no keys", got.kvs)
+    elif got.more not in (None, expected.more):
+        yield _difference(Code.RANGE_WRONG_MORE, expected.more, got.more, evidence)
+    elif got.kvs not in (None, expected.kvs):
+        yield from _pairs(evidence, expected.kvs, got.kvs or ())
+
+
+def _pairs(evidence: WrongRange, expected: Sequence[c.KV], got: Sequence[c.KV]) -> Iterator[Difference]:
+    call = evidence.call
+    stored = {kv.key: kv for kv in passing(call, evidence.found)}
+    reported = set()
+    for kv in got:
+        if kv.key not in stored:
+            yield _difference(Code.RANGE_EXTRA_KEY, expected, got, evidence)
+            return
+        right = stored[kv.key]._replace(value=b"") if call.keys_only else stored[kv.key]
+        if agrees(kv, right):
+            continue
+        values = zip(kv._fields, kv, right, strict=True)
+        wrong = tuple(name for name, one, other in values if None not in (one, other) and one != other)
+        if wrong not in reported:
+            reported.add(wrong)
+            label = f"range gave a wrong {' and '.join(wrong)}{' in keys_only' * call.keys_only}"
+            sides = _with_fields(right, wrong), _with_fields(kv, wrong)
+            yield Difference(Code.RANGE_WRONG_FIELD, label, *sides, evidence._replace(fields=wrong))
+    if len({kv.key for kv in got}) != len(got):
+        yield _difference(Code.RANGE_DUPLICATE_KEY, expected, got, evidence)
+    elif call.sort_target in c.SORT_TARGETS:
+        due, order = ([field(stored[kv.key], call.sort_target) for kv in kvs] for kvs in (expected, got))
+        if order != due:
+            code = Code.RANGE_WRONG_ORDER if sorted(order) == sorted(due) else Code.RANGE_MISSING_KEYS
+            yield _difference(code, expected, got, evidence)
+
+
+def _with_fields(kv: c.KV, names: Sequence[str]) -> str:
+    return f"{text(kv.key)} with {', '.join(f'{name} {_words(getattr(kv, name))}' for name in names)}"
+
+
+def _other(call: Any, expected: Any, got: Any) -> Iterator[tuple[Code, object, object]]:
+    match got:
+        case c.PutAnswer():
+            due, given = ([kv] if kv else [] for kv in (expected.prev_kv, got.prev_kv))
+            if not _same_pairs(due, given):
+                yield Code.PUT_WRONG_PREV_KV, due, given
+        case c.DeleteAnswer():
+            if got.deleted not in (None, expected.deleted):
+                yield Code.DELETE_WRONG_COUNT, f"{expected.deleted} deleted", f"{got.deleted} deleted"
+            elif got.prev_kvs is not None and not _same_pairs(expected.prev_kvs, got.prev_kvs):
+                yield Code.DELETE_WRONG_PREV_KV, expected.prev_kvs, got.prev_kvs
+        case c.GrantAnswer():  # the least TTL depends on the election timeout
+            if call.id not in (0, got.id):
+                yield Code.WRONG_LEASE_ID, f"lease {call.id:x}", f"lease {got.id:x}"
+            elif got.ttl is not None and got.ttl < call.ttl:
+                yield Code.WRONG_GRANTED_TTL, f"at least {call.ttl} s", f"{got.ttl} s"
+        case c.KeepAliveAnswer() if (expected.ttl > 0) != (got.ttl > 0):
+            yield Code.WRONG_GRANTED_TTL, f"{expected.ttl} s", f"{got.ttl} s"
+        case c.TimeToLiveAnswer():
+            if (expected.ttl < 0) != (got.ttl < 0):
+                yield Code.WRONG_GRANTED_TTL, f"{expected.ttl} s", f"{got.ttl} s"
+            elif expected.granted_ttl and got.granted_ttl not in (None, expected.granted_ttl):
+                yield Code.WRONG_GRANTED_TTL, f"{expected.granted_ttl} s", f"{got.granted_ttl} s"
+            elif got.keys is not None and tuple(sorted(got.keys)) != expected.keys:
+                yield Code.WRONG_LEASE_KEYS, expected.keys, got.keys
+        case c.LeasesAnswer() if tuple(sorted(got.ids)) != expected.ids:
+            yield Code.LEASE_NOT_LISTED, expected.ids, got.ids
+
+
+def _same_pairs(one: Sequence[c.KV], other: Sequence[c.KV]) -> bool:
+    return len(one) == len(other) and all(map(agrees, one, other))

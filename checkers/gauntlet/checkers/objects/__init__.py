@@ -1,1 +1,238 @@
-"""The checks `set`, `counter` and `queue`."""
+"""What the one-pass checkers of sets, counters and queues share: how operations are read, and how they
+answer.
+
+Operations are those of porcupine's models, ``("add", 3)``. In a run's history they say what kind of object
+they are on, and which one: the tags `object` and `key`.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Collection, Hashable, Iterable, Sequence
+from dataclasses import dataclass, field, replace
+from operator import attrgetter
+from typing import Any
+
+from gauntlet.checkers.codes import Code
+from gauntlet.checkers.guarantees import KEPT, Finding, Tally
+from gauntlet.checkers.run import Run
+from gauntlet.checkers.timeline.known import watched_store
+from gauntlet.checkers.verdict import CheckResult
+from porcupine import evidence
+from porcupine.checking import Result
+from porcupine.checking import check as search
+from porcupine.gc_paused import gc_paused
+from porcupine.history import Operation, Outcome
+from porcupine.labels import describe_fully
+from porcupine.model import Model
+from porcupine.search import Budget, Verdict
+
+SEARCHED = 5_000  # operations of one object, for `Run.locate`
+CONFIGURATIONS = 50_000  # of a search, beside `PER_OPERATION` for each operation
+PER_OPERATION = 4
+STANDALONE = 20  # times as many for a history of objects alone
+NEVER = float("inf")
+_OK, _UNKNOWN, _FAILED = Outcome.OK, Outcome.UNKNOWN, Outcome.FAILED
+
+
+class Op:
+    """An operation on one object. `argument` and `answer` are None where there is none; `end` is when it is
+    certainly over: never, for one of unknown outcome. A check may find out what became of such a one, and
+    changes the outcome and the end here."""
+
+    __slots__ = ("answer", "argument", "call", "end", "failed", "name", "ok", "operation", "unknown")
+
+    def __init__(self, name: str, argument: Any, answer: Any, operation: Operation) -> None:
+        self.name = name
+        self.argument = argument
+        self.answer = answer
+        self.operation = operation
+        self.call = operation.call_time_ns
+        outcome, returned = operation.outcome, operation.return_time_ns
+        self.ok, self.unknown, self.failed = outcome is _OK, outcome is _UNKNOWN, outcome is _FAILED
+        self.end: float = returned if returned is not None and outcome is _OK else NEVER
+
+
+by_call = attrgetter("call")
+by_end = attrgetter("end")
+
+
+@dataclass(slots=True)
+class Report:
+    """Of one object. `unsuitable` says why it cannot be judged. `exact`: no violation means linearizable."""
+
+    violations: list[Finding] = field(default_factory=list)
+    labels: Counter[str] = field(default_factory=Counter)
+    details: dict[str, Any] = field(default_factory=dict)
+    unsuitable: str = ""
+    exact: bool = False
+    searched: Result | None = None
+
+    def add(self, label: str, text: Callable[[], str], *operations: Operation) -> None:
+        """Counts a violation; the text is made for the first of each label only."""
+        self.labels[str(label)] += 1
+        if self.labels[label] <= KEPT:
+            self.violations.append(Finding.of("", label, text(), *dict.fromkeys(operations)))
+
+
+class _Words(Model[None]):
+    def describe(self, operation: Operation) -> str:
+        call = operation.call
+        if isinstance(operation.response, frozenset | tuple):
+            return f"{call[0] if isinstance(call, tuple) else call}() -> {_short(operation.response)}"
+        return super().describe(operation)
+
+
+WORDS = _Words()
+
+
+def _short(value: object) -> str:
+    if isinstance(value, frozenset | tuple) and len(value) > 8:
+        return f"{len(value)} elements"
+    if isinstance(value, frozenset):
+        return "{" + ", ".join(sorted(map(repr, value))) + "}"
+    return repr(value)
+
+
+def say(operation: Operation) -> str:
+    return describe_fully(operation, WORDS)
+
+
+def objects(operations: Iterable[Operation], kind: str, names: Collection[str]) -> dict[Hashable, list[Op]]:
+    """The operations on objects of that kind, by key, in the order of their calls. ValueError for one that
+    has none of the names."""
+    found: dict[Hashable, list[Op]] = {}
+    for operation in operations:
+        call: Any = operation.call
+        if operation.tags.get("object", kind) != kind:
+            continue
+        if not isinstance(call, tuple) or not call or call[0] not in names:
+            raise ValueError(f"operation {operation.id}: {call!r} is no operation of a {kind}")
+        key: Any = operation.tags.get("key")
+        ops = found.get(key)
+        if ops is None:
+            ops = found[key] = []
+        ops.append(Op(call[0], call[1] if len(call) > 1 else None, operation.response, operation))
+    for ops in found.values():
+        ops.sort(key=by_call)
+    return found
+
+
+def judge_objects(
+    name: str,
+    run: Run,
+    tally: Tally,
+    names: Collection[str],
+    check: Callable[[Sequence[Op]], Report],
+    model_of: Callable[[Sequence[Op]], Model[Any] | None],
+) -> CheckResult:
+    """All keys of the run, each checked by itself. Where the rules are not exact and found nothing, an order
+    is searched with the model that the operations have, if they have one.
+
+    A search that gives up makes it unknown, unless the store was watched: then the revisions give the order
+    of the calls that the operations consist of, and the check `etcd` decides it."""
+    with gc_paused():
+        found = objects(run.objects, name, names)
+        reports = {key: check(ops) for key, ops in found.items()}
+        for key, report in reports.items():
+            _look_for_order(report, found[key], model_of, run)
+    details: dict[str, Any] = {
+        "operations": sum(map(len, found.values())),
+        "parts": len(found),
+        **_search_details([each.searched for each in reports.values() if each.searched is not None]),
+        "keys": {
+            str(key): report.details | {"violations": dict(report.labels)} for key, report in reports.items()
+        },
+    }
+    violations = [
+        each for report in reports.values() for each in report.violations if not tally.excuses(each)
+    ]
+    if violations:
+        labels: Counter[str] = sum((report.labels for report in reports.values()), Counter())
+        first = min(violations, key=lambda violation: (len(violation.operations) < 2, violation.at_ns))
+        details["labels"] = dict(labels)
+        details["first_violations"] = [
+            {"label": each.label, "text": each.text, "operations": each.operations}
+            for each in sorted(violations, key=lambda violation: violation.at_ns)[:KEPT]
+        ]
+        summary = ", ".join(f"{label}: {count}" for label, count in labels.most_common())
+        part, searched = next(
+            (key, each.searched) for key, each in reports.items() if first in each.violations
+        )
+        explanation = replace(first, part=None if part is None else str(part)).to_json()
+        explanation["explained_operations"] = (
+            evidence.summary(searched).get("explained") if searched is not None else None
+        )
+        return CheckResult(name, Verdict.INVALID, summary, details, explanation)
+    unsuitable = next((report.unsuitable for report in reports.values() if report.unsuitable), "")
+    if unsuitable:
+        return CheckResult(name, Verdict.UNKNOWN, unsuitable, details)
+    if not any(op.ok for ops in found.values() for op in ops):
+        why = f"no operation of a {name} succeeded"
+        return CheckResult(name, Verdict.UNKNOWN, why, details, exercised=False)
+    if details["reason"] and not (run.history and watched_store(run)):
+        return CheckResult(name, Verdict.UNKNOWN, f"not decided: {details['reason']}", details)
+    summary = f"{details['operations']} operations on {len(found)} keys are consistent"
+    summary += " but by known bugs" * bool(tally.known_bugs)
+    open_keys = sum(1 for report in reports.values() if not (report.exact or report.violations))
+    if open_keys and run.history and watched_store(run):
+        summary += f"; for {open_keys} of them the order is decided by the check etcd"
+    elif open_keys:
+        summary += (
+            f" by the rules; whether an order explains all of it was not decided for {open_keys} of them"
+        )
+    return CheckResult(name, Verdict.VALID, summary, details)
+
+
+def _search_details(results: Sequence[Result]) -> dict[str, Any]:
+    undecided = [part.found for each in results for part in each.parts if part.verdict is Verdict.UNKNOWN]
+    details: dict[str, Any] = {
+        "configurations": sum(each.stats.configurations for each in results),
+        "steps": sum(each.stats.steps for each in results),
+        "reason": undecided[0].reason if undecided else "",
+    }
+    if undecided:
+        details["crowded"] = [operation.id for operation in undecided[0].crowded]
+    if len(results) == 1:
+        numbers = evidence.summary(results[0])
+        details["certificate"] = {name: numbers[name] for name in numbers if name not in ("kind", "text")}
+    return details
+
+
+def _look_for_order(
+    report: Report, ops: Sequence[Op], model_of: Callable[[Sequence[Op]], Model[Any] | None], run: Run
+) -> None:
+    """What the rules miss, the search finds, where it is not too much."""
+    locate = bool(report.violations) and run.locate and len(ops) <= SEARCHED
+    if (report.exact or report.violations or report.unsuitable) and not locate:
+        return
+    model = model_of(ops)
+    if model is None:
+        report.details["order"] = "not looked for: no model has all these operations"
+        return
+    plain = [_for_model(op, model) for op in ops]
+    most = CONFIGURATIONS * (1 if run.history or locate else STANDALONE) + PER_OPERATION * len(ops)
+    budget = Budget(configurations=most, seconds=run.seconds if run.clock else None)
+    result = report.searched = search(plain, model, budget=budget, clock=run.clock)
+    if locate:
+        return
+    report.exact = result.verdict is not Verdict.UNKNOWN
+    report.details["order"] = "found" if report.exact else f"not decided: {result.reason}"
+    explanation = result.explanation
+    if result.verdict is Verdict.INVALID and explanation is not None:
+        report.details["order"] = "there is none"
+        own = {op.operation.id: op.operation for op in ops}
+        small = [own[each.id] for each in explanation.shrunk or explanation.operations]
+        report.add(Code.NO_ORDER, lambda: f"No order explains these together. {explanation.text}", *small)
+
+
+def _for_model(op: Op, model: Model[Any]) -> Operation:
+    """As the models of porcupine name it."""
+    name = "get" if op.name == "read" and model.name == "counter" else op.name
+    call = (name,) if op.argument is None else (name, op.argument)
+    plain = replace(op.operation, call=call, response=op.answer)
+    if plain.is_unknown and not op.unknown:
+        plain.outcome = _OK if op.ok else _FAILED
+        plain.return_time_ns = int(op.end) if op.ok else None
+        plain.client = ("gave up", plain.id)  # whose client went on meanwhile
+    return plain

@@ -28,7 +28,7 @@ from typing import NamedTuple
 from gauntlet.checkers.check import STRICT, checker
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.guarantees import Tally
-from gauntlet.checkers.objects.checking import Op, Report, by_end, judge_objects, say
+from gauntlet.checkers.objects import Op, Report, by_end, judge_objects, say
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.verdict import CheckResult
 from porcupine.models import Counter

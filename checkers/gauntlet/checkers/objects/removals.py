@@ -30,7 +30,7 @@ from operator import itemgetter
 from typing import Any, Final
 
 from gauntlet.checkers.codes import Code
-from gauntlet.checkers.objects.checking import Op, Report, say
+from gauntlet.checkers.objects import Op, Report, say
 from porcupine.history import Operation
 
 ADD, REMOVE, CONTAINS, READ = "add", "remove", "contains", "read"

@@ -33,7 +33,7 @@ from dataclasses import dataclass, field
 from gauntlet.checkers.check import STRICT, checker
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.guarantees import Tally
-from gauntlet.checkers.objects.checking import NEVER, Op, Report, judge_objects, say
+from gauntlet.checkers.objects import NEVER, Op, Report, judge_objects, say
 from gauntlet.checkers.objects.removals import check_removals
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.service.stats import quantiles

@@ -12,21 +12,22 @@ from typing import Any, Final, cast
 from gauntlet.checkers.auth.check import ROOT, USER, Rights
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.etcd.requests import each_of, puts
-from gauntlet.checkers.responses.requests import too_deep, txn_size
+from gauntlet.checkers.etcd.requests import puts
+from gauntlet.checkers.model.requests import txn_size
 from gauntlet.checkers.run import Failure, Fields, Run
+from gauntlet.checkers.timeline.errors import Errors
 from gauntlet.checkers.timeline.known import known_store
 from gauntlet.checkers.timeline.presence import NEVER, Presence
 from gauntlet.checkers.timeline.restarts import Restarts
 from gauntlet.checkers.timeline.windows import Windows
-from gauntlet.checkers.watch.history import compactions_of
 from porcupine.history import Operation
 
-FLAGS: Final = "flags"  # in Run.notes: those of all members; None where they are configured elsewhere
 SETTLE: Final = 10_000_000_000  # ns for which a fault may still cause errors
 ENVELOPE: Final = 256  # bytes that a member adds to a request, at most, besides the user's name
 LONGEST_NAME: Final = 32768  # bytes: a user or role is a key of the database
 PAGES: Final = 32768  # bytes by which a put grows the database, at most, besides its own
+
+_OF_REVISIONS: Final = (c.COMPACTED, c.FUTURE_REVISION)
 
 Wrong = Iterator[tuple[Code, Operation, str]]
 """With what the response has that it should not."""
@@ -37,9 +38,7 @@ class Conditions:
         self.run = run
         self.restarts = Restarts(run)
         self._faults = Windows(run.faults)
-        self._compactions = compactions_of(run.history)
-        flags = run.notes.get(FLAGS)
-        self._flags = None if flags is None else " ".join(flags).lower().replace("_", "-")
+        self._flags = None if run.flags is None else " ".join(run.flags).lower().replace("_", "-")
         self._requests: dict[str, list[tuple[int, Fields]]] = defaultdict(list)
         for each in run.history:
             if isinstance(each.call, c.Other) and (each.is_ok or each.is_unknown):
@@ -84,31 +83,29 @@ class Conditions:
     def restarted(self, member: int, since: int, until: int) -> bool:
         return not self.run.private or self.restarts.between(member, since, until)
 
-    # ---- revisions ----
+    # ---- the errors of the model ----
 
-    def compacted(self, failure: Failure) -> bool:
-        # A stream and a hash fix the current revision first, and a compaction can overtake them.
-        later = failure.rpc in ("KV/RangeStream", "Maintenance/HashKV", "KV/Compact")
-        revisions = [each for each in _revisions(failure) if each or later]
-        if not revisions:
+    @cached_property
+    def _errors(self) -> Errors:
+        return Errors(self.run, known_store(self.run))
+
+    def applies(self, error: c.Refused, failure: Failure) -> bool:
+        call = failure.call
+        if failure.rpc in ("KV/RangeStream", "Maintenance/HashKV") and error in _OF_REVISIONS:
+            revision: int = failure.request.get("revision", 0)
+            if error == c.COMPACTED and (revision <= 0 or isinstance(call, c.Other)):
+                # It fixes the current revision first, and a compaction can overtake it.
+                return known_store(self.run).compactions.at_most(failure.back) >= revision
+            call = c.Range(b"\0", revision=revision, serializable=True) if isinstance(call, c.Other) else call
+        if error == c.LEASE_NOT_FOUND and failure.rpc in ("Lease/LeaseKeepAlive", "Lease/LeaseTimeToLive"):
+            return True  # from one member's memory; the check `lease` has the rules
+        if error == c.TOO_MANY_OPS and txn_size(call) <= self._accepted[failure.member][0]:
             return False
-        if min(revisions) < 0 or self.run.others_compact or known_store(self.run).store.first > 1:
-            return True
-        least = min(revisions) + failure.rpc.startswith(("KV/Range", "KV/Txn"))
-        return any(each.revision >= least and each.call_ns <= failure.back for each in self._compactions)
-
-    def future(self, failure: Failure) -> bool:
-        local = isinstance(failure.call, c.Other) or c.is_serializable(failure.call)
-        shown = None if local else known_store(self.run).shown.before(failure.called)
-        return any(each > (shown[1] if shown else 0) for each in _revisions(failure))
+        return not isinstance(call, c.Other) and self._errors.possible(
+            error, call, failure.called, failure.back
+        )
 
     # ---- limits and alarms ----
-
-    def _limit(self, flag: str, default: int) -> int:
-        """The least that any member has; 0 where that is not known."""
-        if self._flags is None:
-            return 0
-        return min([default, *(int(each or 0) for each in re.findall(rf"{flag}[= ]*(\d*)", self._flags))])
 
     @cached_property
     def _accepted(self) -> dict[Any, tuple[int, int]]:
@@ -121,23 +118,19 @@ class Conditions:
                 most[member] = max(operations, txn_size(each.call)), max(size, written)
         return most
 
-    def too_many_operations(self, failure: Failure) -> bool:
-        return too_deep(failure.call) or txn_size(failure.call) > max(
-            self._limit("max-txn-ops", 128), self._accepted[failure.member][0]
-        )
-
     def too_large(self, failure: Failure) -> bool:
         at_most = len(json.dumps([failure.request, failure.tags.get("user")])) + ENVELOPE
         at_most += self.run.omitted.get(failure.id, 0)
         if failure.rpc.startswith("Auth/") and at_most > LONGEST_NAME:
             return True
-        return at_most > max(self._limit("max-request-bytes", 1536 << 10), self._accepted[failure.member][1])
+        least = self.run.limit("max-request-bytes", self.run.model.max_request_bytes)[0]
+        return at_most > max(least, self._accepted[failure.member][1])
 
     @cached_property
     def _may_be_full(self) -> bool:
         written = (len(put.key) + len(put.value) for each in self.run.history for put in puts(each.call))
         at_most = (32 << 20) + sum(4 * size + PAGES for size in written) + 4 * sum(self.run.omitted.values())
-        return at_most > self._limit("quota-backend-bytes", 2 << 30)
+        return at_most > self.run.limit("quota-backend-bytes", 2 << 30)[0]
 
     def full(self, failure: Failure) -> bool:
         return self._may_be_full or self._raised("NOSPACE", failure)
@@ -192,10 +185,3 @@ class Conditions:
             return True
         there = self.run.alone and self._named(kind, failure).certain(failure.called, failure.back)
         return failure.rpc.startswith("Auth/") and not there
-
-
-def _revisions(failure: Failure) -> list[int]:
-    """Those that the request names."""
-    if isinstance(failure.call, c.Txn):
-        return [each.revision for each in each_of(failure.call) if isinstance(each, c.Range)]
-    return [failure.request.get("revision", 0)]

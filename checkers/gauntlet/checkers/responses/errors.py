@@ -1,7 +1,7 @@
 """Every error, every end of a stream and every cancellation of a watch needs a cause.
 
 1. An error in etcd's words (`CAUSES`) comes only from the RPCs that have it, and only if its cause may have
-   held. The checks `etcd`, `lease` and `auth` decide whether a key, a lease or a right was there at the time.
+   held. The model decides that for the errors that it knows (`timeline.errors`).
 2. A time-out, a lost connection, a missing leader and overload can come at any moment on a slow machine. A
    store may also say that it does not offer something. None of these is a violation here; see `silence`.
 3. An error in other words, for keys, leases or watches: a refusal needs one of the causes of rule 1, and an
@@ -19,10 +19,10 @@ from typing import Final
 
 from gauntlet.checkers.auth.check import ROLE, USER
 from gauntlet.checkers.codes import Code
-from gauntlet.checkers.etcd.requests import puts
+from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.guarantees import Finding, Tally, seconds
+from gauntlet.checkers.model.requests import invalid_watch
 from gauntlet.checkers.responses.conditions import Conditions
-from gauntlet.checkers.responses.requests import changes_a_key_twice, invalid_watch, needs_a_key, parts
 from gauntlet.checkers.run import WATCH_CANCELLED, WATCH_REFUSED, Failure
 
 Cause = tuple[str, Callable[[Conditions, Failure], bool], str]
@@ -30,53 +30,36 @@ Cause = tuple[str, Callable[[Conditions, Failure], bool], str]
 
 _PUTS: Final = "KV/(Put|Txn)"
 _PAST: Final = "KV/(Range|Txn|Compact)|Maintenance/HashKV"
+_OF_LEASES: Final = f"{_PUTS}|Lease/Lease(Revoke|KeepAlive|TimeToLive)"
 _AUTH_OFF: Final = "authentication was off"
-LONGEST_TTL: Final = 9_000_000_000  # seconds
 
 
 def _only(rpcs: str, *messages: str) -> dict[str, Cause]:
     return dict.fromkeys(messages, (rpcs, lambda _conditions, _failure: True, ""))
 
 
-OF_REQUESTS: Final[Mapping[str, Cause]] = {
-    "key is not provided": (
-        "KV/",
-        lambda _, f: any(getattr(each, "key", None) == b"" for each in parts(f.call)),
-        "no key is empty",
-    ),
-    "key not found": (_PUTS, lambda _, f: needs_a_key(f.call), "the request needs no existing key"),
-    "value is provided": (
-        _PUTS,
-        lambda _, f: any(put.ignore_value and put.value for put in puts(f.call)),
-        "no put has both a value and ignore_value",
-    ),
-    "lease is provided": (
-        _PUTS,
-        lambda _, f: any(put.ignore_lease and put.lease for put in puts(f.call)),
-        "no put has both a lease and ignore_lease",
-    ),
-    "invalid sort option": ("KV/(Range|Txn)", lambda _, _f: False, "the sort options are valid"),
-    "duplicate key given in txn request": (
-        "KV/Txn",
-        lambda _, f: changes_a_key_twice(f.call),
-        "no branch changes a key twice",
-    ),
-    "too many operations in txn request": (
-        "KV/Txn",
-        Conditions.too_many_operations,
-        "it is within the limit",
-    ),
-    "request is too large": ("(?!KV/Range|Watch)", Conditions.too_large, "it is within the limit"),
-    "required revision has been compacted": (_PAST, Conditions.compacted, "it names no compacted revision"),
-    "required revision is a future revision": (_PAST, Conditions.future, "it names no future revision"),
-    "requested lease not found": (
-        f"{_PUTS}|Lease/Lease(Revoke|KeepAlive|TimeToLive)",
-        lambda _, f: f.rpc.startswith("Lease/") or any(put.lease for put in puts(f.call)),
-        "the request names no lease",
-    ),
-    "lease already exists": ("Lease/LeaseGrant", lambda _, f: bool(f.call.id), "the request names no ID"),
-    "too large lease TTL": ("Lease/LeaseGrant", lambda _, f: f.call.ttl > LONGEST_TTL, "the TTL is allowed"),
-}
+def _modelled(error: c.Refused, rpcs: str, otherwise: str) -> tuple[str, Cause]:
+    cause = rpcs, lambda conditions, failure: conditions.applies(error, failure), otherwise
+    return error.message.rpartition(": ")[2], cause
+
+
+OF_REQUESTS: Final[Mapping[str, Cause]] = dict(
+    [
+        _modelled(c.EMPTY_KEY, "KV/", "no key is empty"),
+        _modelled(c.KEY_NOT_FOUND, _PUTS, "the request needs no key that was missing"),
+        _modelled(c.VALUE_PROVIDED, _PUTS, "no put has both a value and ignore_value"),
+        _modelled(c.LEASE_PROVIDED, _PUTS, "no put has both a lease and ignore_lease"),
+        _modelled(c.INVALID_SORT, "KV/(Range|Txn)", "the sort options are valid"),
+        _modelled(c.DUPLICATE_KEY, "KV/Txn", "no branch changes a key twice"),
+        _modelled(c.TOO_MANY_OPS, "KV/Txn", "it is within the limit"),
+        ("request is too large", ("(?!KV/Range|Watch)", Conditions.too_large, "it is within the limit")),
+        _modelled(c.COMPACTED, _PAST, "it names no compacted revision"),
+        _modelled(c.FUTURE_REVISION, _PAST, "it names no future revision"),
+        _modelled(c.LEASE_NOT_FOUND, _OF_LEASES, "the request names no lease that was missing"),
+        _modelled(c.LEASE_EXISTS, "Lease/LeaseGrant", "the request names no ID that was in use"),
+        _modelled(c.TTL_TOO_LARGE, "Lease/LeaseGrant", "the TTL is allowed"),
+    ]
+)
 CAUSES: Final[Mapping[str, Cause]] = {
     **OF_REQUESTS,
     "database space exceeded": (

@@ -18,8 +18,8 @@ from gauntlet.checkers.etcd.calls import Other, Range
 from gauntlet.checkers.etcd.watches import Event, Watcher
 from gauntlet.checkers.guarantees import Finding, Tally, seconds
 from gauntlet.checkers.run import Failure, Run, error_of
-from gauntlet.checkers.service.stats import SEEN
 from gauntlet.checkers.timeline.windows import Windows
+from gauntlet.checkers.timeline.writers import observed_writes
 from porcupine.history import Operation
 
 TICK: Final = 100_000_000  # ns; a prompt response takes no longer
@@ -66,7 +66,7 @@ class Promptness:
 
 def lost_responses(run: Run, clients: Collection[Hashable], prompt: Promptness, tally: Tally) -> None:
     """Of reads of one key, and of writes that took effect: raft may drop a proposal, but not its result."""
-    disturbed, applied = _disturbances(run), run.notes.get(SEEN, ())
+    disturbed, applied = _disturbances(run), observed_writes(run)
     lost: list[Operation] = []
     for each in run.history:
         if each.client in clients and error_of(each).get("code") == "DEADLINE_EXCEEDED":

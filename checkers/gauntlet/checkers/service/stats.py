@@ -18,14 +18,13 @@ from gauntlet.checkers.etcd.calls import Other, Put, Refused, Txn
 from gauntlet.checkers.guarantees import Tally
 from gauntlet.checkers.run import Load, Run, error_of
 from gauntlet.checkers.timeline.windows import Windows
+from gauntlet.checkers.timeline.writers import observed_writes
 from gauntlet.checkers.verdict import CheckResult
 from porcupine.history import Operation, Outcome
 from porcupine.search import Verdict
 
 QUANTILES = (0.5, 0.9, 0.99, 0.999, 1.0)
 LEAST_SUCCESS = 0.5
-SEEN = "seen"  # in Run.notes: ids of the writes without an answer that the store shows
-LOAD = "load"  # in Run.notes: a Load, where the history has the calls of others as well
 ENOUGH = 20  # calls of the workload outside faults, to tell anything of their share
 OUTAGE_NS = 1_000_000_000  # no operation succeeded for so long: the cluster was out of service
 REST_NS = 250_000_000  # after a call, in which its client is about to ask again
@@ -97,7 +96,7 @@ def check_stats(run: Run, tally: Tally) -> CheckResult:
     counts: dict[str, dict[Outcome, int]] = defaultdict(lambda: dict.fromkeys(Outcome, 0))
     latencies: dict[str, list[int]] = defaultdict(list)
     errors: dict[str, int] = {}
-    probes = run.notes[LOAD].probes if LOAD in run.notes else ()
+    probes = run.load.probes if run.load else ()
     history = [each for each in run.history if each.client not in probes]
     for operation in history:
         end = operation.return_time_ns if operation.return_time_ns is not None else operation.call_time_ns
@@ -111,7 +110,7 @@ def check_stats(run: Run, tally: Tally) -> CheckResult:
             text = f"{error.get('code')}: {error.get('message')}"
             errors[text] = errors.get(text, 0) + 1
     clear, faulty = _availability(outside), _availability(inside)
-    seen = run.notes.get(SEEN, frozenset())
+    seen = observed_writes(run)
     clear["seen"] = sum(operation.id in seen for operation in outside)
     details = {
         "operations": len(history),
@@ -129,7 +128,7 @@ def check_stats(run: Run, tally: Tally) -> CheckResult:
         "errors": dict(sorted(errors.items(), key=lambda item: -item[1])[:20]),
     }
     verdict, summary = _judge(clear, faulty, bool(run.faults))
-    if verdict is Verdict.VALID and (load := run.notes.get(LOAD)):
+    if verdict is Verdict.VALID and (load := run.load):
         why = (
             _unserved(load, outside, seen) or _no_write(load, history, seen) or _never(outside, inside, seen)
         )

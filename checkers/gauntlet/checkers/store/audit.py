@@ -1,523 +1,356 @@
-"""Every answer alone, held against what all revisions did.
+"""Every response against the model, at the revision that the response gives.
 
-Who watched the whole store says what each revision changed (`versions`). With that, an etcd keeps its
-promises when
+With the changes of every revision at hand (`timeline`), an etcd keeps its guarantees when
 
 1. reads: a read returns exactly what the store held at the revision of its response;
 2. writes: an acknowledged write is applied atomically, at a revision of its own;
-3. real_time: nobody is answered from a state older than what anybody had been shown before the call, but for
-   reads that asked for no more (serializable), and a write takes a revision that nobody had been shown yet;
-4. once: each change was asked for by a client, and carried out once, or is the end of a lease; what was
-   refused for certain did not happen;
-5. refusals: an error about the store's content was true at some moment of the call, and a read of a
-   revision that had been compacted is refused.
+3. real_time: no response comes from a state older than one that was observed before the call, except for
+   serializable reads, and a write takes a revision that had not been observed yet;
+4. once: each change was requested by a client and applied once, or is the end of a lease; a request that
+   failed for certain has no effect;
+5. refusals: an error was true at some moment of the call, and an error that was due is returned.
 
-The order of all writes is then that of their revisions, and every read has its place in it: together 1 to 3
-are linearizability of the whole store, found without a search.
-
-Reads and refusals that the history knows too little of are counted, and not judged.
+The order of all writes is then that of their revisions, and every read has its place in it. Together 1 to 3
+are linearizability of the whole store, found without a search. A response of which the history says too
+little is counted, and not judged.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
-from functools import cached_property
-from typing import Any, cast
+from collections.abc import Sequence
+from functools import cached_property, partial
+from typing import Any, Final
 
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.etcd.requests import deletes, lies_below, may_delete, puts, recipe, within
+from gauntlet.checkers.etcd.requests import deletes, puts, within
 from gauntlet.checkers.etcd.words import gap, operation_words, text
 from gauntlet.checkers.guarantees import Finding, Tally, seconds
-from gauntlet.checkers.model.compare import Difference, agrees, carry_out, check, sorted_by_piece
-from gauntlet.checkers.timeline.compactions import unrecorded
-from gauntlet.checkers.timeline.shown import Shown
-from gauntlet.checkers.timeline.store import Change, Store, View
+from gauntlet.checkers.model.compare import Difference, differences, same_changes
+from gauntlet.checkers.model.specification import Effect
+from gauntlet.checkers.model.state import Change
+from gauntlet.checkers.run import Run
+from gauntlet.checkers.timeline.errors import Due, Errors
+from gauntlet.checkers.timeline.known import Known
+from gauntlet.checkers.timeline.store import covered
+from gauntlet.checkers.timeline.writers import Writers, is_indeterminate_write
 from porcupine.history import Operation
 
+# The others of these calls are served from one member's memory, and are for the check `lease`.
+_ORDERED: Final = (*c.REQUESTS, c.Grant, c.Revoke, c.Compact)
+_WITHOUT_CAUSE: Final = {
+    c.COMPACTED: (Code.FALSE_COMPACTED, "no client had requested a compaction that explains it"),
+    c.FUTURE_REVISION: (Code.FALSE_FUTURE_REVISION, "it reads no revision that was still in the future"),
+    c.KEY_NOT_FOUND: (Code.FALSE_KEY_NOT_FOUND, "every key that it needs existed throughout"),
+}
+_MISSING: Final = {
+    c.KEY_NOT_FOUND: Code.PUT_IGNORED_MISSING_KEY,
+    c.DUPLICATE_KEY: Code.TXN_CHANGED_KEY_TWICE,
+    c.LEASE_NOT_FOUND: Code.LEASE_CAME_BACK,
+    c.LEASE_EXISTS: Code.LEASE_GRANTED_TWICE,
+}
+_MISSING_OF_READS: Final = {
+    **_MISSING,
+    c.COMPACTED: Code.READ_OF_COMPACTED_REVISION,
+    c.FUTURE_REVISION: Code.RANGE_OF_FUTURE_REVISION,
+}
 
-def _ever_further(operations: Sequence[Operation]) -> list[tuple[int, int, Operation]]:
-    """(time of the answer, revision, operation) of the compactions that went beyond all answered before."""
-    answered = [each for each in operations if isinstance(each.response, c.CompactAnswer)]
-    found: list[tuple[int, int, Operation]] = []
-    for each in sorted(answered, key=lambda each: each.return_time_ns or 0):
-        revision = cast(c.Compact, each.call).revision
-        if not found or revision > found[-1][1]:
-            found.append((each.return_time_ns or 0, revision, each))
-    return found
 
+class Audit:
+    """`unjudged`: the responses at revisions that are not known."""
 
-class Answers:
-    def __init__(
-        self,
-        operations: Sequence[Operation],
-        store: Store,
-        tally: Tally,
-        shown: Shown,
-        others_compact: bool = False,
-        own_prefix: bytes | None = None,
+    def __init__(self, run: Run, known: Known, tally: Tally) -> None:
+        self.run, self.known, self.store, self.tally = run, known, known.store, tally
+        self.unjudged = 0
+        self.owners: dict[int, Operation] = {}  # by revision: the acknowledged write that made it
+
+    def judge(self) -> None:
+        responded = [op for op in self.run.history if op.is_ok and isinstance(op.call, _ORDERED)]
+        for operation in responded:
+            if not isinstance(operation.response, c.Refused):
+                self._response(operation, operation.call, operation.response)
+        writers = Writers(self.run, self.known, self.owners)
+        self._unclaimed(writers)
+        errors = Errors(self.run, self.known, self._expiries(writers))
+        self.tally.saw("refusals", len(responded))
+        for operation in responded:
+            if isinstance(operation.response, c.Refused):
+                self._error(operation, operation.response, errors)
+            else:
+                for due in errors.due(operation):
+                    self._missing(operation, due)
+
+    def report(self, finding: Finding, *operations: Operation) -> None:
+        """Where it was guessed who made some revisions, only what no other guess explains is a violation."""
+        if self.tally.excuses(finding, *operations):
+            return
+        if self.known.inference.proves(finding, operations):
+            self.tally.fail(finding, *operations)
+        else:
+            why = f"this depends on writes whose outcome is unknown: {finding.text}"
+            self.tally.doubt(finding.guarantee, why)
+
+    def _fail(
+        self, guarantee: str, label: str, why: str, *operations: Operation, certain: bool = False, **more: Any
     ) -> None:
-        """The last two as in `Run`."""
-        self.own_prefix = own_prefix
-        self.operations = operations
-        self.store = store
-        self.tally = tally
-        self.unjudged = 0  # answers of revisions that are not known
-        self.owners: dict[int, Operation] = {}
-        self.unanswered: frozenset[int] = frozenset()  # writes without an answer that the store shows
-        self.shown = shown
-        self._compactions = [
-            (each.call_time_ns, each.call.revision)
-            for each in operations
-            if isinstance(each.call, c.Compact) and (each.is_ok or each.is_unknown)
-        ]
-        if store.first > 1:  # somebody may have compacted what was there before
-            self._compactions.append((0, store.first))
-        if others_compact:
-            self._compactions += unrecorded(operations)
-        self._compacted = _ever_further(operations)
-
-    def judge(self, outvoted: Iterable[tuple[int, Sequence[Change]]]) -> None:
-        """outvoted: revisions, as some watchers were told them and the store has them not."""
-        for operation in self.operations:
-            if not operation.is_ok:
-                continue
-            answer: Any = operation.response
-            if isinstance(answer, c.Refused):
-                self._refusal(operation, answer)
-            elif isinstance(operation.call, (c.Range, c.Put, c.Delete, c.Txn)):
-                self._answer(operation, operation.call, answer)
-        owners = Owners(self)
-        owners.parting(outvoted)
-        owners.judge()
-        self.unanswered = frozenset(each.id for each in owners.taken.values())
+        """certain: it does not depend on what any revision did."""
+        finding = Finding.of(guarantee, label, f"{why}.", *operations, **more)
+        (self.tally.fail if certain else self.report)(finding, *operations)
 
     # ---- reads and writes ----
 
-    def _answer(self, operation: Operation, call: c.Request, answer: Any) -> None:
-        revision = answer.revision
+    def _response(self, operation: Operation, call: Any, response: Any) -> None:
+        revision = response.revision
+        if not isinstance(call, c.REQUESTS):
+            self._of_a_lease(operation, call, response)
+            return
         if revision is None:
             self.unjudged += 1
             return
         known = self.store.first <= revision <= self.store.last
         if known and covered(self.store, call):
-            wrote = self._place(operation, call, answer)
+            wrote = self._place(operation, call, response)
         else:
             self.unjudged += 1
             wrote = isinstance(call, c.Put)
-            if known and c.effective(answer):
+            if known and c.effective(response):
                 self.owners.setdefault(revision, operation)
         if not c.is_serializable(call):
             self._in_time(operation, revision, wrote)
-            if isinstance(call, c.Range) and call.revision > 0:
-                self._still_kept(operation, call.revision)
 
-    def _still_kept(self, operation: Operation, revision: int) -> None:
-        """What is left of a compacted revision may be all of it, by chance. It has to be refused even so."""
-        place = bisect_left(self._compacted, operation.call_time_ns, key=lambda each: each[0])
-        if place and self._compacted[place - 1][1] > revision:
-            _, at, by = self._compacted[place - 1]
-            why = f"{_who(operation)} was served after {_who(by)} had compacted the store at {at}"
-            self._fail("refusals", Code.READ_OF_COMPACTED_REVISION, why, by, operation)
+    def _apply(self, call: c.Call, revision: int) -> Effect:
+        return self.known.model.apply(self.store.at(revision), call)
 
-    def _place(self, operation: Operation, call: c.Request, answer: Any) -> bool:
-        """Finds the answer right or wrong; True when the call took its revision for itself.
-
-        A write is carried out on the revision before its own. One that changed nothing, like a read, is
-        answered
-        from the revision itself; of a txn both may be true.
-        """
-        revision, guarantee = answer.revision, "reads" if isinstance(call, c.Range) else "writes"
+    def _place(self, operation: Operation, call: c.Request, response: Any) -> bool:
+        """Whether the call made its revision. A write is applied to the revision before its own. One that
+        changes nothing is served from the revision itself, like a read. A txn may be either."""
+        revision, guarantee = response.revision, "reads" if isinstance(call, c.Range) else "writes"
         self.tally.saw(guarantee)
-        there = self.store.changes.get(revision, ())
-        if _may_write(call, answer) and revision > self.store.first:
-            before = View(self.store, revision - 1)
-            wrong = check(before, call, answer)
-            if before.changes and same(before.changes, there) and not (wrong and self._idle(call, answer)):
-                if wrong is not None:
-                    self._wrong(guarantee, operation, wrong)
+        changes = self.store.changes.get(revision, ())
+        may_write = response.deleted != 0 if isinstance(call, c.Delete) else c.writes(call)
+        if may_write and revision > self.store.first:
+            expected, due = self._apply(call, revision - 1)
+            wrong = differences(call, expected, response)
+            if due and same_changes(due, changes) and not (wrong and self._idle(call, response)):
+                self._wrong(guarantee, operation, wrong)
                 self._own(operation, revision)
-                if len({change.key for change in there}) < len(there):
-                    why = f"{_who(operation)} was accepted, although it changes a key more than once"
-                    self._fail("writes", Code.TXN_CHANGED_KEY_TWICE, why, operation)
                 return True
-            if wrong is None and before.changes and _values(before.changes) == _values(there):
-                due, got = (changes_words(each, numbers=True) for each in (before.changes, there))
-                why = f"{_who(operation)} did this: {got}; it should have been {due}"
-                self._fail("writes", Code.WRITE_WRONG_METADATA, why, operation, due=(due, got))
+            if due and not wrong and _values(due) == _values(changes):
+                words = changes_words(due, numbers=True), changes_words(changes, numbers=True)
+                why = f"{_who(operation)} did this: {words[1]}; it should have been {words[0]}"
+                self._fail("writes", Code.WRITE_WRONG_METADATA, why, operation, due=words)
                 self._own(operation, revision)
                 return True
             if not isinstance(call, c.Txn):
-                self._not_there(operation, before, there)
+                self._not_applied(operation, due, changes)
                 return True
-        view = View(self.store, revision)
-        wrong = check(view, call, answer)
-        if wrong is not None:
-            sizes: Any = operation.tags.get("pieces")
-            if sizes and not wrong.code and sorted_by_piece(view, cast(c.Range, call), answer, sizes):
-                wrong = wrong._replace(code=Code.RANGE_SORTED_AFTER_LIMIT.id)
+        expected, due = self._apply(call, revision)
+        pieces: Any = operation.tags.get("pieces", ())
+        if wrong := differences(call, expected, response, pieces):
             self._wrong(guarantee, operation, wrong)
-        elif view.changes:
-            self._not_there(operation, view, there)
+        elif due:
+            self._not_applied(operation, due, changes)
         return False
 
-    def _idle(self, call: c.Request, answer: Any) -> bool:
-        """Is it the answer of a txn that found nothing to change, right after another had done the same?"""
-        view = View(self.store, answer.revision)
-        right = check(view, call, answer) is None
-        return (right or not c.effective(answer)) and not view.changes  # its reads may be wrong even so
+    def _idle(self, call: c.Request, response: Any) -> bool:
+        """Is it the response of a txn that found nothing to change, right after another had done the same?"""
+        expected, due = self._apply(call, response.revision)
+        return not due and not (c.effective(response) and differences(call, expected, response))
 
-    def _not_there(self, operation: Operation, view: View, there: Sequence[Change]) -> None:
-        due, got = changes_words(view.changes), changes_words(there)
-        revision = getattr(operation.response, "revision", None)
+    def _not_applied(self, operation: Operation, due: Sequence[Change], changes: Sequence[Change]) -> None:
+        revision = c.answer_of(operation).revision or 0
         if revision in self.owners:
             self._own(operation, revision)
             return
-        why = f"{_who(operation)} returned at revision {revision}, but that revision did this: {got}"
-        self._fail("writes", Code.ACKNOWLEDGED_WRITE_MISSING, why, operation, due=(due, got))
+        words = changes_words(due), changes_words(changes)
+        why = f"{_who(operation)} returned at revision {revision}, but that revision did this: {words[1]}"
+        self._fail("writes", Code.ACKNOWLEDGED_WRITE_MISSING, why, operation, due=words)
 
     def _own(self, operation: Operation, revision: int) -> None:
         other = self.owners.setdefault(revision, operation)
         if other is not operation:
             why = f"{_who(other)} and {_who(operation)} were both given revision {revision}"
-            self._fail("writes", Code.TWO_WRITES_WITH_ONE_REVISION, why, other, operation)
+            self._fail("writes", Code.TWO_WRITES_WITH_ONE_REVISION, why, other, operation, certain=True)
 
-    def _wrong(self, guarantee: str, operation: Operation, found: Difference) -> None:
-        revision = getattr(operation.response, "revision", None)
-        why = f"{_who(operation)} returned {found.got}; at revision {revision} it is {found.expected}"
-        call: Any = operation.call
-        written = self.store.changed(call.key, revision or 0) if isinstance(call, c.Range) else None
-        writer = self.owners.get(written or 0)  # of what a read of one key should have shown
-        named = (operation,) if writer is None or call.end else (writer, operation)
-        self._fail(guarantee, found.label, why, *named, due=(found.expected, found.got), code=found.code)
+    def _wrong(self, guarantee: str, operation: Operation, found: Sequence[Difference]) -> None:
+        call, revision, named = operation.call, c.answer_of(operation).revision or 0, [operation]
+        if found and isinstance(call, c.Range) and not call.end:
+            writer = self.owners.get(self.store.changed(call.key, revision) or 0)
+            named[:0] = [writer] if writer else []  # of what the read should have returned
+        for code, label, expected, got, evidence in found:
+            why = f"{_who(operation)} returned {got}; at revision {revision} it is {expected}"
+            more: Any = {"due": (expected, got), "code": code.id, "evidence": evidence}
+            self._fail(guarantee, label, why, *named, certain=isinstance(call, c.Grant), **more)
+
+    # ---- leases ----
+
+    def _of_a_lease(self, operation: Operation, call: Any, response: Any) -> None:
+        """The header of a compaction is read later, and places nothing."""
+        if isinstance(call, c.Grant):
+            self._wrong("writes", operation, differences(call, self._apply(call, 1).response, response))
+        if response.revision and not isinstance(call, c.Compact):
+            self._in_time(operation, response.revision, wrote=False)
+            if isinstance(call, c.Revoke):
+                self._keys_went(operation, call.id, response.revision)
+
+    def _keys_went(self, end: Operation, lease: int, revision: int) -> None:
+        if self.known.is_exact(revision) and (left := self._apply(c.Expire(lease), revision).changes):
+            how = "expired" if isinstance(end.call, c.Expire) else f"was ended by {_who(end)}"
+            why = f"Lease {lease:x} {how}, but its key {text(left[0].key)} was there at revision {revision}"
+            self._fail("writes", Code.KEY_OUTLIVED_LEASE, why, end, certain=True)
+
+    def _expiries(self, writers: Writers) -> list[Operation]:
+        """As operations, from the last moment before each was observed to the first after."""
+        shown, prefix, found = self.known.shown, self.run.own_prefix or b"", []
+        for revision, lease in writers.expiries.items():
+            ours = all(key.startswith(prefix) for key, _ in self.store.changes[revision])
+            observed = shown.first(revision)
+            if (
+                ours
+                and observed
+                and self.known.is_exact(revision)
+                and revision not in self.known.acknowledged
+            ):
+                times = shown.last_without(revision), observed[0]
+                found.append(Operation("", c.Expire(lease), *times, response=c.RevokeAnswer(revision)))
+                self._keys_went(found[-1], lease, revision)
+        return found
 
     # ---- real time ----
 
     def _in_time(self, operation: Operation, revision: int, wrote: bool) -> None:
         self.tally.saw("real_time")
-        known = self.shown.before(operation.call_time_ns)
-        if known is None or known[1] < revision:
+        observed = self.known.shown.before(operation.call_time_ns)
+        if observed is None or observed[1] < revision + (not wrote):
             return
-        at, newest, by = known
-        who = by if isinstance(by, str) else _who(by)
-        proof = () if isinstance(by, str) else (by,)
-        if newest > revision:
-            late = f"{gap(operation.call_time_ns - at)} {who} had shown revision {newest}"
-            why = f"{_who(operation)} was served from revision {revision}, {late}"
-            missed = self._missed(operation, revision, newest)
-            since = operation.call_time_ns - (missed[-1].return_time_ns or 0) if missed else 0
-            named = (*(missed or proof), operation)
-            member = operation.tags.get("member") or "the store"
-            brief = "" if proof else f"{member} answered from revision {revision}, {late}"
-            self._fail(
-                "real_time", Code.STALE_RESPONSE, why, *named, revision=revision, late_ns=since, brief=brief
-            )
-        elif wrote:
+        at, newest, by = observed
+        who, proof = (by, ()) if isinstance(by, str) else (_who(by), (by,))
+        more: Any = {"revision": revision, "certain": True}
+        if newest == revision:
             why = f"{_who(operation)} was given revision {revision}, which {who} had shown before the call"
-            self._fail("real_time", Code.REVISION_REUSED, why, *proof, operation, revision=revision)
+            self._fail("real_time", Code.REVISION_REUSED, why, *proof, operation, **more)
+            return
+        late = f"{gap(operation.call_time_ns - at)} {who} had shown revision {newest}"
+        if missed := self._missed(operation, revision, newest):
+            more["late_ns"] = operation.call_time_ns - (missed[-1].return_time_ns or 0)
+        if not proof:
+            member = operation.tags.get("member") or "the store"
+            more["brief"] = f"{member} answered from revision {revision}, {late}"
+        why = f"{_who(operation)} was served from revision {revision}, {late}"
+        self._fail("real_time", Code.STALE_RESPONSE, why, *(missed or proof), operation, **more)
 
     def _missed(self, operation: Operation, revision: int, newest: int) -> Sequence[Operation]:
-        """The answered write that a read of one key did not show though it was over, behind that of what it
-        showed; none where the old answer says the same as a new one, or nobody knows whose the write was."""
-        call: Any = operation.call
+        """For a stale read of one key: the write that it returned, and the finished one that it missed."""
+        call = operation.call
         if not isinstance(call, c.Range) or call.end or call.revision:
             return ()
-        last, shown = (self.store.changed(call.key, each) for each in (newest, revision))
+        last, returned = self.store.changed(call.key, newest), self.store.changed(call.key, revision)
         newer = self.owners.get(last or 0)
-        if last == shown or newer is None or (newer.return_time_ns or 0) >= operation.call_time_ns:
+        if last == returned or newer is None or (newer.return_time_ns or 0) >= operation.call_time_ns:
             return ()
-        older = self.owners.get(shown or 0)
+        older = self.owners.get(returned or 0)
         return (newer,) if older is None else (older, newer)
 
-    def first_shown(self, revision: int) -> int:
-        """The time in ns at which anybody was first shown that revision, or a later one."""
-        seen = self.shown.first(revision)
-        return 0 if seen is None else seen[0]
+    # ---- errors ----
 
-    # ---- refusals ----
+    def _error(self, operation: Operation, error: c.Refused, errors: Errors) -> None:
+        call, called = c.call_of(operation), operation.call_time_ns
+        possible = partial(errors.possible, error, call, called, operation.return_time_ns or called)
+        if error in c.REFUSALS and not possible(guesses=True):
+            code, why = _WITHOUT_CAUSE.get(error, (Code.ERROR_WITHOUT_CAUSE, "that error did not apply"))
+            certain = not possible()
+            self._fail("refusals", code, f"{_who(operation)}, but {why}", operation, certain=certain)
 
-    def _refusal(self, operation: Operation, refused: c.Refused) -> None:
-        call: Any = operation.call
-        known = self.shown.before(operation.call_time_ns)
-        low = known[1] if known is not None else 0
-        returned = operation.return_time_ns or operation.call_time_ns
-        self.tally.saw("refusals")
-        if refused == c.FUTURE_REVISION and isinstance(call, c.Range) and not call.serializable:
-            if call.revision <= low:
-                why = f"{_who(operation)} was rejected because revision {call.revision} is in the future"
-                self._fail("refusals", Code.FALSE_FUTURE_REVISION, why, operation)
-        elif refused == c.COMPACTED and isinstance(call, c.Range) and call.revision > 0:
-            if not any(at <= returned and revision > call.revision for at, revision in self._compactions):
-                why = f"{_who(operation)} found revision {call.revision} compacted; no client requested that"
-                self._fail("refusals", Code.FALSE_COMPACTED, why, operation)
-        elif refused == c.KEY_NOT_FOUND and isinstance(call, (c.Put, c.Txn)):
-            high = self._last(call, self.shown.after(returned))
-            watched = self.store.first <= low and high <= self.store.last
-            if watched and not any(self._keeps_nothing(call, each) for each in range(low, high + 1)):
-                why = f"{_who(operation)} did not find the key, which existed throughout"
-                self._fail("refusals", Code.FALSE_KEY_NOT_FOUND, why, operation)
+    def _missing(self, operation: Operation, due: Due) -> None:
+        codes = _MISSING if isinstance(operation.call, c.Compact) else _MISSING_OF_READS
+        why = f"{_who(operation)} was served, but should have failed with {due.error.message!r}"
+        proof = [due.shown_by] if due.shown_by else []
+        why += "".join(f", after {_who(earlier)}" for earlier in proof)
+        more: Any = {"due": (due.error.message, "no error"), "certain": not due.by_keys}
+        self._fail("refusals", codes.get(due.error, Code.MISSING_ERROR), why, *proof, operation, **more)
 
-    def _keeps_nothing(self, call: c.Request, revision: int) -> bool:
-        """Would it put a key that is not there, and leave its value or lease as it is?"""
-        view = View(self.store, revision)
-        carry_out(view, call)
-        return view.refused
+    # ---- changes that no response claims ----
 
-    def _last(self, call: c.Request, high: int) -> int:
-        """The last revision that says whether the keys that are to stay as they are were there. What comes
-        behind all that is known leaves them alone, where nobody can have taken them away."""
-        last = self.store.last
-        for put in puts(call):
-            if put.ignore_value or put.ignore_lease:
-                there = self.store.get(put.key, last) is not None
-                if not there or any(_may_take_away(each, put.key) for each in self.operations):
-                    return high
-        return min(high, last)
-
-    def _fail(
-        self,
-        guarantee: str,
-        label: str,
-        why: str,
-        *operations: Operation,
-        due: tuple[str, str] | None = None,
-        revision: int | None = None,
-        late_ns: int = 0,
-        brief: str = "",
-        code: str = "",
-    ) -> None:
-        at_ns = max((each.return_time_ns or each.call_time_ns for each in operations), default=0)
-        ids = [each.id for each in operations]
-        self.tally.fail(
-            Finding(guarantee, label, f"{why}.", (), ids, at_ns, None, revision, due, late_ns, brief, code),
-            *operations,
-        )
-
-
-class Owners:
-    """Rule 4: who made each change that no answer speaks of.
-
-    A change may be that of a request without an answer, if it was called before the change was seen and would
-    have done just this; each request can have made one. Or a lease ended: then all its keys go at once.
-    """
-
-    def __init__(self, answers: Answers) -> None:
-        self.answers = answers
-        self.taken: Mapping[int, Operation] = {}  # revisions that writes without an answer took
-        self.store = answers.store
-        self.tally = answers.tally
-        self._unanswered = [
-            each
-            for each in answers.operations
-            if isinstance(each.call, (c.Put, c.Delete, c.Txn)) and _untold(each) and c.writes(each.call)
-        ]
-        # Reports of etcd's robustness tests do not tell which lease a key has.
-        self._granted = any(isinstance(each.call, c.Grant) for each in answers.operations)
-        self._names = {name for each in answers.operations if (name := recipe(each.call)) is not None}
-        self._by_key: dict[bytes, list[Operation]] = defaultdict(list)
-        self._wide: list[Operation] = []
-        for operation in self._unanswered:
-            spans = list(_spans(operation.call))
-            if any(end for _, end in spans):
-                self._wide.append(operation)
-            for key in {key for key, end in spans if not end}:
-                self._by_key[key].append(operation)
-
-    def judge(self) -> None:
-        open_changes: dict[int, list[Operation]] = {}
-        for revision, changes in self.store.changes.items():
-            if revision in self.answers.owners or revision <= self.store.first:
+    def _unclaimed(self, writers: Writers) -> None:
+        self.tally.saw("once", len(self.store.changes.keys() - self.owners.keys()))
+        for revision, changes in self.known.outvoted:  # members diverge if some apply what another refused
+            able = self._able(revision, changes)
+            if able and all(map(_failed, able)):
+                self._unexplained(revision, changes, able, f"according to some watchers, revision {revision}")
+                break
+        for revision, needed_elsewhere in writers.unexplained.items():
+            changes = self.store.changes[revision]
+            if self._by_others(changes):
                 continue
-            self.tally.saw("once")
-            if not (self._lease_ended(revision, changes) or self._by_a_recipe(changes)):
-                open_changes[revision] = self._candidates(revision, changes)
-        taken = self.taken = _matched(open_changes)
-        for revision, candidates in open_changes.items():
-            if revision not in taken and not self._by_others(self.store.changes[revision]):
-                changes = self.store.changes[revision]
-                doers = self._doers(revision, changes)
-                if candidates:  # each has made another revision; one that was refused has made none yet
-                    doers = candidates + [
-                        each for each in doers if _refused(each) and self._in_time(each, revision)
-                    ]
-                self._unowned(revision, changes, doers, f"revision {revision}")
+            able = self._able(revision, changes)
+            in_time = [op for op in able if self.known.shown.reached(op.call_time_ns) < revision]
+            invalid = (
+                (write, error)
+                for write in filter(is_indeterminate_write, in_time)
+                for error in self.known.model.request_errors(c.call_of(write))
+            )
+            if applied := next(invalid, None):
+                self._missing(applied[0], Due(applied[1]))
+            else:
+                suspects = needed_elsewhere + list(filter(_failed, in_time)) if needed_elsewhere else able
+                self._unexplained(revision, changes, suspects, f"revision {revision}")
 
-    def _candidates(self, revision: int, changes: Sequence[Change]) -> list[Operation]:
-        around = [each for key in {change.key for change in changes} for each in self._by_key.get(key, ())]
-        found = {id(each): each for each in (*around, *self._wide)}
-        return [
-            each
-            for each in found.values()
-            if self._in_time(each, revision) and self._did(each, revision, changes)
-        ]
-
-    def _in_time(self, operation: Operation, revision: int) -> bool:
-        """Was it called before anybody had been shown the revision?"""
-        known = self.answers.shown.before(operation.call_time_ns)
-        return known is None or known[1] < revision
-
-    def _did(self, operation: Operation, revision: int, changes: Sequence[Change]) -> bool:
-        view = View(self.store, revision - 1)
-        carry_out(view, c.call_of(operation))
-        return not view.refused and same(view.changes, changes)
-
-    def _lease_ended(self, revision: int, changes: Sequence[Change]) -> bool:
-        if any(change.kv is not None for change in changes):
-            return False
-        before = [self.store.get(change.key, revision - 1) for change in changes]
-        leases = {kv.lease for kv in before if kv is not None}
-        return len(leases) == 1 and 0 not in leases and (None not in leases or self._granted)
+    def _unexplained(
+        self, revision: int, changes: Sequence[Change], able: Sequence[Operation], name: str
+    ) -> None:
+        did = f"{name} did this: {changes_words(changes)}"
+        if named := list(filter(_failed, able))[:1]:
+            code, why = Code.REFUSED_WRITE_APPLIED, f"{_who(named[0])} was refused for certain, and {did}"
+        elif named := list(able[:1]):
+            code, why = Code.WRITE_APPLIED_TWICE, f"{_who(named[0])} was asked once, and again {did}"
+        else:
+            code, why = Code.UNREQUESTED_WRITE, f"{did}, and no client had requested it"
+            earlier = dict.fromkeys(self.store.changed(key, revision - 1) or 0 for key, _ in changes[:3])
+            named = [self.owners[at] for at in earlier if at in self.owners]
+        finding = Finding.of("once", code, f"{why}.", *named, revision=revision)
+        finding.at_ns = max(finding.at_ns, (self.known.shown.first(revision) or (0,))[0])
+        self.report(finding, *named)
 
     def _by_others(self, changes: Sequence[Change]) -> bool:
         """Other clients may change any key outside the run's prefix that the run never puts."""
-        prefix = self.answers.own_prefix
+        prefix = self.run.own_prefix
         return prefix is not None and not any(
-            key.startswith(prefix) or key in self._asked[0] for key, _ in changes
+            key.startswith(prefix) or key in self._puts for key, _ in changes
         )
 
-    def _by_a_recipe(self, changes: Sequence[Change]) -> bool:
-        """The lock and election services write keys below a name on behalf of who asked them."""
-        return all(lies_below(change.key, self._names) for change in changes)
-
-    def parting(self, outvoted: Iterable[tuple[int, Sequence[Change]]]) -> None:
-        """Members part ways where some carry out what another refused. Few may have watched those."""
-        for revision, changes in outvoted:
-            doers = self._doers(revision, changes)
-            if doers and all(map(_refused, doers)):
-                self._unowned(revision, changes, doers, f"according to some watchers, revision {revision}")
-                return
-
-    def _unowned(
-        self, revision: int, changes: Sequence[Change], doers: Sequence[Operation], name: str
-    ) -> None:
-        did = f"{name} did this: {changes_words(changes)}"
-        refused = list(filter(_refused, doers))
-        if refused:
-            label, why = (
-                Code.REFUSED_WRITE_APPLIED,
-                f"{_who(refused[0])} was refused for certain, and {did}",
-            )
-        elif doers:
-            label, why = Code.WRITE_APPLIED_TWICE, f"{_who(doers[0])} was asked once, and again {did}"
+    def _able(self, revision: int, changes: Sequence[Change]) -> list[Operation]:
+        """All requests that make just these changes there if they are served, whatever their outcome."""
+        key, kv = changes[0]
+        if kv is None:
+            requests = [operation for operation, span in self._deletes if within(key, *span)]
         else:
-            label, why = Code.UNREQUESTED_WRITE, f"{did}, and no client had requested it"
-        operations = refused[:1] or doers[:1] or self._written_before(revision, changes)
-        shown = self.answers.first_shown(revision)
-        at_ns = max([shown, *(each.return_time_ns or each.call_time_ns for each in operations)])
-        ids = [each.id for each in operations]
-        self.tally.fail(Finding("once", label, f"{why}.", (), ids, at_ns, None, revision), *operations)
-
-    def _doers(self, revision: int, changes: Sequence[Change]) -> list[Operation]:
-        """All that would have done just this, whatever they were answered."""
-        return [each for each in self._askers(changes[0]) if self._did(each, revision, changes)]
-
-    def _askers(self, change: Change) -> list[Operation]:
-        """All that may have asked for it, whatever they were answered."""
-        puts_of, deleting = self._asked
-        if change.kv is None:
-            return [each for each, span in deleting if within(change.key, *span)]
-        values = puts_of.get(change.key, {})
-        if change.kv.value is None:
-            return [each for some in values.values() for each in some]
-        return [*values.get(change.kv.value, ()), *values.get(None, ())]
+            by_value = self._puts.get(key, {})
+            values = by_value if kv.value is None else (kv.value, None)
+            requests = [operation for value in values for operation in by_value.get(value, ())]
+        return [op for op in requests if same_changes(self._apply(c.call_of(op), revision - 1)[1], changes)]
 
     @cached_property
-    def _asked(
-        self,
-    ) -> tuple[dict[bytes, dict[bytes | None, list[Operation]]], list[tuple[Operation, tuple[bytes, bytes]]]]:
-        """Puts by key and value (None: it stays), and deletes: a broken store has much to look up."""
-        puts_of: dict[bytes, dict[bytes | None, list[Operation]]] = defaultdict(lambda: defaultdict(list))
-        deleting = []
-        for each in self.answers.operations:
-            if isinstance(each.call, (c.Put, c.Delete, c.Txn)):
-                for put in puts(each.call):
-                    puts_of[put.key][None if put.ignore_value else put.value].append(each)
-                deleting += [(each, span) for span in deletes(each.call)]
-        return puts_of, deleting
+    def _puts(self) -> dict[bytes, dict[bytes | None, list[Operation]]]:
+        """By key and value; None: it keeps the value. A broken store has much to look up."""
+        found: dict[bytes, dict[bytes | None, list[Operation]]] = defaultdict(lambda: defaultdict(list))
+        for operation in self.run.history:
+            for put in puts(operation.call):
+                found[put.key][None if put.ignore_value else put.value].append(operation)
+        return found
 
-    def _written_before(self, revision: int, changes: Sequence[Change]) -> list[Operation]:
-        """Who is known to have written these keys last before that revision."""
-        before = (self.store.changed(change.key, revision - 1) for change in changes[:3])
-        owners = {each: self.answers.owners[each] for each in before if each in self.answers.owners}
-        return list(owners.values())
+    @cached_property
+    def _deletes(self) -> list[tuple[Operation, tuple[bytes, bytes]]]:
+        return [(operation, span) for operation in self.run.history for span in deletes(operation.call)]
 
 
-def covered(store: Store, call: Any) -> bool:
-    """Do all keys of the call lie in the store's scope?"""
-    if isinstance(call, c.Txn):
-        return all(covered(store, each) for each in (*call.compare, *call.success, *call.failure))
-    return not hasattr(call, "key") or store.covers(call.key, getattr(call, "end", b""))
-
-
-def _may_take_away(operation: Operation, key: bytes) -> bool:
-    """Could it take the key away without anybody being told? By the end of a lease, or without an answer."""
-    if isinstance(operation.call, c.Grant) or recipe(operation.call) is not None:
-        return True
-    return operation.is_unknown and may_delete(operation.call, key)
-
-
-def _refused(operation: Operation) -> bool:
+def _failed(operation: Operation) -> bool:
     """For certain."""
     return isinstance(operation.response, c.Refused) or not (operation.is_ok or operation.is_unknown)
 
 
-def _untold(operation: Operation) -> bool:
-    """May it have taken a revision that no answer tells? Records of a server's log tell that it happened."""
-    answer = c.answer_of(operation)
-    if isinstance(answer, c.Refused):
-        return False
-    return operation.is_unknown or (operation.is_ok and answer.revision is None)
-
-
-def _matched(open_changes: Mapping[int, Sequence[Operation]]) -> dict[int, Operation]:
-    """As many changes as can have a request of their own each (augmenting paths)."""
-    owner: dict[int, int] = {}  # id of an operation -> revision
-    by_id = {id(each): each for candidates in open_changes.values() for each in candidates}
-
-    def place(revision: int, tried: set[int]) -> bool:
-        for each in open_changes[revision]:
-            if id(each) in tried:
-                continue
-            tried.add(id(each))
-            if id(each) not in owner or place(owner[id(each)], tried):
-                owner[id(each)] = revision
-                return True
-        return False
-
-    for revision in open_changes:
-        place(revision, set())
-    return {revision: by_id[number] for number, revision in owner.items()}
-
-
-def _may_write(call: c.Request, answer: Any) -> bool:
-    """Could the answer be that of a change?"""
-    return answer.deleted != 0 if isinstance(call, c.Delete) else c.writes(call)
-
-
-def _spans(call: Any) -> Iterable[tuple[bytes, bytes]]:
-    """The ranges that the call may write."""
-    if isinstance(call, c.Put):
-        yield call.key, b""
-    elif isinstance(call, c.Delete):
-        yield call.key, call.end
-    elif isinstance(call, c.Txn):
-        for each in (*call.success, *call.failure):
-            yield from _spans(each)
-
-
-def same(one: Sequence[Change], other: Sequence[Change]) -> bool:
-    """Equal in everything that both tell."""
-    return len(one) == len(other) and all(
-        a.key == b.key
-        and (a.kv is b.kv is None or (a.kv is not None and b.kv is not None and agrees(a.kv, b.kv)))
-        for a, b in zip(one, other, strict=True)
-    )
-
-
 def _values(changes: Sequence[Change]) -> list[tuple[bytes, bytes | None]]:
-    return [(each.key, each.kv and each.kv.value) for each in changes]
+    return [(key, kv and kv.value) for key, kv in changes]
 
 
 def changes_words(changes: Sequence[Change], numbers: bool = False) -> str:

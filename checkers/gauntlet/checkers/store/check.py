@@ -1,7 +1,6 @@
 """The check `etcd` of a run: the whole store, all keys and revisions together.
 
-Every answer is judged alone (`answers`) against what all revisions did (`known`): as those who watched the
-whole store were told, or, in a history that nobody watched, as all answers together let it be inferred.
+Every response is checked alone (`audit`) against what all revisions did (`timeline`).
 """
 
 from __future__ import annotations
@@ -13,34 +12,14 @@ from gauntlet.checkers.etcd.words import operation_words
 from gauntlet.checkers.guarantees import Finding, Guarantee, Tally
 from gauntlet.checkers.lease.rules import strangers
 from gauntlet.checkers.run import Run
-from gauntlet.checkers.service.stats import SEEN
-from gauntlet.checkers.store.audit import Answers
-from gauntlet.checkers.timeline.inferred import Inference
-from gauntlet.checkers.timeline.known import EVERYTHING, known_store
+from gauntlet.checkers.store.audit import Audit
+from gauntlet.checkers.timeline.known import known_store
+from gauntlet.checkers.timeline.store import EVERYTHING
 from gauntlet.checkers.verdict import CheckResult
 from porcupine.gc_paused import gc_paused
-from porcupine.history import Operation
 from porcupine.search import Verdict
 
 NAME = "etcd"
-
-
-class _Provable(Tally):
-    """Where it was guessed who took some revisions, only what no other guess explains is a finding."""
-
-    inference: Inference
-
-    def fail(self, finding: Finding, *operations: Operation) -> None:
-        beyond = finding.has(Code.REVISION_WITHOUT_WRITE) and (finding.revision or 0) > self.inference.last
-        if (
-            beyond
-            or finding.has(Code.LEASE_NEVER_GRANTED, Code.TXN_CHANGED_KEY_TWICE)
-            or self.inference.proves(finding, operations)
-        ):
-            super().fail(finding, *operations)
-        else:
-            why = "this depends on writes whose outcome is unknown"
-            self.doubt(finding.guarantee, f"{why}: {finding.text}")
 
 
 @checker(
@@ -62,8 +41,7 @@ class _Provable(Tally):
         "each change comes from one request or one lease expiry; a definitely rejected request has no effect",
         "an operation either completes entirely or not at all",
     ),
-    refusals="an error about the store's content was true at some moment of the call, and a read of a "
-    "revision that had been compacted is refused",
+    refusals="an error was true at some moment of the call, and an error that was due is returned",
 )
 def check_etcd(run: Run, tally: Tally) -> CheckResult:
     """Valid, invalid or unknown for the whole store."""
@@ -72,14 +50,10 @@ def check_etcd(run: Run, tally: Tally) -> CheckResult:
         why = "no operation got a response: there is nothing to check"
         return CheckResult(NAME, Verdict.UNKNOWN, why, exercised=False)
     known = known_store(run)
-    tally = _Provable(tally.names, tally.known)
-    tally.inference = inference = known.inference
+    inference, audit = known.inference, Audit(run, known, tally)
     with gc_paused():
-        answers = Answers(run.history, known.store, tally, known.shown, run.others_compact, run.own_prefix)
-        answers.judge(known.outvoted)
-    if known.watched:
-        run.notes[SEEN] = answers.unanswered
-    elif run.alone:  # a grant takes no revision, so another store may hold leases at revision 1
+        audit.judge()
+    if run.alone:  # a grant takes no revision, so another store may hold leases at revision 1
         strangers(run.history, tally, "writes")
     if known.jump is not None:
         low, high = known.jump
@@ -91,14 +65,14 @@ def check_etcd(run: Run, tally: Tally) -> CheckResult:
     for gap in inference.nobodys:
         nobody = f"no request can have created revision {gap}"
         if inference.certainly_nobodys(gap):
-            tally.fail(Finding("once", Code.REVISION_WITHOUT_WRITE, f"{nobody}.", revision=gap))
+            audit.report(Finding("once", Code.REVISION_WITHOUT_WRITE, f"{nobody}.", revision=gap))
         for guarantee in ("reads", "writes", "once"):
             tally.doubt(guarantee, f"{nobody}, as far as was found out")
     for operation, certain in inference.undone():
         text = f"{operation_words(operation)} stands in the log of a server, and what it does was never seen"
         if certain:
             at_ns = operation.return_time_ns or 0
-            tally.fail(
+            audit.report(
                 Finding("writes", Code.LOGGED_WRITE_HAS_NO_EFFECT, f"{text}.", (), [operation.id], at_ns)
             )
         else:
@@ -110,7 +84,7 @@ def check_etcd(run: Run, tally: Tally) -> CheckResult:
         "last_revision": known.store.last,
         "inferred_revisions": len(inference.gaps),
         "disputed_revisions": known.disputed[:20],
-        "not_judged": answers.unjudged,
+        "not_judged": audit.unjudged,
         "certificate": {
             "kind": "rules",
             "text": "each response, checked against the changes of every revision",

@@ -1,18 +1,75 @@
-"""How far a store can have been compacted, and from when on, if the history lacks some compactions.
+"""How far the store was compacted at a moment: at least, and at most.
 
-A compaction goes through the log. So a linearizable read of revision R that succeeds shows that no member had
-compacted beyond R when the read was called. Whatever no such read rules out may have happened.
+A compaction goes through the log. So once it is acknowledged, every later linearizable request meets it. A
+linearizable read of revision R that succeeds shows that no member had compacted beyond R when it was called.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Sequence
+from itertools import accumulate
+from operator import itemgetter
 from typing import Final
 
 from gauntlet.checkers.etcd import calls as c
 from porcupine.history import Operation
 
 ANY: Final = 1 << 63  # beyond every revision
+
+
+_Shown = tuple[int, int, Operation]  # when a response came, and the compacted revision that it shows
+
+
+class Compactions:
+    """inherited: how far it can have been before the history. by_others: the history lacks some."""
+
+    def __init__(self, operations: Sequence[Operation], inherited: int, by_others: bool) -> None:
+        possible = unrecorded(operations) if by_others else []
+        possible.append((0, inherited))
+        shown: list[_Shown] = []
+        self._first: dict[int, Operation] = {}  # by revision: the first that succeeded
+        for operation in operations:
+            call, response = operation.call, operation.response
+            if isinstance(call, c.Compact) and (
+                operation.is_unknown or isinstance(response, c.CompactAnswer)
+            ):
+                possible.append((operation.call_time_ns, call.revision))
+                if operation.is_ok and call.revision > 0:  # a member that restarts may forget one at 0
+                    shown.append((operation.return_time_ns or 0, call.revision, operation))
+                    self._first.setdefault(call.revision, operation)
+        possible.sort()
+        self._called = [at for at, _ in possible]
+        self._furthest = list(accumulate((revision for _, revision in possible), max))
+        for operation in operations:
+            call, returned = operation.call, operation.return_time_ns or 0
+            if operation.response == c.COMPACTED and isinstance(call, (c.Range, c.Compact)):
+                reached = call.revision + isinstance(call, c.Range)
+                if call.revision > 0 and reached <= self.at_most(returned):  # else the error is the violation
+                    shown.append((returned, reached, operation))
+        shown.sort(key=itemgetter(0))
+        self._returned = [at for at, _, _ in shown]
+        self._reached = list(accumulate(shown, _further))
+
+    def at_most(self, moment: int) -> int:
+        """The revision beyond which the store cannot have been compacted by then."""
+        place = bisect_right(self._called, moment)
+        return self._furthest[place - 1] if place else -1
+
+    def at_least(self, operation: Operation) -> tuple[int, Operation | None]:
+        """The compacted revision that the operation must have met, and the response that shows it."""
+        if c.is_serializable(c.call_of(operation)):
+            return -1, None
+        if isinstance(call := operation.call, c.Compact):
+            first = self._first.get(call.revision, operation)
+            if first is not operation:  # whichever came second has met the other
+                return call.revision, first
+        place = bisect_left(self._returned, operation.call_time_ns)
+        return self._reached[place - 1][1:] if place else (-1, None)
+
+
+def _further(one: _Shown, other: _Shown) -> _Shown:
+    return other if other[1] > one[1] else one
 
 
 def unrecorded(operations: Iterable[Operation]) -> list[tuple[int, int]]:

@@ -13,7 +13,7 @@ or a lease ended there. Who it was is guessed, in this order:
 Where other clients write too, any gap that no watcher has passed may be theirs.
 
 Where an answer does not fit what comes out, other choices are tried, within bounds. None of this decides
-anything: `answers` judges the result as if watchers had told it, and what is still wrong then is a finding
+anything: the check judges the result as if watchers had told it, and what is still wrong then is a finding
 only where no other guess can explain it (`Inference.proves`).
 """
 
@@ -21,23 +21,23 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import defaultdict, deque
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain
 from operator import attrgetter, itemgetter
-from types import MappingProxyType
 from typing import Any, Final
 
-from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.requests import as_answered, concerned, puts, recipe, written_by
 from gauntlet.checkers.guarantees import Finding
-from gauntlet.checkers.model.compare import agrees, carry_out, check
-from gauntlet.checkers.store.audit import covered
+from gauntlet.checkers.model.compare import Difference, agrees, differences
+from gauntlet.checkers.model.specification import Model, state_errors
+from gauntlet.checkers.model.state import Change, State
+from gauntlet.checkers.timeline.compactions import ANY
 from gauntlet.checkers.timeline.observations import Observation, named, observations
 from gauntlet.checkers.timeline.possible import Done, Possible, Write, after, anything
 from gauntlet.checkers.timeline.shown import Shown
-from gauntlet.checkers.timeline.store import Change, Store, View
+from gauntlet.checkers.timeline.store import Store, covered
 from porcupine.history import Operation
 
 NEVER: Final = 1 << 62
@@ -48,6 +48,7 @@ Candidates = Iterator[tuple[Write, Sequence[Change]]]
 _until = attrgetter("until")
 
 
+_OF_PATHS: Final = (c.COMPACTED, c.FUTURE_REVISION, c.KEY_NOT_FOUND, c.LEASE_NOT_FOUND)
 _OTHERS: Final = Write(c.Txn(), 0, NEVER, frozenset())  # any write of another client
 
 
@@ -80,9 +81,14 @@ class Inference:
         answered: Mapping[int, Operation],
         shown: Shown,
         last: int,
-        glimpses: Mapping[int, Mapping[bytes, c.KV]] = MappingProxyType({}),
+        glimpses: Mapping[int, Mapping[bytes, c.KV]],
+        model: Model,
+        excused: Callable[[Difference, Operation], bool],
     ) -> None:
-        """`glimpses`: pairs that watchers of some keys were told of, by revision."""
+        """`glimpses`: pairs that watchers of some keys were told of, by revision. `excused`: whether a known
+        bug explains a difference, so that no guess has to."""
+        self._model, self._excused, self._shown = model, excused, shown
+        self.assumed = False  # is the store's beginning itself a guess?
         self.store, self.last = store, last
         self._glimpses = glimpses
         self.told, self.answered = told, answered
@@ -115,6 +121,17 @@ class Inference:
             if at not in self.told and (at not in self.answered or changed & self.keys):
                 yield at
 
+    @property
+    def chosen(self) -> dict[int, c.Call]:
+        """By gap: the call that is guessed to have made it."""
+        return {} if self._sure else {choice.gap: choice.write.call for choice in self._choices}
+
+    def explains(self, operations: Sequence[Operation]) -> bool:
+        """After `run`: does every response fit?"""
+        responded = (op for op in operations if op.is_ok and isinstance(op.call, c.REQUESTS))
+        placed = (op for op in responded if c.answer_of(op).revision is not None)
+        return self._sure or (not (self.nobodys or self._left) and all(map(self._fits, placed)))
+
     # ---- what is known ----
 
     def _study(self, operations: Sequence[Operation], shown: Shown) -> None:
@@ -137,6 +154,7 @@ class Inference:
         self._ends = {
             lease: Write(c.Expire(lease), 0, NEVER, frozenset(keys)) for lease, keys in leased.items()
         }
+        self._may_expire = bool(leased) or not self.store.whole  # a key that was never read may have a lease
         looked_at = set(self.keys)
         if not self.store.whole:
             looked_at.update(key for each in calls for key in named(each))
@@ -150,6 +168,11 @@ class Inference:
         for operation in calls:
             if operation.is_ok and c.answer_of(operation).revision is not None:
                 self._look(operation)
+        for operation in operations:
+            if isinstance(operation.response, c.Refused) and concerned(operation.call, names):
+                window = self._window(operation)
+                if self.store.first <= window[0] and not c.is_serializable(c.call_of(operation)):
+                    self._asked[window[-1]].append(operation)
         for revision, changes in self.told.items():
             for key in {change.key for change in changes} & looked_at:
                 self._done[key].append((revision, changes))
@@ -170,6 +193,11 @@ class Inference:
         self._used: set[Write] = set()
         self._choices: list[_Choice] = []
         self._plan: deque[tuple[Write, Candidates | None]] = deque()
+
+    def _window(self, operation: Operation) -> range:
+        """The revisions at which an error can have arisen."""
+        low = self._shown.reached(operation.call_time_ns)
+        return range(low, max(low, self._shown.after(operation.return_time_ns or NEVER)) + 1)
 
     def _look(self, operation: Operation) -> None:
         call, answer = operation.call, c.answer_of(operation)
@@ -288,20 +316,28 @@ class Inference:
         return None
 
     def _carried_out(self, operation: Operation) -> Sequence[Change]:
-        view = View(self.store, self.store.last)
-        carry_out(view, as_answered(operation.call, operation.response))
-        return view.changes
+        path = as_answered(operation.call, operation.response)
+        return self._model.apply(self.store.at(self.store.last), path).changes
 
     def _fits(self, operation: Operation) -> bool:
-        call: Any = operation.call
-        answer = c.answer_of(operation)
-        revision = answer.revision or 0
+        call, response = c.call_of(operation), c.answer_of(operation)
+        if isinstance(response, c.Refused):
+            states = (State(self.store, revision, ANY) for revision in self._window(operation))
+            return response not in _OF_PATHS or any(
+                response in self._model.errors(state, call) for state in states
+            )
+        revision = response.revision or 0
         took = self.answered.get(revision) is operation
-        view = View(self.store, revision - took)
-        if view.revision < self.store.first:
+        state = self.store.at(revision - took)
+        if state.revision < self.store.first:
             return True
-        right = check(view, call, answer) is None
-        return right and (took or not view.changes or c.untold(answer))
+        expected, changes = self._model.apply(state, call)
+        pieces: Any = operation.tags.get("pieces", ())
+        return (
+            all(self._excused(found, operation) for found in differences(call, expected, response, pieces))
+            and c.KEY_NOT_FOUND not in state_errors(state, call)
+            and (took or not changes or c.untold(response))
+        )
 
     def _choose(self, gap: int) -> Sequence[Change] | None:
         if self._plan:
@@ -338,15 +374,8 @@ class Inference:
     def _would(self, write: Write) -> Sequence[Change]:
         """What the write does at the next revision."""
         self._steps -= 1
-        view = View(self.store, self.store.last)
-        if isinstance(write.call, c.Expire):
-            for key in sorted(write.keys):
-                kv = view.get(key)
-                if kv is not None and kv.lease == write.call.id:
-                    view.set(key, None)
-        else:
-            carry_out(view, write.call)
-        return () if view.refused else view.changes
+        changes = self.store.changes_of(self._model, write.call, self.store.last)
+        return [change for change in changes if change.key in self._segments]
 
     def _candidates(self, gap: int) -> Candidates:
         """The likeliest first; those that are reserved for another gap last."""
@@ -410,7 +439,8 @@ class Inference:
                 self._undo()
             self._plan = deque((write, None) for write in chosen)
             self._forward(until)
-        if found is False and not (self._left or self.nobodys or self._recipes or self._open_to_others):
+        unrecorded = self._recipes or self._open_to_others or not self.store.whole
+        if found is False and not (self._left or self.nobodys or unrecorded):
             self._refuted = True
         if isinstance(wrong, int):
             self.nobodys.append(wrong)
@@ -451,12 +481,10 @@ class Inference:
 
     def proves(self, finding: Finding, operations: Sequence[Operation]) -> bool:
         """Is it so whichever of these writes happened, and when?"""
-        if self._refuted or self._sure:
-            return True
-        if finding.guarantee == "real_time" or finding.has(Code.TWO_WRITES_WITH_ONE_REVISION):
-            return True
+        if self.assumed or self._refuted or self._sure:
+            return not self.assumed
         if self._recipes or (
-            self._open_to_others and not all(covered(self._own, each.call) for each in operations)
+            self._open_to_others and not all(covered(self._own, c.call_of(each)) for each in operations)
         ):
             return False
         keys = {key for each in operations for key in concerned(each.call, self._names)}
@@ -464,14 +492,14 @@ class Inference:
         keys.update(key for key, _ in changes if key in self._observations)
         return (
             finding.revision in self._unwritten
-            or not keys
+            or (not keys and self.store.whole)
             or any(map(self._contradicting, keys))
             or any(map(self._wrong_elsewhere, operations))
         )
 
     def certainly_nobodys(self, gap: int) -> bool:
         """Are there more gaps up to this one than writes that can have taken them?"""
-        if self._refuted or self._ends or self._recipes or self._open_to_others:
+        if self._refuted or self._may_expire or self._recipes or self._open_to_others:
             return self._refuted
         return bisect_right(self.gaps, gap) > sum(write.first <= gap for write in self.writes)
 
@@ -481,13 +509,8 @@ class Inference:
             if write.logged is None or write in self._used:
                 continue
             places = range(max(write.first - 1, self.store.first), min(write.last, self.store.last) + 1)
-            if all(self._changes(write, place) for place in places):
+            if all(self._model.apply(self.store.at(place), write.call).changes for place in places):
                 yield write.logged, not any(write.may_take(gap) for gap in self.gaps)
-
-    def _changes(self, write: Write, revision: int) -> bool:
-        view = View(self.store, revision)
-        carry_out(view, write.call)
-        return bool(view.changes)
 
     def _contradicting(self, key: bytes) -> set[int]:
         """id() of the answers that show the key as it cannot have been."""
@@ -495,7 +518,7 @@ class Inference:
         if found is None:
             begin = {self.store.get(key, self.store.first)} if self.store.whole else anything(key)
             observations, done, writes = self._observations[key], self._done[key], self._by_key[key]
-            possible = Possible(key, begin, observations, done, self.gaps, writes, bool(self._ends))
+            possible = Possible(key, begin, observations, done, self.gaps, writes, self._may_expire)
             found = self._contradictions[key] = set(map(id, possible.contradictions()))
         return found
 

@@ -6,22 +6,29 @@ In this order: who watched the whole store, an answered write, and what all answ
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Iterator, Sequence
+from dataclasses import replace
+from functools import partial
 from itertools import pairwise
 from typing import Any, Final
 
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.etcd.requests import recipe
+from gauntlet.checkers.etcd.requests import puts, recipe
 from gauntlet.checkers.etcd.watches import Event, Watcher, order, span
-from gauntlet.checkers.run import Run
+from gauntlet.checkers.guarantees import Finding, Tally
+from gauntlet.checkers.model.compare import Difference
+from gauntlet.checkers.model.state import Change
+from gauntlet.checkers.run import Run, once
+from gauntlet.checkers.timeline.compactions import ANY, Compactions
 from gauntlet.checkers.timeline.inferred import Inference
+from gauntlet.checkers.timeline.observations import named, observations
+from gauntlet.checkers.timeline.possible import merged
 from gauntlet.checkers.timeline.shown import Seen, Shown
-from gauntlet.checkers.timeline.store import Change, Store
+from gauntlet.checkers.timeline.store import EVERYTHING, Store
 from porcupine.gc_paused import gc_paused
 from porcupine.history import Operation
 
 Scope = tuple[bytes, bytes]
 
-EVERYTHING: Final[Scope] = (b"\0", c.FROM_KEY)
 NEVER: Final = 1 << 62
 SLACK: Final = 200  # revisions in a row that are inferred although the history has no writer for them
 BY_OTHERS: Final = 500_000  # the same where other clients write
@@ -31,19 +38,25 @@ _WRITTEN: Final = (c.PutAnswer, c.DeleteAnswer, c.TxnAnswer)
 class Known:
     """`store`: what all revisions did. `shown`: how far it had come, at any time. `disputed`: revisions of
     which watchers were told different things; `outvoted`: what the fewer were told of the first of them.
-    `watched`: did anybody watch all of it?"""
+    `watched`: did anybody watch all of it? `acknowledged`: the writes, by the revision in their response.
+    `model`: with the widest limits that a member can have."""
 
-    def __init__(
-        self,
-        operations: Sequence[Operation],
-        watchers: Sequence[Watcher] = (),
-        own_prefix: bytes | None = None,
-        applications: Container[object] = (),
-    ) -> None:
-        """own_prefix: as in `Run`. applications: clients whose watches may start before the history does."""
-        begun = _beginning(operations, [each for each in watchers if each.client not in applications])
+    def __init__(self, run: Run, start: Store | None = None) -> None:
+        """start: the store before the history, if nobody watched it and it is known to be new."""
+        operations, watchers, own_prefix = run.history, run.watches, run.own_prefix
+        self.model = replace(
+            run.model,
+            max_txn_ops=run.limit("max-txn-ops", run.model.max_txn_ops)[1],
+            max_request_bytes=run.limit("max-request-bytes", run.model.max_request_bytes)[1],
+        )
+        # An application's watches may start before the history does.
+        begun = _beginning(operations, [each for each in watchers if each.client not in run.processes])
         self.watched = begun is not None
-        scope, self.store = begun or (EVERYTHING, _first_shown(operations))
+        scope, self.store = begun or (EVERYTHING, start or _first_shown(operations))
+        # Earlier clients may have compacted up to there. That takes no revision, so also in a store at 1.
+        self.inherited = self.store.first if self.watched or _first_revision(operations) < NEVER else ANY
+        new = start is not None or (run.alone and self.store.first == 1)
+        self.compactions = Compactions(operations, -1 if new else self.inherited, run.others_compact)
         told: dict[int, Sequence[Change]] = {}
         others: dict[int, list[Sequence[Change]]] = {}
         seen: list[Seen] = []
@@ -66,7 +79,7 @@ class Known:
             answer = c.answer_of(operation)
             if operation.is_ok and c.effective(answer):
                 answered.setdefault(answer.revision or 0, operation)
-        self._answered = answered
+        self.acknowledged = answered
         last = max((*told, *answered), default=self.store.last)
         newest = self.shown.before(NEVER)
         if newest is not None and not self.watched:
@@ -80,17 +93,20 @@ class Known:
             passed = _passed(whole, self.store.last, last)
             told = {at: () for at in passed if at not in answered} | told
         glimpses = _glimpses(watchers, told)
-        self.inference = Inference(operations, self.store, told, answered, self.shown, last, glimpses)
+        excused = partial(_excused, Tally((), run.known, refine=run.refine))
+        self.inference = Inference(
+            operations, self.store, told, answered, self.shown, last, glimpses, self.model, excused
+        )
         if own_prefix is not None and self.inference.gaps:
             passed = _passed(whole, self.store.last, last)
             self.inference.allow_others(set(self.inference.gaps).difference(passed), own_prefix)
         self.inference.run()
         unsure = [*self.inference.gaps[:1], *self.disputed[:1]]
-        self._until = min(unsure, default=NEVER) if self.watched else 0
+        self._until = min(unsure, default=NEVER)
 
     def began_by(self, revision: int, moment: int) -> bool | None:
         """Had the write of this revision begun by then? None if the history does not tell."""
-        if write := self._answered.get(revision):
+        if write := self.acknowledged.get(revision):
             return write.call_time_ns <= moment
         seen = self.shown.first(revision)
         return True if seen is not None and seen[0] <= moment else None
@@ -98,17 +114,7 @@ class Known:
     def _jump(self, operations: Sequence[Operation], revisions: set[int]) -> tuple[int, int] | None:
         """The first two revisions with more between them than anybody can have written. Knowledge ends
         there: inference takes time and memory for every revision."""
-        # A call of the lock service can take three: for its key, to delete that, and by its lease.
-        most = SLACK + 3 * sum(
-            each.is_unknown
-            or isinstance(each.call, (c.Grant, c.Revoke, c.Expire))
-            or recipe(each.call) is not None
-            or (
-                isinstance(each.response, _WRITTEN)
-                and (c.untold(each.response) or not each.response.revision)
-            )
-            for each in operations
-        )
+        most = SLACK + _unacknowledged(operations)
         first = self.store.last
         for low, high in pairwise([first, *sorted(each for each in revisions if each > first)]):
             if high - low > most and (
@@ -124,11 +130,32 @@ class Known:
             return False
         return (c.answer_of(last).revision or NEVER) < revision <= shown[1]
 
+    def is_exact(self, revision: int) -> bool:
+        """Does no guess lead up to that revision?"""
+        return self.store.first <= revision <= self.store.last and revision < self._until
+
     def tells(self, revision: int, key: bytes = b"") -> bool:
         """Is it certain what the store held then (below that key)? Behind a revision of which nobody tells it
         is a guess."""
-        known = self.store.first <= revision <= self.store.last and revision < self._until
+        known = self.watched and self.is_exact(revision)
         return known and (not key or self.store.covers(key + b"/", key + b"0"))
+
+
+def _unacknowledged(operations: Iterable[Operation]) -> int:
+    """The most revisions that the history's calls can have made without a response that says so. A call of
+    the lock service can take three: for its key, to delete that, and by its lease."""
+    return 3 * sum(
+        each.is_unknown
+        or isinstance(each.call, (c.Grant, c.Revoke, c.Expire))
+        or recipe(each.call) is not None
+        or (isinstance(each.response, _WRITTEN) and (c.untold(each.response) or not each.response.revision))
+        for each in operations
+    )
+
+
+def _excused(tally: Tally, found: Difference, operation: Operation) -> bool:
+    finding = Finding("reads", found.label, "", code=found.code.id, evidence=found.evidence)
+    return tally.excuses(finding, operation)
 
 
 def _passed(watchers: Iterable[Watcher], reached: int, last: int) -> Iterator[int]:
@@ -184,9 +211,8 @@ def _holds_all(scope: Scope, watchers: Iterable[Watcher]) -> bool:
     return all(Store(scope=scope).covers(*each) for each in asked)
 
 
-def _first_shown(operations: Sequence[Operation]) -> Store:
-    """The store at the greatest revision that all answers allow; a member's own past does not count. Empty at
-    revision 1, and otherwise what they show of it later."""
+def _first_revision(operations: Sequence[Operation]) -> int:
+    """The greatest that the store can have had at first; a member's own past does not count."""
     first = NEVER
     for operation in operations:
         ours = (
@@ -195,21 +221,36 @@ def _first_shown(operations: Sequence[Operation]) -> Store:
         revision = c.shown_revision(c.call_of(operation), c.answer_of(operation)) if ours else None
         if revision is not None:
             first = min(first, revision - c.effective(c.answer_of(operation)))
-    if first <= 1 or first == NEVER:
+    return first
+
+
+def _first_shown(operations: Sequence[Operation]) -> Store:
+    """The store at that revision. Empty at revision 1, and otherwise what responses show of it later."""
+    if (first := _first_revision(operations)) == NEVER:
+        return Store(max(1, Shown(operations).reached(NEVER)), whole=False)
+    if first <= 1:
         return Store()
+    responded = [op for op in operations if op.is_ok and isinstance(op.call, c.REQUESTS)]
+    responded = [op for op in responded if c.answer_of(op).revision is not None]
+    names = sorted({key for operation in responded for key in named(operation)})
+    first_put: dict[bytes, int] = {}
+    for operation in reversed(operations):
+        first_put |= {put.key: operation.call_time_ns for put in puts(operation.call)}
     held: dict[bytes, c.KV] = {}
-    for operation in operations:
-        call, answer = operation.call, operation.response
-        if not isinstance(call, c.Range) or not isinstance(answer, c.RangeAnswer):
-            continue
-        at = call.revision if call.revision > 0 else answer.revision or 0
-        if call == c.Range(*EVERYTHING) and at == first:
-            return Store(first, answer.kvs or ())
-        for kv in answer.kvs or () if at >= first and not call.keys_only else ():
-            if kv.mod_revision is not None and kv.mod_revision <= first:
-                held[kv.key] = kv
-            elif kv.create_revision is not None and kv.create_revision <= first:
-                held.setdefault(kv.key, c.KV(kv.key, None, kv.create_revision, None, None, None))
+    for operation in responded:
+        response = operation.response
+        whole = operation.call == c.Range(*EVERYTHING) and isinstance(response, c.RangeAnswer)
+        if whole and c.answer_of(operation).revision == first:
+            return Store(first, getattr(response, "kvs", None) or ())
+        for key, (at, kv, _) in observations(operation, names):
+            if kv is None or at < first:
+                continue
+            if (kv.mod_revision or NEVER) <= first or (
+                kv.mod_revision is None and first_put.get(key, NEVER) >= operation.call_time_ns
+            ):
+                held[key] = merged(held.get(key, kv), kv) or kv
+            elif (kv.create_revision or NEVER) <= first:
+                held.setdefault(key, c.KV(key, None, kv.create_revision, None, None, None))
     return Store(first, held.values(), whole=False)
 
 
@@ -237,13 +278,19 @@ def _change(event: Event) -> Change:
     return Change(key, c.KV(key, *held))
 
 
+@once
 def known_store(run: Run) -> Known:
-    """The store at every revision, found once for a run and kept in its notes."""
-    found = run.notes.get("store")
-    if not isinstance(found, Known):
-        with gc_paused():
-            found = run.notes["store"] = Known(run.history, run.watches, run.own_prefix, run.processes)
-    return found
+    """The store at every revision. If the first responses come after revision 1, the store may have been used
+    before, or indeterminate writes made those revisions. The second is assumed if it explains them all."""
+    with gc_paused():
+        known = Known(run)
+        if known.store.whole or known.store.first > 1 + _unacknowledged(run.history):
+            return known
+        new = Known(run, Store())
+        if not new.inference.explains(run.history):
+            return known
+        new.inference.assumed, new.inherited, new.compactions = True, known.inherited, known.compactions
+        return new
 
 
 def watched_store(run: Run) -> Known | None:

@@ -24,7 +24,8 @@ class Observation(NamedTuple):
 def named(operation: Operation) -> Iterator[bytes]:
     """The keys that a call or its answer names."""
     yield from (key for key, end in spans(operation.call) if not end)
-    yield from (kv.key for kv in getattr(operation.response, "kvs", None) or ())
+    for pairs in ("kvs", "prev_kvs"):
+        yield from (kv.key for kv in getattr(operation.response, pairs, None) or ())
 
 
 def observations(operation: Operation, names: Sequence[bytes]) -> Iterator[tuple[bytes, Observation]]:

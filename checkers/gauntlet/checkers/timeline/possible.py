@@ -13,8 +13,9 @@ from typing import Any, Final
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.requests import as_answered, deletes, each_of, puts, within
 from gauntlet.checkers.model.compare import agrees
+from gauntlet.checkers.model.specification import written
+from gauntlet.checkers.model.state import Change
 from gauntlet.checkers.timeline.observations import UNTOLD, Observation
-from gauntlet.checkers.timeline.store import Change
 from porcupine.history import Operation
 
 MOST: Final = 300  # pairs that a key may be, until it may be anything
@@ -63,7 +64,7 @@ class Possible:
         states = self.begin
         for revision, looks, what in sorted(events, key=lambda event: event[:2]):
             if looks:
-                found = {_both(state, what.kv) for state in states if _agree(state, what.kv)}
+                found = {merged(state, what.kv) for state in states if _agree(state, what.kv)}
                 if not found:
                     yield what.operation
                 states = found or {what.kv}
@@ -88,7 +89,7 @@ class Possible:
                 yield None
             for put in puts(write.call):
                 if put.key == self.key:
-                    new = _put(state, put, gap)
+                    new = written(state, put, gap)
                     create = 0 if state is None and unseen[1] else new.create_revision
                     new = new._replace(create_revision=create, lease=None)
                     yield new._replace(value=None, mod_revision=0) if unseen[0] else new
@@ -106,29 +107,15 @@ def after(key: bytes, state: State, revision: int, what: Operation | Sequence[Ch
         if isinstance(each, c.Delete) and within(key, each.key, each.end):
             state = None
         elif isinstance(each, c.Put) and each.key == key:
-            state = _put(state, each, revision)
+            state = written(state, each, revision)
     return state
-
-
-def _put(state: State, put: c.Put, revision: int) -> c.KV:
-    create, version, value, lease = revision, 1, put.value, put.lease
-    if state is None:
-        return c.KV(put.key, value, create, revision, version, lease)
-    return c.KV(
-        put.key,
-        state.value if put.ignore_value else value,
-        state.create_revision,
-        revision,
-        None if state.version is None else state.version + 1,
-        state.lease if put.ignore_lease else lease,
-    )
 
 
 def _agree(state: State, seen: State) -> bool:
     return state is seen is None or (state is not None and seen is not None and agrees(state, seen))
 
 
-def _both(state: State, seen: State) -> State:
+def merged(state: State, seen: State) -> State:
     """With what either tells."""
     if state is None or seen is None:
         return None

@@ -41,6 +41,11 @@ class Shown:
         place = bisect_left(self._times, moment)
         return self._newest[place - 1] if place else None
 
+    def reached(self, moment: int) -> int:
+        """That revision alone; 0 if there is none."""
+        place = bisect_left(self._times, moment)
+        return self._newest[place - 1][1] if place else 0
+
     def first(self, revision: int) -> Seen | None:
         """When and by what anybody was first shown that the store had come so far."""
         place = bisect_left(self._newest, revision, key=itemgetter(1))

@@ -1,34 +1,33 @@
-"""The store at every revision, as those who watched all of it were told.
-
-One watch of all keys at each member says what every revision did, whoever's answer was lost. So nothing has
-to be guessed or searched: each answer is held against the store at its revision (`answers`).
-
-What it knows: the contents at `first`, from a read of everything, and each change from there to `last`. Where
-no watcher was told of a revision (it was cut off, and the store was compacted before it came back), an
-answered write of that revision fills the gap; else knowledge ends there.
-"""
+"""The keys of a store at every revision from `first` to `last`, as the model reads them."""
 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right, insort
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from operator import attrgetter
-from typing import Final, NamedTuple
+from typing import Final
 
+from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.calls import FROM_KEY, KV
-from gauntlet.checkers.etcd.requests import within
+from gauntlet.checkers.etcd.requests import spans, within
+from gauntlet.checkers.model.specification import Model
+from gauntlet.checkers.model.state import Change, State
 
+EVERYTHING: Final = (b"\0", FROM_KEY)
 WIDE: Final = 32  # keys that a range ever had
 REMEMBERED: Final = 256  # wide ranges
 
 _key = attrgetter("key")
 
 
-class Change(NamedTuple):
-    """What a revision did to a key. kv: None for a delete."""
+class _EveryLease(dict[int, int]):
+    def __contains__(self, _lease: object) -> bool:
+        return True
 
-    key: bytes
-    kv: KV | None
+
+_EVERY_LEASE: Final = _EveryLease()
+_NO_COMPACTION: Final = -(1 << 63)
 
 
 class Store:
@@ -38,7 +37,7 @@ class Store:
         self,
         first: int = 1,
         kvs: Iterable[KV] = (),
-        scope: tuple[bytes, bytes] = (b"\0", FROM_KEY),
+        scope: tuple[bytes, bytes] = EVERYTHING,
         whole: bool = True,
     ) -> None:
         self.first = self.last = first
@@ -48,8 +47,22 @@ class Store:
         self._versions: dict[bytes, tuple[list[int], list[KV | None]]] = {}
         self._keys: list[bytes] = []
         self._read: dict[tuple[bytes, bytes], tuple[int, list[KV]]] = {}  # wide ranges, as last read
+        self._ever_attached: dict[int, set[bytes]] = defaultdict(set)
         for kv in kvs:
             self._add(kv.key, first, kv)
+
+    def at(self, revision: int) -> State:
+        """The state at that revision in which no lease is missing and nothing is compacted."""
+        return State(self, revision, _NO_COMPACTION, _EVERY_LEASE)
+
+    def changes_of(self, model: Model, call: c.Call, revision: int) -> Sequence[Change]:
+        """What the call changes if it comes right after that revision."""
+        state = self.at(revision)
+        return () if next(model.errors(state, call), None) else model.apply(state, call).changes
+
+    def attached(self, lease: int, revision: int) -> list[bytes]:
+        pairs = self._held(self._ever_attached.get(lease, ()), revision)
+        return sorted(kv.key for kv in pairs if kv.lease == lease)
 
     def take(self, revision: int, changes: Sequence[Change]) -> None:
         """The next revision."""
@@ -76,6 +89,8 @@ class Store:
             insort(self._keys, key)
         known[0].append(revision)
         known[1].append(kv)
+        if kv is not None and kv.lease:
+            self._ever_attached[kv.lease].add(key)
 
     def get(self, key: bytes, revision: int) -> KV | None:
         known = self._versions.get(key)
@@ -134,35 +149,6 @@ class Store:
         return end <= stop and end != FROM_KEY if end else key < stop
 
 
-class View:
-    """The store at a revision, and what a txn under way has done to it since."""
-
-    __slots__ = ("changed", "changes", "refused", "revision", "store")
-
-    def __init__(self, store: Store, revision: int) -> None:
-        self.store = store
-        self.revision = revision
-        self.changes: list[Change] = []
-        self.changed: dict[bytes, KV | None] = {}
-        self.refused = False  # something was to be kept of a key that was not there
-
-    def at(self, revision: int) -> View:
-        """As a range inside the txn reads it: 0 for the newest, what the txn did so far included."""
-        if revision <= 0 or revision > self.revision:
-            return self
-        return View(self.store, revision)
-
-    def get(self, key: bytes) -> KV | None:
-        return self.changed[key] if key in self.changed else self.store.get(key, self.revision)
-
-    def range(self, key: bytes, end: bytes) -> list[KV]:
-        before = self.store.range(key, end, self.revision)
-        if not self.changed:
-            return before
-        inside = (each for each in self.changed if within(each, key, end))
-        keys = sorted({*(kv.key for kv in before), *inside})
-        return [kv for each in keys if (kv := self.get(each)) is not None]
-
-    def set(self, key: bytes, kv: KV | None) -> None:
-        self.changed[key] = kv
-        self.changes.append(Change(key, kv))
+def covered(store: Store, call: c.Call) -> bool:
+    """Do all keys of the call lie in the store's scope?"""
+    return store.scope == EVERYTHING or all(store.covers(*span) for span in spans(call))

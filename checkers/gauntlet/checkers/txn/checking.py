@@ -9,7 +9,7 @@ is at fault.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any
 
 from gauntlet.checkers.check import STRICT, checker
@@ -39,7 +39,6 @@ from porcupine.gc_paused import gc_paused
 from porcupine.search import Verdict
 
 NAME = "txn"
-MODEL_NOTE = "consistency_model"  # in Run.notes: the model asked for
 
 BY_ITEM = (
     "all reads are of single keys: G2 can be seen only as G2-item, phantoms by predicate are not looked for"
@@ -63,12 +62,12 @@ def check_transactions(run: Run, model: str | None = None) -> CheckResult:
     none: see the modules' rules for what is inferred. ValueError for what are no transactions, and for a
     model that is not in `anomalies.MODELS`.
     """
-    return check_txn(replace(run, notes={**run.notes, MODEL_NOTE: model}) if model else run)
+    return check_txn(run, model)
 
 
 @checker(NAME, "Transactions took effect one after the other, as strict serializability demands.", STRICT)
-def check_txn(run: Run, tally: Tally) -> CheckResult:
-    asked = model_of(run)
+def check_txn(run: Run, tally: Tally, model: str | None = None) -> CheckResult:
+    asked = model or model_of(run)
     against = forbidden(asked)
     with gc_paused():
         txns = read_txns(filter(is_txn, run.objects))
@@ -92,7 +91,7 @@ def check_txn(run: Run, tally: Tally) -> CheckResult:
 
 def model_of(run: Run) -> str:
     """The consistency model that is asked for."""
-    return str(run.notes.get(MODEL_NOTE, STRICT_SERIALIZABLE))
+    return run.isolation or str(run.notes.get("consistency_model", STRICT_SERIALIZABLE))
 
 
 def _prove_order(

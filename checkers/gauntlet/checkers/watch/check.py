@@ -17,13 +17,9 @@ from gauntlet.checkers.run import Run
 from gauntlet.checkers.verdict import CheckResult, Explanation
 from gauntlet.checkers.watch.compare import compare
 from gauntlet.checkers.watch.event_log import Compaction, Effects, EventLog
+from gauntlet.checkers.watch.evidence import BeganBy, Context
 from gauntlet.checkers.watch.history import told_by
-from gauntlet.checkers.watch.single_watcher import (
-    BeganBy,
-    Circumstances,
-    SingleWatcher,
-    rarely_without_prev,
-)
+from gauntlet.checkers.watch.single_watcher import SingleWatcher
 from porcupine.gc_paused import gc_paused
 from porcupine.history import Operation
 
@@ -49,18 +45,14 @@ def judge_watchers(
     tally = tally or Tally(GUARANTEES)
     for guarantee, why in (not_proven or {}).items():
         tally.doubt(guarantee, why)
-    from_negative = [watcher for watcher in watchers if watcher.request.from_negative]
-    rarely = rarely_without_prev(watchers, began_by)
-    circumstances = Circumstances(
-        compactions, effects is not None and complete, from_negative, rarely, began_by
-    )
+    context = Context(watchers, compactions, effects is not None and complete, began_by)
     events = 0
     with gc_paused():
         log = EventLog(effects, watchers, complete, last, guessed)
         for watcher in watchers:
-            SingleWatcher(watcher, tally, circumstances).judge()
+            SingleWatcher(watcher, tally, context).judge()
             events += sum(len(delivery.events) for delivery in watcher.deliveries)
-        compare(watchers, log, tally, circumstances)
+        compare(watchers, log, tally, context)
     details = {
         "watchers": len(watchers),
         "events": events,

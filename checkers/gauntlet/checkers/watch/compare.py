@@ -25,20 +25,18 @@ from operator import itemgetter
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd.watches import Delivery, Event, KeyValue, Watcher, span
 from gauntlet.checkers.guarantees import Tally, seconds
-from gauntlet.checkers.timeline.compactions import ANY
 from gauntlet.checkers.watch.event_log import Disagreement, EventLog, same
-from gauntlet.checkers.watch.single_watcher import Circumstances, agrees, report, told
-
-SAME_MOMENT = 1_000_000_000  # ns
+from gauntlet.checkers.watch.evidence import Context, Lost
+from gauntlet.checkers.watch.single_watcher import agrees, report, told
 
 _Place = tuple[int, str]
 _place = itemgetter(0, 1)
 
 
-def compare(watchers: Sequence[Watcher], log: EventLog, tally: Tally, circumstances: Circumstances) -> None:
+def compare(watchers: Sequence[Watcher], log: EventLog, tally: Tally, context: Context) -> None:
     """All watchers. Without a history the watchers' own events are the yardstick, and what none of them saw
     is not proven."""
-    comparisons = {id(each): _Comparison(each, log, tally, circumstances) for each in watchers}
+    comparisons = {id(each): _Comparison(each, log, tally, context) for each in watchers}
     for disagreement in log.disagreements:
         _disagreement(disagreement, comparisons, tally)
     if len(watchers) > 1:
@@ -96,11 +94,11 @@ class _Index:
 
 
 class _Comparison:
-    def __init__(self, watcher: Watcher, log: EventLog, tally: Tally, circumstances: Circumstances) -> None:
+    def __init__(self, watcher: Watcher, log: EventLog, tally: Tally, context: Context) -> None:
         self.watcher = watcher
         self.log = log
         self.tally = tally
-        self.circumstances = circumstances
+        self.context = context
 
     @cached_property
     def index(self) -> _Index:
@@ -127,7 +125,7 @@ class _Comparison:
         log = self.log
         if reach is None:
             return
-        if not self.circumstances.history:
+        if not self.context.history:
             why = "without a history, events that no watcher saw are unknown"
             for guarantee in ("reliable", "resumable", "content"):
                 self.tally.doubt(guarantee, why)
@@ -199,21 +197,14 @@ class _Comparison:
         label = Code.LOST_WATCH_EVENT
         gone_on = self.index.newest > revision
         rest = self.index.of_revision.get(revision)
-        if event.value is None and (gone_on or rest is not None) and self._starts_at_a_compaction(revision):
-            guarantee, label = "resumable", Code.LOST_DELETE_AT_COMPACTION
-            how = "; the store was compacted at that revision, which is the oldest that a watch may ask for"
-        elif rest is not None:
+        if rest is not None:
             guarantee, label, evidence = "atomic", Code.REVISION_SPLIT, [(rest, None)]
             how = f"; it was sent other changes of that revision {told(rest)}"
         elif passing is not None and passing.kind == "progress":
             guarantee = "bookmarkable"
             how = f"; {told(passing)} it was notified of progress up to revision {passing.revision}"
             if not gone_on:  # it may have been on its way
-                label = (
-                    Code.PROGRESS_OVERTOOK_FIRST_EVENTS
-                    if before is None and self.watcher.early_progress
-                    else Code.PROGRESS_OVERTOOK_EVENT
-                )
+                label = Code.PROGRESS_OVERTOOK_EVENT
         elif passing is not None and self._compacted(revision, passing):
             guarantee, label = "compacted", Code.SILENT_SKIP_OVER_COMPACTION
             how = f"; it went on {told(passing)} without a notice that the revision was compacted"
@@ -222,25 +213,10 @@ class _Comparison:
             guarantee = "resumable" if first else "reliable"
             how = "" if before is None else f"; it had been sent an earlier one {told(before)}"
             how += "" if passing is None else f" and went on with a later one {told(passing)}"
-        unexplained = label in (Code.LOST_WATCH_EVENT, Code.SILENT_SKIP_OVER_COMPACTION)
-        if unexplained and before is None and self._beside_a_negative_start(passing):
-            label = Code.LOST_EVENT_BESIDE_NEGATIVE_REVISION
+        saw = Lost(self.context, self.watcher, event, before, passing, gone_on or rest is not None)
+        text = f"{lost}{how}."
         report(
-            self.tally, guarantee, label, f"{lost}{how}.", self.watcher, *evidence, revision=revision, due=due
-        )
-
-    def _starts_at_a_compaction(self, revision: int) -> bool:
-        return revision == self.watcher.request.start_revision and any(
-            compaction.revision == revision or (not compaction.exact and revision < compaction.revision < ANY)
-            for compaction in self.circumstances.compactions or ()
-        )
-
-    def _beside_a_negative_start(self, passing: Delivery | None) -> bool:
-        """Those who begin in the past at the same moment catch up together. It may be one itself."""
-        return passing is not None and any(
-            other.member == self.watcher.member
-            and self.watcher.call_ns - SAME_MOMENT <= other.call_ns <= passing.at_ns
-            for other in self.circumstances.from_negative
+            self.tally, guarantee, label, text, self.watcher, *evidence, revision=revision, due=due, saw=saw
         )
 
     def _compacted(self, revision: int, passing: Delivery) -> bool:
@@ -250,7 +226,7 @@ class _Comparison:
             compaction.exact
             and revision < compaction.revision <= reached
             and compaction.call_ns <= passing.at_ns
-            for compaction in self.circumstances.compactions or ()
+            for compaction in self.context.compactions or ()
         )
 
     # ---- previous values ----

@@ -7,13 +7,13 @@ from dataclasses import dataclass
 
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.watches import text_of
+from gauntlet.checkers.model.state import Change
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.store.check import check_etcd
 from gauntlet.checkers.timeline.compactions import unrecorded
 from gauntlet.checkers.timeline.known import known_store
-from gauntlet.checkers.timeline.store import Change
 from gauntlet.checkers.watch.event_log import Compaction, Effect
-from gauntlet.checkers.watch.single_watcher import BeganBy
+from gauntlet.checkers.watch.evidence import BeganBy
 from porcupine.history import Operation
 from porcupine.search import Verdict
 
@@ -37,8 +37,8 @@ def told_by(run: Run) -> Told:
     known = known_store(run)
     told = Told(compactions_of(run.history), last=known.store.last, began_by=known.began_by)
     assert told.compactions is not None
-    if known.store.first > 1:  # somebody may have compacted what was there before
-        told.compactions.append(Compaction(known.store.first, 0))
+    if known.inherited > 1:
+        told.compactions.append(Compaction(known.inherited, 0))
     if run.others_compact:
         told.compactions += (
             Compaction(revision, at, exact=False) for at, revision in unrecorded(run.history)
@@ -46,7 +46,7 @@ def told_by(run: Run) -> Told:
     verdict = Verdict.VALID if known.watched else check_etcd(run).verdict
     if verdict is Verdict.VALID:
         # Of what nobody saw, no watcher is accused. Where nobody watched, all answers agree with the guess.
-        told.guessed = list(known.inference.guessed) if known.watched else ()
+        told.guessed = list(known.inference.guessed) if known.watched or known.inference.assumed else ()
         guessed = set(told.guessed)
         told.effects = [
             (revision, [_effect(change) for change in changes])

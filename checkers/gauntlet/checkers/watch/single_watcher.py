@@ -22,52 +22,10 @@ did, `compare` judges by that instead.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
-
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd.watches import Delivery, Event, KeyValue, Watcher, event_json
 from gauntlet.checkers.guarantees import Finding, Tally, seconds
-from gauntlet.checkers.watch.event_log import Compaction
-
-BeganBy = Callable[[int, int], bool | None]
-"""Had the write of this revision begun by this time, in ns? None if the history does not tell."""
-
-
-@dataclass(frozen=True, slots=True)
-class Circumstances:
-    """`compactions`: all that may have happened, by call time; None when nobody knows."""
-
-    compactions: Sequence[Compaction] | None = None
-    history: bool = False  # does a whole history do rule 11
-    from_negative: Sequence[Watcher] = ()  # all that asked for such a revision
-    rarely: bool = True  # do only some watches begin without previous values, as by a race?
-    began_by: BeganBy | None = None
-
-
-def while_created(watcher: Watcher, event: Event, began_by: BeganBy | None) -> bool:
-    """Can it have happened before the watch was confirmed? Where nothing tells the time of a write, the
-    confirmation's header decides. Events can be one ahead of that, because the server reads it first."""
-    first = watcher.deliveries[0]
-    if began_by is not None and (began := began_by(event.mod_revision, first.at_ns)) is not None:
-        return began
-    return first.kind != "created" or not first.revision or event.mod_revision <= first.revision + 1
-
-
-def rarely_without_prev(watchers: Sequence[Watcher], began_by: BeganBy | None) -> bool:
-    """False if five or more watches began with events that need a previous value, and none got one."""
-    lacking = 0
-    for watcher in (each for each in watchers if each.request.prev_kv):
-        early = [
-            prev
-            for each in watcher.deliveries
-            for event, prev in zip(each.events, each.prev, strict=True)
-            if not event.is_create and while_created(watcher, event, began_by)
-        ]
-        if any(early):
-            return True
-        lacking += bool(early)
-    return lacking < 5
+from gauntlet.checkers.watch.evidence import Context, CutOff, NoPrevKV, Overtaken
 
 
 def report(
@@ -79,9 +37,10 @@ def report(
     *evidence: tuple[Delivery, Event | None],
     revision: int | None = None,
     due: tuple[str, str] | None = None,
+    saw: object = None,
 ) -> None:
     """A finding about a watcher; evidence: what it was told, and the event in it that matters. revision: that
-    of the change in question. due: (what was expected, what was got)."""
+    of the change in question. due: (what was expected, what was got). saw: `Finding.evidence`."""
     records = [
         {
             "client": watcher.client,
@@ -96,7 +55,7 @@ def report(
         for delivery, event in evidence
     ]
     at_ns = max((delivery.at_ns for delivery, _ in evidence), default=watcher.call_ns)
-    tally.fail(Finding(guarantee, label, text, records, (), at_ns, watcher.name, revision, due))
+    tally.fail(Finding(guarantee, label, text, records, (), at_ns, watcher.name, revision, due, evidence=saw))
 
 
 def told(delivery: Delivery) -> str:
@@ -106,17 +65,16 @@ def told(delivery: Delivery) -> str:
 class SingleWatcher:
     """Follows one watcher."""
 
-    def __init__(self, watcher: Watcher, tally: Tally, circumstances: Circumstances) -> None:
+    def __init__(self, watcher: Watcher, tally: Tally, context: Context) -> None:
         self.watcher = watcher
         self.tally = tally
-        self.circumstances = circumstances
+        self.context = context
         self.last = 0  # the greatest revision of an event so far
         self.last_in: Delivery | None = None
         self.mark: Delivery | None = None  # the last progress notification
         self.seen: dict[tuple[int, str], Delivery] | None = None  # kept once it is needed
         self._state: dict[str, tuple[Event, Delivery]] = {}
         self._covered: dict[str, bool] = {}
-        self._marked_first = False  # did it come before all events?
         self._had_prev = False  # has an event come with its previous value?
 
     def judge(self) -> None:
@@ -157,7 +115,7 @@ class SingleWatcher:
     def _events(self, delivery: Delivery) -> None:
         request = self.watcher.request
         covered, wanted = self._covered, request.filtered
-        chain = not wanted and not self.circumstances.history
+        chain = not wanted and not self.context.history
         asks = request.prev_kv
         start = request.start_revision
         marked = self.mark.revision if self.mark is not None else 0
@@ -212,10 +170,8 @@ class SingleWatcher:
                 f"{self.watcher} was notified {told(self.mark)} that it had all events up to revision "
                 f"{self.mark.revision}, and was then sent {event} {told(delivery)}."
             )
-            label = (
-                Code.PROGRESS_OVERTOOK_FIRST_EVENTS if self._marked_first else Code.PROGRESS_OVERTOOK_EVENT
-            )
-            self._fail("bookmarkable", label, text, (self.mark, None), (delivery, event))
+            label, saw = Code.PROGRESS_OVERTOOK_EVENT, Overtaken(self.watcher, self.mark)
+            self._fail("bookmarkable", label, text, (self.mark, None), (delivery, event), saw=saw)
         elif revision < self.watcher.request.start_revision:
             text = (
                 f"{self.watcher} was sent {event} {told(delivery)}, older than the revision it starts from."
@@ -286,24 +242,15 @@ class SingleWatcher:
 
     def _no_prev(self, delivery: Delivery, event: Event) -> None:
         """Only a compaction up to the event excuses a missing previous value."""
-        compactions = self.circumstances.compactions
+        compactions = self.context.compactions
         if compactions is None:
             self.tally.doubt("prev_kv", "values are missing, and the compaction revision is unknown")
             return
         self.tally.saw("prev_kv")
         if not any(c.revision >= event.mod_revision and c.call_ns <= delivery.at_ns for c in compactions):
             text = f"{self.watcher} asked for previous values and was sent {event} {told(delivery)} without."
-            left = self.watcher.left_ns
-            label = Code.MISSING_PREV_KV
-            if left is not None and delivery.at_ns >= left:
-                label = Code.MISSING_PREV_KV_AT_CANCEL
-            elif (
-                not self._had_prev
-                and self.circumstances.rarely
-                and while_created(self.watcher, event, self.circumstances.began_by)
-            ):
-                label = Code.MISSING_PREV_KV_AT_START
-            self._fail("prev_kv", label, text, (delivery, event))
+            saw = NoPrevKV(self.context, self.watcher, delivery, event, not self._had_prev)
+            self._fail("prev_kv", Code.MISSING_PREV_KV, text, (delivery, event), saw=saw)
 
     # ---- one key, from event to event ----
 
@@ -367,7 +314,7 @@ class SingleWatcher:
             )
             self._fail("bookmarkable", Code.PROGRESS_WENT_BACK, text, (self.last_in, None), (delivery, None))
         if self.mark is None or delivery.revision > self.mark.revision:
-            self.mark, self._marked_first = delivery, self.last_in is None and self.watcher.early_progress
+            self.mark = delivery
 
     def _canceled(self, delivery: Delivery) -> None:
         compacted = delivery.compact_revision
@@ -380,11 +327,11 @@ class SingleWatcher:
                 f"{self.watcher} was cut off {told(delivery)} as compacted at revision {compacted}, but "
                 f"it needed nothing below revision {needs}."
             )
-            negative = self.watcher.request.from_negative
-            label = Code.NEGATIVE_REVISION_COMPACTED if negative else Code.NEEDLESS_COMPACTION_NOTICE
-            self._fail("compacted", label, text, (delivery, None))
+            self._fail(
+                "compacted", Code.NEEDLESS_COMPACTION_NOTICE, text, (delivery, None), saw=CutOff(self.watcher)
+            )
             return
-        known = self.circumstances.compactions
+        known = self.context.compactions
         if known is None or any(c.revision >= compacted and c.call_ns <= delivery.at_ns for c in known):
             return
         text = (
@@ -393,8 +340,15 @@ class SingleWatcher:
         )
         self._fail("compacted", Code.UNREQUESTED_COMPACTION, text, (delivery, None))
 
-    def _fail(self, guarantee: str, label: str, text: str, *evidence: tuple[Delivery, Event | None]) -> None:
-        report(self.tally, guarantee, label, text, self.watcher, *evidence)
+    def _fail(
+        self,
+        guarantee: str,
+        label: str,
+        text: str,
+        *evidence: tuple[Delivery, Event | None],
+        saw: object = None,
+    ) -> None:
+        report(self.tally, guarantee, label, text, self.watcher, *evidence, saw=saw)
 
 
 def _gap(before: Event, event: Event, prev: KeyValue | None) -> str | None:

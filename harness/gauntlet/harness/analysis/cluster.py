@@ -8,8 +8,6 @@ from dataclasses import dataclass
 from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.records.schema import FaultRecord, Members
 
-CLUSTER = "cluster"  # in Run.notes: a Cluster
-
 
 @dataclass(frozen=True, slots=True)
 class Cluster:

@@ -14,7 +14,7 @@ from gauntlet.checkers.service.silence import (
     stalled_watches,
 )
 from gauntlet.checkers.verdict import CheckResult
-from gauntlet.harness.analysis.cluster import CLUSTER, Cluster
+from gauntlet.harness.analysis.cluster import Cluster
 from gauntlet.harness.records.schema import FaultRecord, Trial
 from msgspec import to_builtins
 
@@ -29,8 +29,7 @@ LEADERLESS = 6  # election time-outs; etcd ends streams after three or four
     delivers="an open watch catches up with the events that its member has sent to others",
     require_leader="a member without a leader ends the streams that require one (fault: leaderless)",
 )
-def check_liveness(run: Run, tally: Tally) -> CheckResult:
-    cluster: Cluster = run.notes[CLUSTER]
+def check_liveness(run: Run, tally: Tally, cluster: Cluster) -> CheckResult:
     members = cluster.members
     trials = [each for each in members.trials if not each.not_owed]
     for trial in trials:

@@ -9,7 +9,7 @@ from gauntlet.checkers.codes import Code
 from gauntlet.checkers.guarantees import Finding, Tally
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.verdict import CheckResult
-from gauntlet.harness.analysis.cluster import CLUSTER, Cluster
+from gauntlet.harness.analysis.cluster import Cluster
 from gauntlet.harness.analysis.liveness import check_liveness
 from gauntlet.harness.analysis.member_logs import check_logs
 from gauntlet.harness.confinement.terms import in_mib
@@ -19,10 +19,9 @@ from porcupine.search import Verdict
 
 
 @checker("faults", "The fault schedule ran to its end, and at least one took effect.")
-def check_faults(run: Run, _tally: Tally) -> CheckResult:
+def check_faults(run: Run, _tally: Tally, cluster: Cluster) -> CheckResult:
     """Unknown when the schedule broke off, or no fault took effect: this is not the run that was asked
     for."""
-    cluster: Cluster = run.notes[CLUSTER]
     done = [each for each in cluster.faults if not each.evidence.refused]
     refused = [each for each in cluster.faults if each.evidence.refused]
     in_vain = [
@@ -65,10 +64,9 @@ def check_faults(run: Run, _tally: Tally) -> CheckResult:
 
 
 @checker("members", "No member crashed, and every one served again after the faults.")
-def check_members(run: Run, tally: Tally) -> CheckResult:
+def check_members(run: Run, tally: Tally, cluster: Cluster) -> CheckResult:
     """Invalid when a member ended by itself, unless a known bug explains it: then the run proves little.
     Unknown when one did not serve again."""
-    cluster: Cluster = run.notes[CLUSTER]
     members, logs = cluster.members, cluster.checked.get(check_logs.name)
     shown = ("died", "unhealthy", "recovery_seconds", "examined")
     details = {name: to_builtins(getattr(members, name)) for name in shown}
@@ -94,9 +92,8 @@ def check_members(run: Run, tally: Tally) -> CheckResult:
 
 
 @checker("hashes", "All members hold the same data at the end.", STRICT)
-def check_hashes(run: Run, tally: Tally) -> CheckResult:
+def check_hashes(run: Run, tally: Tally, cluster: Cluster) -> CheckResult:
     """Invalid when two members that can be compared differ; unknown when some could not be compared."""
-    cluster: Cluster = run.notes[CLUSTER]
     hashes, examined = cluster.members.hashes, cluster.members.examined
     if hashes is None:
         interrupted = "the run was interrupted before the members could be compared"
@@ -124,9 +121,8 @@ def check_hashes(run: Run, tally: Tally) -> CheckResult:
 
 
 @checker("guard", "On an external cluster no request had to be refused, and the run left no key or lease.")
-def check_guard(run: Run, _tally: Tally) -> CheckResult:
+def check_guard(run: Run, _tally: Tally, cluster: Cluster) -> CheckResult:
     """Unknown when requests were refused: the workload that ran is then not the one that was asked for."""
-    cluster: Cluster = run.notes[CLUSTER]
     account = cluster.members.guard
     assert account is not None
     kinds = "; ".join(f"{what} ({times:,})" for what, times in account.refusals.items())

@@ -24,7 +24,6 @@ from gauntlet.harness.targets.failpoints import PANIC
 from gauntlet.harness.targets.joining import with_rejections
 
 NAME: Final = "logs"
-FOLDER: Final = "logs"  # in Run.notes: where they are
 _HARNESS: Final = ("switchboard", "toxiproxy")  # whose logs lie among those of the members
 _TRACEBACK: Final = "Traceback (most recent call last)"
 _BAD: Final = re.compile(
@@ -51,9 +50,9 @@ _CATCHERS: Final = ("runtime.", "schedule.", "zap")  # frames of those who pass 
     logs="no member panics, whatever it is asked",
     one_leader="a term has one leader",
 )
-def check_logs(run: Run, tally: Tally) -> CheckResult:
+def check_logs(_run: Run, tally: Tally, folder: Path) -> CheckResult:
     leaders: dict[tuple[int, str], str] = {}  # restores before it, and term -> id
-    logs = sorted(run.notes[FOLDER].glob("*.log"))
+    logs = sorted(folder.glob("*.log"))
     tally.saw("logs", len(logs))
     for log in logs:
         with log.open(encoding="utf-8", errors="replace") as lines:

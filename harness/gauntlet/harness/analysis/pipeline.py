@@ -17,14 +17,13 @@ from gauntlet.checkers.guarantees import Known
 from gauntlet.checkers.history import Run, read
 from gauntlet.checkers.registry import BESIDE, UnknownCheck, apply, find
 from gauntlet.checkers.run import Load
-from gauntlet.checkers.service.stats import LOAD
 from gauntlet.checkers.timeline.known import known_store
 from gauntlet.checkers.verdict import EXIT_CODES, CheckResult, first_explanation, overall
 from gauntlet.harness.analysis import long_run
 from gauntlet.harness.analysis.budget import limit
-from gauntlet.harness.analysis.cluster import CLUSTER, Cluster
+from gauntlet.harness.analysis.cluster import Cluster
 from gauntlet.harness.analysis.member_checks import MEMBER_CHECKS
-from gauntlet.harness.analysis.member_logs import FOLDER, took_damage_for_an_end
+from gauntlet.harness.analysis.member_logs import check_logs, took_damage_for_an_end
 from gauntlet.harness.analysis.parts import APPLICATION, COMMAND_FAILED, parts
 from gauntlet.harness.analysis.undecided import why_undecided
 from gauntlet.harness.instrumented.settings import named_in_vain
@@ -48,11 +47,10 @@ from msgspec import to_builtins
 from porcupine.certificate import FORMAT as CERTIFICATE_FORMAT
 from porcupine.files import read_lines
 from porcupine.gc_paused import gc_paused
-from porcupine.history import HistoryError
+from porcupine.history import HistoryError, Operation
 from porcupine.kernel import choose
 from porcupine.search import Verdict
 
-TRIERS = "triers"  # in Run.notes: the clients of the liveness trials
 OF_APPLICATIONS = ("etcd", "watch", "lease", APPLICATION)
 CHECK_SECONDS = 120.0  # for each check
 PER_OPERATION = 0.002  # seconds more
@@ -129,14 +127,17 @@ def judge(
         "liveness": not cluster.members.trials,
     }
     always = ("stats", *(name for name in MEMBER_CHECKS if not absent.get(name)))
+    of_members = {
+        name: check.given(directory.members if check is check_logs else cluster)
+        for name, check in MEMBER_CHECKS.items()
+    }
     with gc_paused():  # the history is millions of objects, and no garbage
         run = read_run(directory, strict)
-        run.notes |= {CLUSTER: cluster, FOLDER: directory.members}
         limit(run, CHECK_SECONDS + PER_OPERATION * len(run.history))
         for name in dict.fromkeys((*asked, *beside, *always)):
             tell(f"checking: {name}")
             try:
-                checked[name] = applied(find_check(name), run)
+                checked[name] = applied(of_members.get(name) or find(name), run)
             except (HistoryError, UnknownCheck) as error:
                 raise RunDirectoryError(f"{directory.history_file}: {error}") from error
         unused = plan.relayed and not (run.processes or run.undecoded)
@@ -214,14 +215,12 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
         run.leader_changes = _new_terms(run) or None  # the leader may be a member that was never asked
     if load := members.workload:
         answered = load.answered or _application_was_served(run)
-        run.notes[LOAD] = Load(
-            plan.load, frozenset((*load.clients, *run.processes)), answered, frozenset(load.probes)
-        )
-        run.notes[TRIERS] = frozenset(load.triers)
-    run.notes["locks"] = [lock.partition("=")[::2] for lock in plan.locks]
+        clients = frozenset((*load.clients, *run.processes))
+        run.load = Load(plan.load, clients, answered, frozenset(load.probes), frozenset(load.triers))
+    run.locks = [lock.partition("=")[::2] for lock in plan.locks]
     unknown = plan.configured_elsewhere or plan.env or plan.spec.has_own_flags
     flags = None if unknown else stored.get("member_flags")
-    run.notes["flags"] = None if flags is None else flags + ["--client-cert-auth"] * plan.tls
+    run.flags = None if flags is None else flags + ["--client-cert-auth"] * plan.tls
     return run
 
 
@@ -234,22 +233,28 @@ def _application_was_served(run: Run) -> bool:
 def applied(check: Checker, run: Run, refusal: type[Exception] = HistoryError) -> CheckResult:
     """A user's check may expect only the workload's writes, so it does not see the liveness trials, nor what
     the harness reads and deletes of earlier epochs."""
-    if check.module and run.continued:
-        known_store(run)  # which needs all of it
-        own = run.notes[LOAD].clients if LOAD in run.notes else ()
-        others = (each for each in run.history if each.client not in own)
-        wide = {each.id for each in others if isinstance(each.call, Range) and each.call.key == b"\0"}
-        run = replace(run, history=[each for each in run.history if each.id not in wide])
-    if check.module and (triers := {str(number) for number in run.notes.get(TRIERS, ())}):
-        history = [each for each in run.history if str(each.client).partition("/")[0] not in triers]
-        watches = [each for each in run.watches if str(each.client) not in triers]
-        run = replace(run, history=history, watches=watches, notes=dict(run.notes))
-    return apply(check, run, refusal)
+    if not check.module:
+        return apply(check, run, refusal)
+    load = run.load or Load("", (), False)
+    triers = set(map(str, load.triers))
+
+    def hidden(operation: Operation) -> bool:
+        wide = isinstance(operation.call, Range) and operation.call.key == b"\0"
+        inherited = run.continued and wide and operation.client not in load.clients
+        return inherited or str(operation.client).partition("/")[0] in triers
+
+    history = [operation for operation in run.history if not hidden(operation)]
+    watches = [watcher for watcher in run.watches if str(watcher.client) not in triers]
+    shown = replace(run, history=history, watches=watches)
+    if run.continued:
+        known_store(run)
+    shown.derived.update(run.derived)  # the store follows only from the whole history
+    return apply(check, shown, refusal)
 
 
 def _known(plan: Plan, versions: list[str], faults: list[FaultRecord], logs: Path) -> Known:
     """What looks like a bug whose requests were never sent is another one."""
-    unasked = avoided(plan, versions)
+    unasked = [] if plan.relayed else avoided(plan, versions)  # an application sends what it likes
     cuts = [
         (member, each.start_ns)
         for each in faults

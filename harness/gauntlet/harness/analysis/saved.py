@@ -24,10 +24,8 @@ from gauntlet.checkers.compat.format1.names import ALIASES, REGISTER_CHECKS
 from gauntlet.checkers.etcd.watches import Watcher
 from gauntlet.checkers.explain.story import explained, tell
 from gauntlet.checkers.history import Run
-from gauntlet.checkers.objects.checking import LOCATE
 from gauntlet.checkers.registry import CHECKERS, cost, find, installed
 from gauntlet.checkers.robustness import operations, watches
-from gauntlet.checkers.txn.checking import MODEL_NOTE
 from gauntlet.checkers.verdict import CheckResult, Explanation, overall
 from gauntlet.harness.analysis.budget import limit
 from gauntlet.harness.analysis.pipeline import applied, planned_checks, read_run
@@ -59,7 +57,6 @@ FORMATS: Final = {
     RUN_DIRECTORY: "a run directory",
 }
 GIVEN: Final = ("auto", *detect.FORMATS, ROBUSTNESS)
-MISSING: Final = "missing"  # in Run.notes: which file of a run has lost lines
 CHECKS: Final = tuple(name for name in CHECKERS if name != "stats")
 OBJECTS: Final = loading.OBJECTS
 SEARCHED: Final = tuple(name for name in MODELS if name not in CHECKS)
@@ -84,6 +81,8 @@ class Saved:
     seconds: float = 0.0
     loaded: Loaded | None = None
     """Of the formats that porcupine reads."""
+    missing: str = ""
+    """Which file of a run has lost lines."""
 
     @property
     def operations(self) -> Sequence[Operation]:
@@ -137,7 +136,7 @@ def read(path: Path, format: str = "auto", model: str | None = None, options: Op
     if not (saved.run.history or saved.run.watches or saved.run.objects):
         raise SavedError(f"{path}: there is no operation in it ({FORMATS[saved.format]} was expected)")
     if options.isolation is not None:
-        saved.run.notes[MODEL_NOTE] = _ISOLATION_ALIASES.get(options.isolation, options.isolation)
+        saved.run.isolation = _ISOLATION_ALIASES.get(options.isolation, options.isolation)
     saved.seconds = time.monotonic() - begun
     return saved
 
@@ -175,8 +174,8 @@ def _directory(path: Path, format: str, model: str | None, options: Options) -> 
     if model is not None and _is_searched(model):
         raise _unfit(path, RUN_DIRECTORY, model)
     run = read_run(directory)
-    run.notes[MISSING] = directory.missing_lines()
-    return Saved(path, RUN_DIRECTORY, model or AS_RUN, run, (model,) if model else planned_checks(directory))
+    checks = (model,) if model else planned_checks(directory)
+    return Saved(path, RUN_DIRECTORY, model or AS_RUN, run, checks, missing=directory.missing_lines())
 
 
 def _report(path: Path, clients: Sequence[Path], model: str | None) -> Saved:
@@ -222,7 +221,7 @@ def _file(path: Path, format: str, model: str | None, options: Options) -> Saved
     loaded = loading.load(source, format, model, options)
     if loaded.name not in (TXN, *OBJECTS):
         return Saved(path, format, loaded.name, Run(loaded.history), (), loaded.model, loaded=loaded)
-    run = Run(objects=loading.keys_as_tags(loaded.history), notes={LOCATE: True})
+    run = Run(objects=loading.keys_as_tags(loaded.history), locate=True)
     return Saved(path, format, loaded.name, run, (loaded.name,), loaded=loaded)
 
 
@@ -248,7 +247,7 @@ def _of_a_run(path: Path, source: Source, format: str, model: str) -> Saved:
         require_fit([each for each in run.objects if each.tags.keys().isdisjoint(("object", "op"))], TXN)
     if path.is_file():
         run.faults = RunDirectory(path.parent).faults()
-    run.notes[LOCATE] = not run.history
+    run.locate = not run.history
     return Saved(path, format, model, run, (model,))
 
 
@@ -291,7 +290,7 @@ def judge(saved: Saved, seconds: float | None, kernel: str | None, executor: Exe
     """The verdict. seconds: of search; without them it is never given up."""
     begun = time.monotonic()
     limit(saved.run, seconds)
-    if missing := saved.run.notes.get(MISSING):
+    if missing := saved.missing:
         return Judged(Verdict.UNKNOWN, [CheckResult(saved.checks[0], Verdict.UNKNOWN, missing)], 0.0)
     if saved.searched is None or saved.loaded is None:
         try:

@@ -25,7 +25,7 @@ from gauntlet.checkers.decoding.long_values import Unpacker
 from gauntlet.checkers.history import read
 from gauntlet.checkers.registry import apply, find
 from gauntlet.harness.analysis.member_checks import MEMBER_CHECKS
-from gauntlet.harness.analysis.member_logs import FOLDER, check_logs
+from gauntlet.harness.analysis.member_logs import check_logs
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.engine.recorder import RunClock
 from gauntlet.harness.engine.store_watch import StoreWatch
@@ -135,8 +135,8 @@ class Bench:
             await _send(sent, endpoint, lines)
             gone = child.returncode is not None
             run = read(map(json.dumps, lines.written))
-            run.known, run.notes[FOLDER] = self._known, folder
-            results = [apply(check_logs if check in MEMBER_CHECKS else find(check), run)]
+            run.known = self._known
+            results = [apply(check_logs.given(folder) if check in MEMBER_CHECKS else find(check), run)]
         rpcs = {line["id"]: line["rpc"] for line in lines.written}
         if symptom not in symptoms(results, rpcs):
             return None

@@ -8,9 +8,11 @@ from typing import Final
 
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.etcd.requests import deletes, each_of, puts, within
+from gauntlet.checkers.etcd.requests import each_of
 from gauntlet.checkers.guarantees import Finding
+from gauntlet.checkers.known_bugs import txns
 from gauntlet.checkers.lock.records import Lock
+from gauntlet.checkers.model.requests import Collision, collisions
 from gauntlet.checkers.run import error_of
 from porcupine.history import Operation
 
@@ -36,25 +38,21 @@ def only_compares(finding: Finding, operations: Sequence[Operation]) -> bool:
     return finding.has(Code.STALE_RESPONSE) and isinstance(call, c.Txn) and not (call.success or call.failure)
 
 
-def _deletes_a_put_key(finding: Finding, operations: Sequence[Operation]) -> list[tuple[bool, bytes]]:
-    """Of a txn that changed a key twice: (is it nested, its range's end) for each delete of a key it puts."""
+def _overlooked(finding: Finding, operations: Sequence[Operation]) -> list[Collision]:
+    """Of a txn that can change a key twice: its collisions, if etcd overlooks them all."""
     call = operations[-1].call if operations else None
     if not finding.has(Code.TXN_CHANGED_KEY_TWICE) or not isinstance(call, c.Txn):
         return []
-    return [
-        (isinstance(each, c.Txn), end)
-        for each in (*call.success, *call.failure)
-        for key, end in deletes(each)
-        if any(within(put.key, key, end) for put in puts(call))
-    ]
+    found = list(collisions(call))
+    return found if all(map(txns.overlooked, found)) else []
 
 
 def inner_txns_change_a_key_twice(finding: Finding, operations: Sequence[Operation]) -> bool:
-    return any(nested for nested, _ in _deletes_a_put_key(finding, operations))
+    return any(map(txns.in_a_later_txn, _overlooked(finding, operations)))
 
 
 def open_delete_of_a_put_key(finding: Finding, operations: Sequence[Operation]) -> bool:
-    return any(end == c.FROM_KEY for _, end in _deletes_a_put_key(finding, operations))
+    return any(map(txns.open_ended, _overlooked(finding, operations)))
 
 
 def refused_for_a_read(*errors: str) -> Shows:

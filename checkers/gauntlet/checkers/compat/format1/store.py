@@ -12,9 +12,9 @@ from dataclasses import replace
 from typing import Any
 
 from gauntlet.checkers.codes import Code
-from gauntlet.checkers.compat.store_model.decide import Judgement, decide
-from gauntlet.checkers.compat.store_model.replay import Start
-from gauntlet.checkers.compat.store_model.values import check_values
+from gauntlet.checkers.compat.decide import Judgement, decide
+from gauntlet.checkers.compat.start import Start
+from gauntlet.checkers.compat.values import check_values
 from gauntlet.checkers.etcd.calls import (
     Grant,
     GrantAnswer,
@@ -67,7 +67,6 @@ def _no_order(judgement: Judgement) -> Finding:
 
 def _details(judgement: Judgement) -> dict[str, Any]:
     witness = judgement.witness
-    resolved = judgement.resolved
     outcomes = Counter(operation.outcome.value for operation in judgement.operations)
     return {
         "operations": len(judgement.operations),
@@ -77,7 +76,7 @@ def _details(judgement: Judgement) -> dict[str, Any]:
         "last_revision": max(witness.writes, default=judgement.start.revision),
         "gaps": len(witness.gaps),
         "gaps_filled": len(witness.filled),
-        "gone_back": resolved.tries if resolved is not None else 0,
+        "gone_back": int(judgement.how == "search"),
         "explained_operations": len(judgement.order),
         "reason": judgement.reason,
     }

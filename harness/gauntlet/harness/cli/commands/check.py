@@ -310,13 +310,12 @@ def _write_html(path: Path, history: Saved, judged: Judged, results: dict[str, A
 
 
 def _page_of(history: Saved, results: dict[str, Any]) -> RunFiles:
-    from gauntlet.checkers.txn.checking import MODEL_NOTE
     from gauntlet.harness.analysis.saved import FORMATS
     from gauntlet.harness.records.schema import FaultRecord, Results
     from gauntlet.harness.report.data import Log, RunFiles
     from msgspec import convert
 
-    level = ["--isolation", history.run.notes[MODEL_NOTE]] if MODEL_NOTE in history.run.notes else []
+    level = ["--isolation", history.run.isolation] if history.run.isolation else []
     source = {
         "file": str(history.path),
         "format": FORMATS[history.format],

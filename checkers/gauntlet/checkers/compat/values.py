@@ -20,13 +20,12 @@ from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from gauntlet.checkers.compat.store_model.matching import difference, value_words
-from gauntlet.checkers.compat.store_model.model import Etcd, as_granted, unordered, with_expiries
-from gauntlet.checkers.compat.store_model.start import pairs
-from gauntlet.checkers.compat.store_model.store import State, apply
+from gauntlet.checkers.compat.model import Etcd, unordered, with_expiries
+from gauntlet.checkers.compat.start import pairs
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.calls import shown_revision
 from gauntlet.checkers.etcd.requests import puts
+from gauntlet.checkers.model.state import Snapshots, State
 from porcupine.checking import check
 from porcupine.history import Operation
 from porcupine.model import Model, OneOf, Rejected
@@ -143,7 +142,7 @@ class Values(Model[State]):
         self._steps = Etcd()
 
     def init(self) -> State:
-        return State()
+        return State(Snapshots.of(1, ()))
 
     def step(self, state: State, operation: Operation) -> State | Rejected | OneOf[State]:
         call: Any = operation.call
@@ -161,23 +160,14 @@ class Values(Model[State]):
             else:
                 found.append(following)
         if found:
-            return found[0] if len(found) == 1 else OneOf(found)
+            return found[0] if len(found) == 1 else OneOf[State](found)
         return rejected or Rejected("its compares contradict the branch that it took")
 
     def _one(self, state: State, operation: Operation, call: Any) -> State | Rejected:
-        if operation.is_unknown:
-            following = self._steps.if_it_happened(state, call)
-            return following if isinstance(following, Rejected) else _flat(following)
-        answer: Any = operation.response
-        if isinstance(call, c.Grant) and isinstance(answer, c.GrantAnswer):
-            call = as_granted(call, answer)
-            if isinstance(call, Rejected):
-                return call
-        following, expected = apply(state, call, _nothing)
-        found = difference(_stripped(expected), answer)
-        if found is not None and not (isinstance(call, c.Range) and _by_revision(call)):
-            return Rejected(found.reason, value_words(found.expected), value_words(found.got))
-        return _flat(following)
+        if isinstance(call, c.Range) and _by_revision(call):
+            return state
+        following = self._steps.step(state, replace(operation, call=call))
+        return following if isinstance(following, Rejected) else _flat(following)
 
     def _branches(self, state: State, txn: c.Txn, taken: bool | None) -> list[c.Txn]:
         """The txn with its compares of revisions decided: as answered, or both ways."""
@@ -226,19 +216,13 @@ class Values(Model[State]):
 _NEVER = c.Compare(b"\x00", "lease", "<", 0)
 
 
-def _nothing(revision: int) -> bool:
-    return False
-
-
 def _flat(state: State) -> State:
     """Revisions and versions taken out of what was just written, so that equal content is an equal state."""
     if state.revision == 1:
         return state
-    keys = state.keys
-    for key, kv in list(keys.range(b"")):
-        if kv.mod_revision != 1 or kv.version != 1 or kv.create_revision != 1:
-            keys = keys.put(key, kv._replace(create_revision=1, mod_revision=1, version=1))
-    return State(1, state.compacted, keys, state.leases)
+    kvs = state.keys.range(b"", c.FROM_KEY, state.revision)
+    flat = (kv._replace(create_revision=1, mod_revision=1, version=1) for kv in kvs)
+    return state._replace(keys=Snapshots.of(1, flat), revision=1)
 
 
 def _by_revision(call: c.Range) -> bool:

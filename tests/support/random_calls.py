@@ -6,9 +6,9 @@ import random
 from dataclasses import dataclass, field
 from typing import Any
 
-import pytest
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.etcd.requests import NO_REQUEST
 
 
 @dataclass
@@ -108,6 +108,82 @@ class RandomCalls:
         return c.Compact(self.rng.randint(0, self.revision + 1))
 
 
+class ArbitraryCalls(RandomCalls):
+    """With every kind of call and of invalid request. Meant for limits of 6 operations and 2,000 bytes."""
+
+    def rarely(self, usual, *unusual, share=0.02):
+        return self.rng.choice(unusual) if self.rng.random() < share else usual
+
+    def key(self):
+        return self.rarely(self.rarely(super().key(), b"", share=0.004), b"\0", b"a\0", b"ab", share=0.1)
+
+    def span(self):
+        key, end = super().span()
+        return key, self.rarely(end, key, b"a", share=0.05)
+
+    def some_revision(self):
+        return self.rarely(
+            super().some_revision(), -1, -2, *range(self.revision - 2, self.revision + 2), share=0.15
+        )
+
+    def range(self):
+        call = super().range()
+        return call._replace(
+            limit=self.rarely(call.limit, -1, 3, 2**63 - 1),
+            sort_order=self.rarely(call.sort_order, "7", share=0.005),
+            sort_target=self.rarely(call.sort_target, "7", share=0.005),
+            max_mod_revision=self.rarely(call.max_mod_revision, -1),
+            min_create_revision=self.rarely(call.min_create_revision, -1),
+            serializable=self.rng.random() < 0.15,
+        )
+
+    def put(self):
+        call = super().put()
+        value = self.rarely(self.rarely(call.value, b"", b"\0\xff"), b"x" * 2100, share=0.005)
+        return call._replace(value=value, lease=self.rarely(call.lease, -1, 99))
+
+    def compare(self):
+        compare = super().compare()
+        compare = self.rarely(compare, compare._replace(target="7", value=0), compare._replace(result="7"))
+        return compare._replace(value=b"") if compare.value == b"v0" else compare
+
+    def txn(self, depth=0):
+        txn = super().txn(depth)
+        many = txn._replace(compare=(self.compare(),) * self.rng.randint(3, 7))
+        deep = c.Txn((), (c.Txn((), (txn,)),))
+        siblings = c.Txn((), tuple(c.Txn((), (self.rng.choice([self.put, self.delete])(),)) for _ in "ab"))
+        return self.rarely(
+            txn, many, deep, siblings, txn._replace(failure=(*txn.failure, NO_REQUEST)), share=0.08
+        )
+
+    def next(self):
+        lease = self.rng.choice([*self.leases, *self.leases, 0, -1])
+        ttl = self.rng.choice([600, 600, 600, 9_000_000_000, 9_000_000_001, 1, 0, -1])
+        of_leases = c.Grant(lease, ttl), c.TimeToLive(lease, self.rng.random() < 0.5), c.KeepAlive(lease)
+        if self.rng.random() < 0.25:  # so that ranges have something to sort
+            return c.Put(self.rng.choice([*self.keys, b"d", b"e"]), b"v%d" % self.rng.randint(0, 9))
+        call = super().next()
+        if isinstance(call, c.Grant):
+            return of_leases[0]
+        compaction = c.Compact(self.some_revision(), True)
+        return self.rarely(call, *of_leases, c.Leases(), c.Revoke(lease), compaction, share=0.1)
+
+
+def _number(names: tuple[str, ...], name: str) -> int:
+    return int(name) if name.isdigit() else names.index(name)
+
+
+PATHS = {
+    c.Range: "/etcdserverpb.KV/Range",
+    c.Put: "/etcdserverpb.KV/Put",
+    c.Delete: "/etcdserverpb.KV/DeleteRange",
+    c.Txn: "/etcdserverpb.KV/Txn",
+    c.Compact: "/etcdserverpb.KV/Compact",
+    **{kind: f"/etcdserverpb.Lease/Lease{kind.__name__}" for kind in (c.Grant, c.Revoke, c.TimeToLive)},
+    **{kind: f"/etcdserverpb.Lease/Lease{kind.__name__}" for kind in (c.KeepAlive, c.Leases)},
+}
+
+
 class Wire:
     """Calls as etcd's requests, responses as answers."""
 
@@ -116,8 +192,8 @@ class Wire:
             case c.Range():
                 fields = call._asdict()
                 fields["range_end"] = fields.pop("end")
-                fields["sort_order"] = c.SORT_ORDERS.index(call.sort_order)
-                fields["sort_target"] = c.SORT_TARGETS.index(call.sort_target)
+                fields["sort_order"] = _number(c.SORT_ORDERS, call.sort_order)
+                fields["sort_target"] = _number(c.SORT_TARGETS, call.sort_target)
                 return pb.RangeRequest(**fields)
             case c.Put():
                 return pb.PutRequest(**call._asdict())
@@ -135,29 +211,34 @@ class Wire:
                 return pb.LeaseRevokeRequest(ID=call.id)
             case c.TimeToLive():
                 return pb.LeaseTimeToLiveRequest(ID=call.id, keys=call.keys)
+            case c.KeepAlive():
+                return pb.LeaseKeepAliveRequest(ID=call.id)
+            case c.Leases():
+                return pb.LeaseLeasesRequest()
             case c.Compact():
                 return pb.CompactionRequest(revision=call.revision, physical=call.physical)
         raise ValueError(call)
 
     def _compare(self, compare: c.Compare) -> Any:
         field = {"create": "create_revision", "mod": "mod_revision"}.get(compare.target, compare.target)
-        operand: dict[str, Any] = {field: compare.value}
+        operand: dict[str, Any] = {} if field.isdigit() else {field: compare.value}
         return pb.Compare(
             key=compare.key,
             range_end=compare.end,
-            target=c.COMPARE_TARGETS.index(compare.target),
-            result={"=": 0, ">": 1, "<": 2, "!=": 3}[compare.result],
+            target=_number(c.COMPARE_TARGETS, compare.target),
+            result=_number(("=", ">", "<", "!="), compare.result),
             **operand,
         )
 
     def _op(self, request: c.Request) -> Any:
+        if request is NO_REQUEST:
+            return pb.RequestOp()
         name = {c.Range: "range", c.Put: "put", c.Delete: "delete_range", c.Txn: "txn"}[type(request)]
         fields: dict[str, Any] = {f"request_{name}": self.request(request)}
         return pb.RequestOp(**fields)
 
-    def answer(self, call: c.Call, response: Any, revision: int | None = None) -> c.Answer:
-        """`revision`: instead of the header's, for responses that have none."""
-        at = response.header.revision if revision is None else revision
+    def answer(self, call: c.Call, response: Any) -> c.Answer:
+        at = response.header.revision
         match call:
             case c.Range():
                 return c.RangeAnswer(at, tuple(map(self.kv, response.kvs)), response.more, response.count)
@@ -171,7 +252,7 @@ class Wire:
                     self.answer(each, getattr(got, got.WhichOneof("response")))
                     for each, got in zip(branch, response.responses, strict=True)
                 ]
-                return c.TxnAnswer(at, response.succeeded, tuple(map(bare, inner)))
+                return c.TxnAnswer(at, response.succeeded, tuple(inner))
             case c.Grant():
                 return c.GrantAnswer(at, response.ID, response.TTL)
             case c.Revoke():
@@ -180,25 +261,13 @@ class Wire:
                 return c.TimeToLiveAnswer(
                     at, response.ID, response.TTL, response.grantedTTL, tuple(sorted(response.keys))
                 )
+            case c.KeepAlive():
+                return c.KeepAliveAnswer(at, response.ID, response.TTL)
+            case c.Leases():
+                return c.LeasesAnswer(at, tuple(sorted(lease.ID for lease in response.leases)))
             case c.Compact():
                 return c.CompactAnswer(at)
         raise ValueError(call)
 
     def kv(self, kv: Any) -> c.KV:
         return c.KV(kv.key, kv.value, kv.create_revision, kv.mod_revision, kv.version, kv.lease)
-
-
-def bare(answer: Any) -> c.Answer:
-    """Without the revision: what stands in the headers inside a txn is no promise."""
-    without: c.Answer = answer._replace(revision=None)
-    return without
-
-
-@pytest.fixture(scope="session")
-def wire() -> Wire:
-    return Wire()
-
-
-@pytest.fixture(scope="session")
-def random_calls() -> type[RandomCalls]:
-    return RandomCalls

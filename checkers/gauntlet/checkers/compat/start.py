@@ -1,11 +1,10 @@
-"""The store at the start of a history, as far as its responses show it."""
+"""The store at the start of a history, as release 00ec67c inferred it. Its certificates begin there."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any
+from typing import NamedTuple
 
-from gauntlet.checkers.compat.store_model.replay import Start
 from gauntlet.checkers.etcd.calls import (
     KV,
     Answer,
@@ -14,7 +13,6 @@ from gauntlet.checkers.etcd.calls import (
     DeleteAnswer,
     Grant,
     GrantAnswer,
-    Put,
     PutAnswer,
     Range,
     RangeAnswer,
@@ -29,8 +27,22 @@ from gauntlet.checkers.etcd.calls import (
     untold,
     writes,
 )
-from gauntlet.checkers.etcd.requests import puts
+from gauntlet.checkers.etcd.requests import leases_of, puts
+from gauntlet.checkers.model.state import Leases, Snapshots, State
 from porcupine.history import Operation
+
+
+class Start(NamedTuple):
+    """The store when the history began."""
+
+    revision: int = 1
+    kvs: tuple[KV, ...] = ()
+    leases: tuple[int, ...] = ()
+
+    def state(self) -> State:
+        return State(
+            Snapshots.of(self.revision, self.kvs), self.revision, -1, Leases.fromkeys(self.leases, 0)
+        )
 
 
 def beginning(operations: Sequence[Operation]) -> Start:
@@ -96,7 +108,7 @@ def _leases_before(operations: Sequence[Operation]) -> tuple[int, ...]:
         if isinstance(call, Grant):
             granted.add(answer.id if isinstance(answer, GrantAnswer) else call.id)
         if operation.is_ok and not isinstance(answer, Refused):
-            used.update(dict.fromkeys(used_leases(operation.call)))
+            used.update(dict.fromkeys(leases_of(operation.call)))
     return tuple(number for number in used if number not in granted)
 
 
@@ -116,14 +128,3 @@ def pairs(call: Call, answer: Answer) -> Iterator[KV]:
         branch = call.success if answer.succeeded else call.failure
         for request, given in zip(branch, answer.answers or (), strict=False):
             yield from pairs(request, given)
-
-
-def used_leases(call: Any) -> list[int]:
-    """The leases that must exist for the call to be answered."""
-    if isinstance(call, Put):
-        return [call.lease] if call.lease else []
-    if isinstance(call, Revoke):
-        return [call.id]
-    if isinstance(call, Txn):
-        return [lease for each in (*call.success, *call.failure) for lease in used_leases(each)]
-    return []

@@ -1,0 +1,72 @@
+"""When a lease had certainly ended, by requests that went through the log. No rule here goes by the clock."""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections import defaultdict
+from collections.abc import Iterable
+from itertools import accumulate
+from typing import NamedTuple
+
+from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.etcd.requests import leases_of
+from gauntlet.checkers.timeline.presence import NEVER, Moment, moment
+from porcupine.history import Operation
+
+
+class _Latest(NamedTuple):
+    """Operations in the order of some number; of each prefix, the one that was called last."""
+
+    numbers: list[int]
+    called_last: list[Operation]
+
+    @classmethod
+    def of(cls, numbered: Iterable[tuple[int, Operation]]) -> _Latest:
+        ordered = sorted(numbered, key=lambda pair: pair[0])
+        called_last = accumulate((operation for _, operation in ordered), _later)
+        return cls([number for number, _ in ordered], list(called_last))
+
+    def below(self, number: int) -> list[Operation]:
+        place = bisect_left(self.numbers, number)
+        return self.called_last[place - 1 : place] if place else []
+
+
+def _later(one: Operation, other: Operation) -> Operation:
+    return other if other.call_time_ns > one.call_time_ns else one
+
+
+class EndedLeases:
+    """operations: those of the history, and an `Expire` for each expiry that the store shows."""
+
+    def __init__(self, operations: Iterable[Operation]) -> None:
+        grants: dict[int, list[Moment]] = defaultdict(list)
+        gone: dict[int, list[Operation]] = defaultdict(list)
+        for operation in operations:
+            call, response = operation.call, operation.response
+            if isinstance(response, c.GrantAnswer):
+                grants[response.id].append(moment(operation))
+            elif isinstance(call, c.Grant) and operation.is_unknown:
+                grants[call.id].append(moment(operation))
+            elif isinstance(response, c.RevokeAnswer) or response == c.LEASE_NOT_FOUND:
+                named = leases_of(call)  # of several, any may be the one that is missing
+                gone[named.pop() if len(named) == 1 else 0].append(operation)
+        self._by_time, self._by_revision = {}, {}
+        for lease, ends in gone.items():
+            self._by_time[lease] = _Latest.of((end.return_time_ns or NEVER, end) for end in ends)
+            self._by_revision[lease] = _Latest.of((c.answer_of(end).revision or NEVER, end) for end in ends)
+        self._grants: dict[int, tuple[list[int], list[int]]] = {}  # their calls, and the last return so far
+        for lease, moments in grants.items():
+            calls, returns, _ = zip(*sorted(moments), strict=True)
+            self._grants[lease] = list(calls), list(accumulate(returns, max))
+
+    def before(self, lease: int, called: int, returned: int, revision: int = 0) -> Operation | None:
+        """What shows that the lease was gone for a call of these times and this header revision, with no
+        grant that can lie between the two."""
+        if lease not in self._by_time:
+            return None
+        calls, returns = self._grants.get(lease, ((), ()))
+        place = bisect_right(calls, returned)
+        for end in self._by_time[lease].below(called) + self._by_revision[lease].below(revision):
+            if not place or returns[place - 1] < end.call_time_ns:
+                return end
+        return None

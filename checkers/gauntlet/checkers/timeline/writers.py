@@ -1,0 +1,146 @@
+"""Who made the revisions that no response claims: an indeterminate write, the end of a lease, or a service.
+
+An indeterminate write can have made a revision if it was called before that was observed, and the model gives
+it just those changes there. Each write can have made only one.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections import defaultdict, deque
+from collections.abc import Container, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+
+from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.etcd.requests import deletes, lies_below, puts, recipe
+from gauntlet.checkers.model.compare import same_changes
+from gauntlet.checkers.model.state import Change
+from gauntlet.checkers.run import Run, once
+from gauntlet.checkers.timeline.known import Known, known_store
+from porcupine.history import Operation
+
+
+@dataclass(eq=False, slots=True)
+class _Alike:
+    """Writes with equal requests, by the time of their call; the first revision that each can have made; and
+    the revisions that are assigned to the first of them."""
+
+    call: c.Call
+    writes: list[Operation] = field(default_factory=list)
+    earliest: list[int] = field(default_factory=list)
+    made: list[int] = field(default_factory=list)
+
+
+class Writers:
+    """`indeterminate`: by revision, the write that made it. `expiries`: by revision, the lease whose end
+    alone can explain it. `unexplained`: by revision, the writes that could have made it, but are all needed
+    for others."""
+
+    def __init__(self, run: Run, known: Known, claimed: Container[int]) -> None:
+        self._known, store = known, known.store
+        self._by_key: dict[bytes, list[_Alike]] = defaultdict(list)
+        self._wide: list[_Alike] = []
+        self._index([operation for operation in run.history if is_indeterminate_write(operation)])
+        names = {name for operation in run.history if (name := recipe(operation.call)) is not None}
+        # Reports of etcd's robustness tests do not record which lease a key has.
+        granted = any(isinstance(operation.call, c.Grant) for operation in run.history)
+        self.expiries: dict[int, int] = {}
+        candidates: dict[int, list[_Alike]] = {}
+        for revision, changes in store.changes.items():
+            if revision in claimed or all(lies_below(key, names) for key, _ in changes):
+                continue
+            able = self._able(revision, changes)
+            previous = [None if kv else store.get(key, revision - 1) for key, kv in changes]
+            leases = {kv.lease if kv else 0 for kv in previous}
+            if len(leases) > 1 or 0 in leases or (None in leases and not granted):
+                candidates[revision] = able
+            elif (lease := leases.pop()) and not able:
+                self.expiries[revision] = lease
+        self.indeterminate = _matched(candidates)
+        self.unexplained = {
+            revision: [write for alike in able for write in alike.writes[: _available(alike, revision)]]
+            for revision, able in candidates.items()
+            if revision not in self.indeterminate
+        }
+
+    def _index(self, writes: Sequence[Operation]) -> None:
+        by_call: dict[object, _Alike] = {}
+        for write in sorted(writes, key=lambda write: write.call_time_ns):
+            alike = by_call.setdefault(write.call, _Alike(c.call_of(write)))
+            alike.writes.append(write)
+            alike.earliest.append(self._known.shown.reached(write.call_time_ns) + 1)
+        for alike in by_call.values():
+            spans = {*deletes(alike.call), *((put.key, b"") for put in puts(alike.call))}
+            if any(end for _, end in spans):
+                self._wide.append(alike)
+            else:
+                for key, _ in spans:
+                    self._by_key[key].append(alike)
+
+    def _able(self, revision: int, changes: Sequence[Change]) -> list[_Alike]:
+        store, model = self._known.store, self._known.model
+        return [
+            alike
+            for alike in (*self._by_key.get(changes[0].key, ()), *self._wide)
+            if alike.earliest[0] <= revision
+            and same_changes(store.changes_of(model, alike.call, revision - 1), changes)
+        ]
+
+
+@once
+def observed_writes(run: Run) -> frozenset[int]:
+    """The IDs of the indeterminate writes that a watch of the whole store shows to have happened."""
+    if not (run.watches and any(map(is_indeterminate_write, run.history)) and known_store(run).watched):
+        return frozenset()
+    known = known_store(run)
+    return frozenset(write.id for write in Writers(run, known, known.acknowledged).indeterminate.values())
+
+
+def is_indeterminate_write(operation: Operation) -> bool:
+    """May it have taken a revision that no response gives? A server's log has responses without one."""
+    response = c.answer_of(operation)
+    logged = operation.is_ok and getattr(response, "revision", 0) is None
+    if not (operation.is_unknown or logged) or isinstance(response, c.Refused):
+        return False
+    return isinstance(operation.call, c.REQUESTS) and c.writes(operation.call)
+
+
+def _available(alike: _Alike, revision: int) -> int:
+    return bisect_right(alike.earliest, revision)
+
+
+def _matched(candidates: Mapping[int, Sequence[_Alike]]) -> dict[int, Operation]:
+    """A maximum matching of revisions and writes, by a breadth-first search for augmenting paths."""
+    visited: dict[_Alike, int] = defaultdict(int)  # what a failed search has visited stays a dead end
+
+    def steps(revision: int) -> Iterator[tuple[_Alike, int]]:
+        for alike in candidates[revision]:
+            if len(alike.made) < _available(alike, revision):
+                yield alike, len(alike.made)
+        for alike in candidates[revision]:
+            while visited[alike] < _available(alike, revision):
+                visited[alike] += 1
+                yield alike, visited[alike] - 1
+
+    def augment(start: int) -> bool:
+        wanted_by: dict[int, tuple[int, _Alike, int]] = {}  # who takes over the write of a revision
+        queue = deque([start])
+        while queue:
+            revision = queue.popleft()
+            for alike, place in steps(revision):
+                if place < len(alike.made):
+                    wanted_by[alike.made[place]] = revision, alike, place
+                    queue.append(alike.made[place])
+                    continue
+                alike.made.append(revision)
+                while revision != start:
+                    revision, other, place = wanted_by[revision]
+                    other.made[place] = revision
+                return True
+        return False
+
+    for revision in candidates:
+        if augment(revision):
+            visited.clear()
+    groups = {alike for able in candidates.values() for alike in able}
+    return {revision: alike.writes[place] for alike in groups for place, revision in enumerate(alike.made)}
