@@ -9,6 +9,8 @@ from functools import cache
 from graphlib import TopologicalSorter
 from pathlib import Path
 
+import pytest
+
 TOP = Path(__file__).resolve().parent.parent
 ROOTS = ["api", "reference", "harness", "workloads", "checkers", "simulation", "tools"]
 WORLD = {"asyncio", "socket", "time", "random", "os", "threading", "subprocess", "select", "ssl"}
@@ -247,9 +249,9 @@ def test_import_arrows() -> None:
     assert not wrong
 
 
-def harness_imports():
-    """Deferred and typing imports count. Names are relative to the harness."""
-    ours = {name: path for name, path in MODULES if name.startswith("gauntlet.harness.")}
+def imports_within(package):
+    """Deferred and typing imports count. Names are relative to the package."""
+    ours = {name: path for name, path in MODULES if name.startswith(f"gauntlet.{package}.")}
     found = {}
     for name, path in ours.items():
         every = imports(name, path)
@@ -260,12 +262,13 @@ def harness_imports():
     return found
 
 
-def test_the_harness_has_the_layers_of_the_manual():
+@pytest.mark.parametrize("package", ["harness", "checkers"])
+def test_a_package_has_the_layers_of_the_manual(package):
     text = (TOP / "docs" / "architecture.md").read_text(encoding="utf-8")
-    rows = re.findall(r"(?m)^\| (`.*?) \|", text.partition("## The harness")[2].partition("\n## ")[0])
+    rows = re.findall(r"(?m)^\| (`.*?) \|", text.partition(f"## The {package}")[2].partition("\n#")[0])
     depth = {name: number for number, row in enumerate(rows) for name in re.findall(r"`(.+?)`", row)}
     wrong = []
-    for name, used in harness_imports().items():
+    for name, used in imports_within(package).items():
         own = longest(name, depth)
         assert own in depth, f"{name} is in no layer"
         others = {longest(each, depth) for each in used} - {own}
@@ -274,8 +277,27 @@ def test_the_harness_has_the_layers_of_the_manual():
 
 
 def test_the_harness_has_no_import_cycle():
-    order = list(TopologicalSorter(harness_imports()).static_order())
+    order = list(TopologicalSorter(imports_within("harness")).static_order())
     assert order.index("spec") < order.index("plan") < order.index("run")
+
+
+def test_only_entry_points_import_the_adapters_for_earlier_releases():
+    compat = "gauntlet.checkers.compat"
+    users = {name for name, path in MODULES if any(within(found, compat) for found in imports(name, path))}
+    assert {name for name in users if not within(name, compat)} == {
+        *("gauntlet.checkers.history", "gauntlet.checkers.registry", "gauntlet.checkers.certificates"),
+        "gauntlet.harness.analysis.saved",
+    }
+
+
+def test_no_rule_names_the_circumstances_of_a_known_bug():
+    root = TOP / "checkers/gauntlet/checkers"
+    bugs = "".join(map(Path.read_text, root.glob("known_bugs/*.py")))
+    circumstances = set(re.findall(r"return Code\.(\w+)", bugs))
+    assert len(circumstances) > 20
+    for path in root.glob("*/*.py"):
+        if path.parent.name not in ("known_bugs", "compat"):
+            assert not set(re.findall(r"\.(\w+)", path.read_text())) & {*circumstances, "variant"}, path
 
 
 def test_only_one_module_takes_a_target_apart():

@@ -2,7 +2,7 @@
 
 import pytest
 
-pytestmark = [pytest.mark.nightly, pytest.mark.xdist_group("fixed ports")]
+pytestmark = [pytest.mark.nightly, pytest.mark.alone]  # its failpoints need traffic within a deadline
 SCENARIOS = 8
 
 

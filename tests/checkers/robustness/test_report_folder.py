@@ -30,6 +30,8 @@ def client(simulation: Simulation, number: int, long: str) -> Process:
                 yield from simulation.call(number, "KV/DeleteRange", {"key": key})
             case 3:
                 compare = message(key=key, target="MOD", mod_revision=seen)
+                if turn % 2:  # as Kubernetes' compactor does
+                    compare = message(key=key, target="VERSION", version=rng.randint(1, 3))
                 put = {"request_put": {"key": key, "value": value}}
                 yield from simulation.call(number, "KV/Txn", {"compare": [compare], "success": [put]})
             case _:
@@ -94,6 +96,7 @@ def operation(line: Message) -> Message:
         case "KV/Txn":
             compare = request["compare"][0]
             txn["Conditions"] = [{"Key": compare["key"], "ExpectedRevision": compare.get("mod_revision", 0)}]
+            txn["Conditions"][0]["ExpectedVersion"] = compare.get("version", 0)
             txn["OperationsOnSuccess"] = [put(request["success"][0]["request_put"])]
             if not response.get("succeeded"):
                 result = {"Failure": True, "Results": []}

@@ -210,3 +210,17 @@ def test_no_run_follows_a_command_that_failed_while_a_finding_was_made_small() -
 
     assert asyncio.run(main()) == "undo failed"
     assert len(carried_out) == 2
+
+
+def test_the_code_identifies_a_symptom_whatever_its_label() -> None:
+    def of(label, code):
+        return Symptom.of("etcd", {"label": label, "code": code, "guarantee": "reads"})
+
+    stored = Symptom("etcd", "range gave a wrong value", "reads")  # by a release that stored no code
+    assert stored == of("range gave a wrong version", "range-wrong-field") == of("new", "range-wrong-field")
+    plain, exact = (
+        of("range left out keys", code) for code in ("range-missing-keys", "range-sorted-after-limit")
+    )
+    assert plain != exact
+    assert plain.slug != exact.slug
+    assert of("panic: a", "crash-in-log") != of("panic: b", "crash-in-log")

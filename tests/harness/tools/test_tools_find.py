@@ -6,6 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from gauntlet.harness.spec import NEWEST
 from gauntlet.harness.tools import build, cache
 from gauntlet.harness.tools.cache import ToolError
 from gauntlet.harness.tools.find import find_etcd, find_toxiproxy, known_programs
@@ -35,6 +36,11 @@ def test_path_counts_when_its_version_is_the_one(bare: Path, script: Script) -> 
     assert find_etcd("v3.5.7", print).origin == "PATH"
     with pytest.raises(ToolError, match=r"there is no etcd 3\.5\.8 on this machine; install Go"):
         find_etcd("3.5.8", print)
+
+
+def test_a_minor_version_is_installed_as_its_newest_patch(bare: Path, script: Script) -> None:
+    cached = script(cache.cache_folder() / "etcd" / NEWEST["3.6"] / "etcd", said(NEWEST["3.6"]))
+    assert build.install("etcd@3.6", print) == cached
 
 
 def test_the_cache_comes_first(bare: Path, script: Script) -> None:

@@ -47,14 +47,14 @@ def _is_new(run: Run, key: bytes, operation: Operation) -> bool:
     return known.watched and (not known.tells(last) or (known.store.changed(key, last) or 0) > reached)
 
 
-def _unchecked_part(txn: c.Txn, missing: Sequence[Needed | None]) -> Code:
+def _unchecked_part(txn: c.Txn, missing: Sequence[Needed | None]) -> Code | None:
     """Names the part of a txn that alone needs the missing permissions."""
     outer = [each for each in (*txn.success, *txn.failure) if not isinstance(each, c.Txn)]
     if set(missing).isdisjoint(needs_of_call(_without_prev_kv(txn))):
         return Code.TXN_PREV_KV_WITHOUT_PERMISSION
     if set(missing).isdisjoint(needs_of_call(_without_prev_kv(c.Txn(txn.compare, tuple(outer))))):
         return Code.INNER_TXN_WITHOUT_PERMISSION
-    return Code.SERVED_WITHOUT_PERMISSION
+    return None
 
 
 def _without_prev_kv(call: Any) -> Any:

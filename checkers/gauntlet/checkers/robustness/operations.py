@@ -195,7 +195,7 @@ def _seen(result: Mapping[str, Any], revision: int | None) -> c.RangeAnswer:
             _value(kv.get("Value") or {}),
             None,
             int64(kv.get("ModRevision") or 0),
-            int64(kv.get("Version") or 0),
+            int64(kv.get("Version") or 0) or None,
             None,
         )
         for kv in result.get("KVs") or ()

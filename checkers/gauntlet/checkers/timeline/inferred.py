@@ -31,7 +31,7 @@ from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.requests import as_answered, concerned, puts, recipe, written_by
 from gauntlet.checkers.guarantees import Finding
 from gauntlet.checkers.model.compare import Difference, agrees, differences
-from gauntlet.checkers.model.specification import Model, state_errors
+from gauntlet.checkers.model.specification import Model, state_errors, written
 from gauntlet.checkers.model.state import Change, State
 from gauntlet.checkers.timeline.compactions import ANY
 from gauntlet.checkers.timeline.observations import Observation, named, observations
@@ -309,11 +309,22 @@ class Inference:
                 changes = self._choose(revision) if operation is None else self._carried_out(operation)
                 if changes is None:
                     return revision
+            elif any(kv and kv.version is None for _, kv in changes):
+                changes = [self._completed(change, revision) for change in changes]
             store.take(revision, changes)
             for asked in self._asked.get(revision, ()):
                 if id(asked) not in self._left and not self._fits(asked):
                     return asked
         return None
+
+    def _completed(self, change: Change, revision: int) -> Change:
+        """Reports of etcd's robustness tests have events without a version. The model knows it."""
+        key, kv = change
+        guessed = self.gaps and self.gaps[0] < revision and key in self.keys
+        if kv is None or guessed or not self.store.whole:
+            return change
+        put = written(self.store.get(key, revision - 1), c.Put(key), revision)
+        return Change(key, kv._replace(version=kv.version or put.version))
 
     def _carried_out(self, operation: Operation) -> Sequence[Change]:
         path = as_answered(operation.call, operation.response)

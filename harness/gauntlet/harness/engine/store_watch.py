@@ -1,6 +1,6 @@
 """One watch of the whole store at every member, for the whole run: what every revision did.
 
-It is the evidence that all answers are held against (`gauntlet.checkers.store.audit`). It goes past the
+It is the evidence that all answers are held against (`gauntlet.checkers.store`). It goes past the
 links that faults break, and is taken up again where a member was down; what one member could not tell,
 another does.
 """

@@ -140,7 +140,7 @@ class Bench:
         rpcs = {line["id"]: line["rpc"] for line in lines.written}
         if symptom not in symptoms(results, rpcs):
             return None
-        about = next(about for each, about in evidence(results) if each.bare == symptom.bare)
+        about = symptom.among({each.bare: about for each, about in reversed([*evidence(results)])})
         asked = [line for line in lines.written if line["client"] == ASKING]
         return Shown(about, asked, gone)
 

@@ -54,7 +54,7 @@ def _explanation(directory: RunDirectory, symptom: Symptom) -> Explanation:
     if FINDINGS not in results:
         found = _told(directory)
         results = {**judge(directory), FINDINGS: found}
-    about: Explanation = results[FINDINGS][symptom.bare]
+    about = symptom.among(results[FINDINGS])
     if results["explanation"] is not None:
         results["explanation"] = about
     directory.write_results(results)

@@ -49,7 +49,7 @@ def write_script(finding: Finding, folder: Path, tries: int, seconds: float) -> 
     directory = finding.example.directory
     if directory is None:
         return 0
-    about = RunDirectory(directory).read_results()[FINDINGS][finding.symptom.bare]
+    about = finding.symptom.among(RunDirectory(directory).read_results()[FINDINGS])
     sent = requests(RunDirectory(directory), about.get("at_ns") or None)
     members = folder / MEMBERS
     try:

@@ -1,14 +1,14 @@
 """What a judged run shows, without what differs from run to run. Two runs with an equal symptom met one bug.
 
 A known bug is its name, whatever it did. Anything else is the check that found it, the promise that it
-breaks, its label (of a panic its text), and the kind of request that was answered wrongly.
+breaks, its code (of a panic its text), and the kind of request that was answered wrongly.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Final
 from zlib import crc32
 
@@ -18,17 +18,41 @@ from gauntlet.checkers.verdict import CheckResult, Explanation
 KNOWN: Final = "known bug"
 START: Final = "start"
 FINDINGS: Final = "findings"  # in results.json of a run that is shown: the explanations, by `Symptom.bare`
+_OF_MEMBERS: Final = (Code.CRASH_IN_LOG.id, Code.DATA_RACE.id)  # what the member said tells these apart
 _NUMBERS: Final = re.compile(r"(?=[a-f]*\d)[0-9a-f]{6,}|\d+")
 
 
 @dataclass(frozen=True, slots=True)
 class Symptom:
-    """`check`: by its name, or KNOWN with the bug's reference as label."""
+    """`check`: by its name, or KNOWN with the bug's reference as label. `code` identifies it, and `label` is
+    for people. Hunts of earlier releases stored no code, so it follows from the label by default."""
 
     check: str
-    label: str
+    label: str = field(compare=False)
     promise: str = ""
     call: str = ""
+    code: str = ""
+
+    def __post_init__(self) -> None:
+        of_a_field = Code.RANGE_WRONG_FIELD if self.label.startswith("range gave a wrong ") else None
+        named = _BY_LABEL.get(self.label, of_a_field)
+        object.__setattr__(self, "code", self.code or (named.id if named else self.label))
+
+    @classmethod
+    def of(cls, check: str, about: Explanation) -> Symptom:
+        """Without the kind of request."""
+        label, code = alike(about["label"]), about.get("code", "")
+        if code in _OF_MEMBERS or code == about["label"]:
+            code = ""
+        elif label in _BY_LABEL and code in _BY_CODE:  # a known bug's code can have another code's label
+            label = alike(_BY_CODE[code])
+        return cls(check, label, about.get("guarantee", ""), code=code)
+
+    def among(self, explanations: Mapping[str, Explanation]) -> Explanation:
+        """Its entry of FINDINGS, which another label may have made."""
+        bare = replace(self, call="")
+        same = (about for about in explanations.values() if Symptom.of(about["check"], about) == bare)
+        return explanations.get(self.bare) or next(same)
 
     @property
     def known(self) -> bool:
@@ -37,7 +61,7 @@ class Symptom:
     @property
     def proven(self) -> bool:
         """Does one run suffice? A slow machine can keep a member from serving in time."""
-        return self.label != Code.MEMBER_NOT_RECOVERED
+        return self.code != Code.MEMBER_NOT_RECOVERED.id
 
     def __str__(self) -> str:
         if self.known:
@@ -63,6 +87,10 @@ def alike(text: str) -> str:
     return _NUMBERS.sub("N", text)
 
 
+_BY_LABEL: Final = {alike(code): code for code in Code}
+_BY_CODE: Final = {code.id: code for code in Code}
+
+
 def symptoms(checks: Sequence[CheckResult], rpcs: Mapping[int, str]) -> tuple[Symptom, ...]:
     """All that a run shows, each once: what stands in logs first, then in the order in which it happened.
     rpcs: of every line of its history."""
@@ -83,5 +111,4 @@ def evidence(checks: Sequence[CheckResult]) -> Iterator[tuple[Symptom, Explanati
             yield Symptom(KNOWN, bug), first | {"check": check.name}
         for each in check.findings:
             if not (alarmed and each.get("code") == Code.MEMBER_NOT_RECOVERED.id):
-                symptom = Symptom(check.name, alike(each["label"]), each.get("guarantee", ""))
-                yield symptom, each | {"check": check.name}
+                yield Symptom.of(check.name, each), each | {"check": check.name}
