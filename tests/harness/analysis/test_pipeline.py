@@ -64,7 +64,7 @@ def test_known_bugs_match_codes_and_not_labels():
     ("name", "error"), [("cluster", KeyError), ("stats", ValueError), ("faults", asyncio.CancelledError)]
 )
 def test_an_exception_costs_only_its_own_check(broken, monkeypatch, name, error):
-    def fails(run, tally):
+    def fails(*_arguments):
         raise error("boom")
 
     table = CHECKERS if name in CHECKERS else MEMBER_CHECKS

@@ -160,7 +160,7 @@ class Values(Model[State]):
             else:
                 found.append(following)
         if found:
-            return found[0] if len(found) == 1 else OneOf[State](found)
+            return found[0] if len(found) == 1 else OneOf[Any](found)
         return rejected or Rejected("its compares contradict the branch that it took")
 
     def _one(self, state: State, operation: Operation, call: Any) -> State | Rejected:
