@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from functools import wraps
 from typing import Any, Final, NamedTuple, TypeVar
 
@@ -154,6 +154,15 @@ class Run:
             return 0, UNLIMITED
         values = [default, *(int(value[1:]) for value in given)]
         return min(values), max(values)
+
+    def models(self) -> tuple[Model, Model]:
+        """With the narrowest and with the widest limits that a member can have. Limits that `model` declares
+        stand. A subclass of `Model` may accept more, and never has to."""
+        narrowest, widest = {}, {}
+        for name in ("max_txn_ops", "max_request_bytes"):
+            if getattr(self.model, name) == (default := getattr(Model(), name)):
+                narrowest[name], widest[name] = self.limit(name.replace("_", "-"), default)
+        return Model(**asdict(self.model) | narrowest), replace(self.model, **widest)
 
     @property
     def private(self) -> bool:

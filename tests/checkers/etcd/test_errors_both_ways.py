@@ -1,7 +1,10 @@
 """An error that was due must be returned, and one that was returned must have applied."""
 
+from dataclasses import replace
+
 import pytest
 from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.model.specification import Model
 from gauntlet.checkers.registry import by_name, judge
 from gauntlet.harness.known_bugs.matching import affecting, recognise
 from support.history_lines import answer, call, kv, run_of, watcher
@@ -10,6 +13,7 @@ A1, A2 = kv("a", "1", 2, 2, 1), kv("a", "2", 3, 2, 2)
 LEASED = kv("b", "", 4, 4, 1, lease=7)
 COMPACT = call("KV/Compact", 3, {"revision": 3}, answer(3))
 GRANT = call("Lease/LeaseGrant", 3, {"ID": 7, "TTL": 60}, answer(3, ID=7, TTL=60))
+REVOKE = call("Lease/LeaseRevoke", 4, {"ID": 7}, answer(3))
 ATTACH = call("KV/Put", 4, {"key": "b", "lease": 7}, answer(4))
 OLD = {"request_range": {"key": "a", "revision": 2}}
 NEW = {"request_range": {"key": "a"}}
@@ -96,6 +100,23 @@ WRONG = {
         GRANT,
         *(call("Lease/LeaseRevoke", at, {"ID": 7}, answer(3)) for at in (4, 5)),
     ),
+    "revoked twice at once": ("lease-came-back", GRANT, REVOKE, REVOKE | {"client": 2}),
+    "a revision is served after a txn was refused for it": (
+        "read-of-compacted-revision",
+        call("KV/Compact", 3, {"revision": 3}),
+        call("KV/Txn", 4, {"success": [OLD]}, error=c.COMPACTED.message),
+        served({"success": [OLD]}, READ_OLD),
+    ),
+    "compacted by a compaction of the future": (
+        "false-compacted",
+        call("KV/Compact", 3, {"revision": 900}),
+        failed("KV/Range", OLD["request_range"], c.COMPACTED),
+    ),
+    "a header of the future": (
+        "revision-without-write",
+        call("KV/Compact", 3, {"revision": 900}, answer(900)),
+    ),
+    "no lease is granted": ("wrong-lease-id", call("Lease/LeaseGrant", 3, {"TTL": 9}, answer(3, TTL=9))),
     "compacted in the other branch": (
         "false-compacted",
         COMPACT,
@@ -156,8 +177,47 @@ def test_etcd_may_respond_like_this(name, watched):
 
 def test_limits_that_are_not_known_demand_no_error():
     run = run_after_two_puts(WRONG["too many operations"][1:])
-    run.flags = None
-    assert codes(run) == set()
+    assert codes(replace(run, flags=None)) == set()
+    assert codes(replace(run, flags=["--max-txn-ops=200"])) == set()
+    assert codes(replace(run, flags=None, model=Model(max_txn_ops=100))) == {"missing-error"}
+
+
+@pytest.mark.parametrize(
+    ("txn", "found"),
+    [
+        ({"success": [OLD, PUT]}, {"read-of-compacted-revision"}),
+        ({"success": [NEW, PUT], "failure": [{"request_put": {}}]}, {"missing-error"}),
+        ({"success": [NEW, PUT]}, set()),
+    ],
+)
+def test_an_indeterminate_write_that_was_due_an_error_has_no_effect(txn, found):
+    run = run_after_two_puts([COMPACT, call("KV/Txn", 4, txn)], [(5, {"kv": kv("b", "", 4, 4, 1)})])
+    assert codes(run) == found
+    run.known = recognise(affecting(["3.6.17"]))
+    assert codes(run) == found - {"read-of-compacted-revision"}  # etcd#18667
+
+
+def test_another_client_of_a_shared_cluster_may_grant_the_lease():
+    lines = [GRANT, REVOKE, REVOKE | {"call_ns": 5 * 10**9, "return_ns": 6 * 10**9}]
+    assert codes(replace(run_after_two_puts(lines), own_prefix=b"a")) == set()
+
+
+def test_the_lock_service_deletes_whatever_key_it_is_given():
+    gone = {"type": "DELETE", "kv": {"key": "a", "mod_revision": 4}}
+    for key, found in (("a", set()), ("b", {"unrequested-write"})):
+        assert (
+            codes(run_after_two_puts([call("Lock/Unlock", 3, {"key": key}, answer(4))], [(4, gone)])) == found
+        )
+
+
+def test_what_is_certain_of_a_used_store():
+    txn = {"compare": [{"key": "k", "result": "GREATER"}], "success": [PUT]}
+    wrote = call("KV/Txn", 1, txn, answer(5, succeeded=True, responses=[{"response_put": {}}]))
+    assert codes(run_of(wrote, call("KV/Put", 1, {"key": "a"}, answer(5)))) == {
+        "two-writes-with-one-revision"
+    }
+    leases_expired = (call("KV/Range", at, {"key": "a"}, answer(at)) for at in (10, 400))
+    assert by_name("etcd")(run_of(*leases_expired)).verdict == "unknown"
 
 
 DELETED = {"type": "DELETE", "kv": {"key": "b", "mod_revision": 5}}

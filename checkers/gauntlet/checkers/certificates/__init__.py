@@ -22,7 +22,7 @@ from gauntlet.checkers.compat.format1 import linearizable
 from gauntlet.checkers.compat.format1.names import as_registers
 from gauntlet.checkers.registry import by_name
 from gauntlet.checkers.run import Run
-from gauntlet.checkers.verdict import CheckResult
+from gauntlet.checkers.verdict import CheckResult, Explanation
 from porcupine.certificate import FORMAT
 from porcupine.jsonl import VERSION_FIELD, check_version
 from porcupine.labels import GARBAGE_READ
@@ -55,11 +55,11 @@ def lines(results: Iterable[CheckResult], run: Run | None = None) -> Iterator[Li
         ):
             yield from order
         else:
-            yield {"certificate": RULES, **_told(result)}
+            yield {"certificate": RULES, **_told(result.explanation)}
 
 
-def _told(result: CheckResult) -> Line:
-    told = result.explanation or {}
+def _told(explanation: Explanation | None) -> Line:
+    told = explanation or {}
     return {
         "label": told.get("label"),
         "code": told.get("code"),
@@ -140,9 +140,13 @@ def _again(name: str, verdict: Verdict, head: Line, run: Run) -> str:
         raise CertificateError(f"checked again, it is {result.verdict.value}, not {verdict.value}")
     if verdict is Verdict.VALID:
         return "every rule held when they were checked again"
-    told = _told(result)
     label = _LABELS.get(str(head.get("label")), head.get("label"))
-    same = head["code"] == told["code"] if head.get("code") else label == told["label"]  # old ones have none
-    if not same or head.get("operations") != told["operations"]:
-        raise CertificateError(f"checked again, the broken rule is {told['label']} of {told['operations']}")
-    return f"{told['label']} of {len(told['operations'])} operations was found again"
+    # A later release may find more, and report another finding first.
+    for found in map(_told, (result.explanation, *result.findings)):
+        same = (
+            head["code"] == found["code"] if head.get("code") else label == found["label"]
+        )  # old ones have none
+        if same and head.get("operations") == found["operations"]:
+            return f"{found['label']} of {len(found['operations'])} operations was found again"
+    told = _told(result.explanation)
+    raise CertificateError(f"checked again, the broken rule is {told['label']} of {told['operations']}")

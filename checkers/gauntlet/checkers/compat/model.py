@@ -48,6 +48,7 @@ class _Released(specification.Model):
 
 
 RELEASED: Final = _Released()
+SPECIFIED: Final = specification.Model()
 
 
 def tolerated(finding: Finding, _operations: Sequence[Operation] = ()) -> str | None:
@@ -97,7 +98,7 @@ class Etcd(Model[State]):
             expected = errors[0].message if errors else "an answer"
             return (
                 state
-                if response in errors
+                if response in SPECIFIED.errors(state, call)
                 else Rejected("that error does not apply", expected, response.message)
             )
         if errors:

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Container, Iterable, Iterator, Sequence
-from typing import Any, Final
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, Final, TypeGuard
 
 from gauntlet.checkers.etcd import calls as c
 
@@ -113,19 +113,21 @@ def may_delete(call: Any, key: bytes) -> bool:
     return any(may_delete(each, key) for each in ways)
 
 
-def recipe(call: object) -> bytes | None:
-    """The name of the lock or election that the call is about."""
-    if not isinstance(call, c.Other) or not call.rpc.startswith(("Lock/", "Election/")):
-        return None
-    request = call.request
-    leader = request.get("leader", request)
-    # Who proclaims or resigns names a key, and that is what is written, whatever its name says.
-    name = str(leader.get("key", "")).rpartition("/")[0] or leader.get("name", "")
-    return c.data(name)
+def is_recipe(call: object) -> TypeGuard[c.Other]:
+    """Is it a call of the lock or the election service?"""
+    return isinstance(call, c.Other) and call.rpc.startswith(("Lock/", "Election/"))
 
 
-def lies_below(key: bytes, names: Container[bytes]) -> bool:
-    """Does the key belong to one of these locks and elections? One without a name has keys that begin with a
-    slash."""
-    name, slash, _ = key.rpartition(b"/")
-    return bool(slash) and name in names
+class RecipeKeys:
+    """The keys that the lock and election services may write for these calls: those below the name of a lock
+    or an election, and any key that a client names to unlock, resign or proclaim."""
+
+    def __init__(self, calls: Iterable[object]) -> None:
+        requests = [call.request.get("leader", call.request) for call in calls if is_recipe(call)]
+        self._keys = {c.data(request["key"]) for request in requests if "key" in request}
+        self._names = {c.data(request.get("name", "")) for request in requests if "key" not in request}
+        self._names |= {key.rpartition(b"/")[0] for key in self._keys if b"/" in key}
+
+    def __contains__(self, key: bytes) -> bool:
+        name, slash, _ = key.rpartition(b"/")
+        return key in self._keys or (bool(slash) and name in self._names)

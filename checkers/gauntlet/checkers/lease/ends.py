@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.etcd.requests import lies_below, recipe, within
+from gauntlet.checkers.etcd.requests import RecipeKeys, within
 from gauntlet.checkers.guarantees import Tally
 from gauntlet.checkers.lease.evidence import Evidence, Observation, Touch, words
 from gauntlet.checkers.timeline.known import Known
@@ -22,7 +22,7 @@ class Ends:
         self.known = known
         self.evidence = evidence
         # The lock and election services delete keys by themselves.
-        self._names = {name for each in operations if (name := recipe(each.call)) is not None}
+        self._of_recipes = RecipeKeys(each.call for each in operations)
         answers = [c.answer_of(each) for each in operations if each.is_ok]
         self._taken = {answer.revision for answer in answers if c.effective(answer)}
 
@@ -50,7 +50,7 @@ class Ends:
             return touch.revision is None and touch.call <= back and touch.back >= begun
 
         return (
-            lies_below(key, self._names)
+            key in self._of_recipes
             or any(map(fits, self.evidence.touches.get(key, ())))
             or any(fits(touch) for delete, touch in self.evidence.wide if within(key, delete.key, delete.end))
         )

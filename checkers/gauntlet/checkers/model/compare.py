@@ -144,10 +144,10 @@ def _other(call: Any, expected: Any, got: Any) -> Iterator[tuple[Code, object, o
             elif got.prev_kvs is not None and not _same_pairs(expected.prev_kvs, got.prev_kvs):
                 yield Code.DELETE_WRONG_PREV_KV, expected.prev_kvs, got.prev_kvs
         case c.GrantAnswer():  # the least TTL depends on the election timeout
-            if call.id not in (0, got.id):
+            if call.id not in (0, got.id) or (got.ttl and not got.id):
                 yield Code.WRONG_LEASE_ID, f"lease {call.id:x}", f"lease {got.id:x}"
-            elif got.ttl is not None and got.ttl < call.ttl:
-                yield Code.WRONG_GRANTED_TTL, f"at least {call.ttl} s", f"{got.ttl} s"
+            elif got.ttl is not None and got.ttl < max(call.ttl, 1):
+                yield Code.WRONG_GRANTED_TTL, f"at least {max(call.ttl, 1)} s", f"{got.ttl} s"
         case c.KeepAliveAnswer() if (expected.ttl > 0) != (got.ttl > 0):
             yield Code.WRONG_GRANTED_TTL, f"{expected.ttl} s", f"{got.ttl} s"
         case c.TimeToLiveAnswer():

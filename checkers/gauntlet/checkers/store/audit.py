@@ -19,6 +19,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Sequence
+from dataclasses import replace
 from functools import cached_property, partial
 from typing import Any, Final
 
@@ -35,7 +36,7 @@ from gauntlet.checkers.timeline.errors import Due, Errors
 from gauntlet.checkers.timeline.known import Known
 from gauntlet.checkers.timeline.store import covered
 from gauntlet.checkers.timeline.writers import Writers, is_indeterminate_write
-from porcupine.history import Operation
+from porcupine.history import Operation, Outcome
 
 # The others of these calls are served from one member's memory, and are for the check `lease`.
 _ORDERED: Final = (*c.REQUESTS, c.Grant, c.Revoke, c.Compact)
@@ -58,11 +59,13 @@ _MISSING_OF_READS: Final = {
 
 
 class Audit:
-    """`unjudged`: the responses at revisions that are not known."""
+    """`unjudged`: the responses at revisions that are not known. `applied`: the indeterminate writes that
+    made a revision, with the response that they would have had."""
 
     def __init__(self, run: Run, known: Known, tally: Tally) -> None:
         self.run, self.known, self.store, self.tally = run, known, known.store, tally
         self.unjudged = 0
+        self.applied: list[Operation] = []
         self.owners: dict[int, Operation] = {}  # by revision: the acknowledged write that made it
 
     def judge(self) -> None:
@@ -80,6 +83,8 @@ class Audit:
             else:
                 for due in errors.due(operation):
                     self._missing(operation, due)
+        for revision, write in writers.indeterminate.items():
+            self._indeterminate(revision, write, errors)
 
     def report(self, finding: Finding, *operations: Operation) -> None:
         """Where it was guessed who made some revisions, only what no other guess explains is a violation."""
@@ -108,6 +113,9 @@ class Audit:
         if revision is None:
             self.unjudged += 1
             return
+        first = self.known.acknowledged.get(revision, operation)
+        if first is not operation and c.effective(response):
+            self._one_revision(first, operation, revision)
         known = self.store.first <= revision <= self.store.last
         if known and covered(self.store, call):
             wrote = self._place(operation, call, response)
@@ -169,9 +177,13 @@ class Audit:
 
     def _own(self, operation: Operation, revision: int) -> None:
         other = self.owners.setdefault(revision, operation)
-        if other is not operation:
-            why = f"{_who(other)} and {_who(operation)} were both given revision {revision}"
-            self._fail("writes", Code.TWO_WRITES_WITH_ONE_REVISION, why, other, operation, certain=True)
+        reported = c.effective(c.answer_of(other)) and c.effective(c.answer_of(operation))
+        if other is not operation and not reported:
+            self._one_revision(other, operation, revision)
+
+    def _one_revision(self, one: Operation, other: Operation, revision: int) -> None:
+        why = f"{_who(one)} and {_who(other)} were both given revision {revision}"
+        self._fail("writes", Code.TWO_WRITES_WITH_ONE_REVISION, why, one, other, certain=True)
 
     def _wrong(self, guarantee: str, operation: Operation, found: Sequence[Difference]) -> None:
         call, revision, named = operation.call, c.answer_of(operation).revision or 0, [operation]
@@ -261,6 +273,22 @@ class Audit:
             code, why = _WITHOUT_CAUSE.get(error, (Code.ERROR_WITHOUT_CAUSE, "that error did not apply"))
             certain = not possible()
             self._fail("refusals", code, f"{_who(operation)}, but {why}", operation, certain=certain)
+
+    def _indeterminate(self, revision: int, write: Operation, errors: Errors) -> None:
+        """A write that took effect must not have been due an error either."""
+        observed = self.known.shown.first(revision)
+        if observed is None or not self.known.is_exact(revision):
+            return
+
+        def served(operation: Operation) -> Operation:
+            response = self._apply(c.call_of(operation), revision - 1).response
+            return replace(operation, outcome=Outcome.OK, response=response, return_time_ns=observed[0])
+
+        self.applied.append(served(write))
+        if due := next(errors.due(self.applied[-1]), None):
+            able = filter(is_indeterminate_write, self._able(revision, self.store.changes[revision]))
+            if all(next(errors.due(served(other)), None) for other in able):
+                self._missing(write, due)
 
     def _missing(self, operation: Operation, due: Due) -> None:
         codes = _MISSING if isinstance(operation.call, c.Compact) else _MISSING_OF_READS

@@ -54,14 +54,20 @@ def check_etcd(run: Run, tally: Tally) -> CheckResult:
     with gc_paused():
         audit.judge()
     if run.alone:  # a grant takes no revision, so another store may hold leases at revision 1
-        strangers(run.history, tally, "writes")
+        strangers([*run.history, *audit.applied], tally, "writes")
     if known.jump is not None:
         low, high = known.jump
         jumped = f"the revision jumps from {low} to {high}"
         tally.doubt("once", f"{jumped}, and what follows is not checked")
-        if not known.shared:
+        if known.complete:
             text = f"{jumped}, further than all requests together can have taken it."
             tally.fail(Finding("once", Code.REVISION_WITHOUT_WRITE, text, revision=high))
+    elif (observed := known.shown.first(known.ceiling + 1)) is not None:
+        text = (
+            f"Revision {observed[1]} was returned, and all requests together can make only {known.ceiling}."
+        )
+        named = [] if isinstance(observed[2], str) else [observed[2]]
+        tally.fail(Finding.of("once", Code.REVISION_WITHOUT_WRITE, text, *named, revision=observed[1]))
     for gap in inference.nobodys:
         nobody = f"no request can have created revision {gap}"
         if inference.certainly_nobodys(gap):

@@ -13,6 +13,7 @@ from operator import itemgetter
 from typing import Final
 
 from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.etcd.requests import each_of
 from porcupine.history import Operation
 
 ANY: Final = 1 << 63  # beyond every revision
@@ -25,8 +26,8 @@ class Compactions:
     """inherited: how far it can have been before the history. by_others: the history lacks some."""
 
     def __init__(self, operations: Sequence[Operation], inherited: int, by_others: bool) -> None:
-        possible = unrecorded(operations) if by_others else []
-        possible.append((0, inherited))
+        self._bounds = [*(unrecorded(operations) if by_others else ()), (0, inherited)]
+        self._requested: list[tuple[int, int]] = []
         shown: list[_Shown] = []
         self._first: dict[int, Operation] = {}  # by revision: the first that succeeded
         for operation in operations:
@@ -34,27 +35,29 @@ class Compactions:
             if isinstance(call, c.Compact) and (
                 operation.is_unknown or isinstance(response, c.CompactAnswer)
             ):
-                possible.append((operation.call_time_ns, call.revision))
+                self._requested.append((operation.call_time_ns, call.revision))
                 if operation.is_ok and call.revision > 0:  # a member that restarts may forget one at 0
                     shown.append((operation.return_time_ns or 0, call.revision, operation))
                     self._first.setdefault(call.revision, operation)
-        possible.sort()
+        possible = sorted([*self._bounds, *self._requested])
         self._called = [at for at, _ in possible]
         self._furthest = list(accumulate((revision for _, revision in possible), max))
         for operation in operations:
-            call, returned = operation.call, operation.return_time_ns or 0
-            if operation.response == c.COMPACTED and isinstance(call, (c.Range, c.Compact)):
-                reached = call.revision + isinstance(call, c.Range)
-                if call.revision > 0 and reached <= self.at_most(returned):  # else the error is the violation
+            if operation.response == c.COMPACTED:
+                reached, returned = _implied(operation.call), operation.return_time_ns or 0
+                if 0 < reached <= self.at_most(returned):  # else the error is the violation
                     shown.append((returned, reached, operation))
         shown.sort(key=itemgetter(0))
         self._returned = [at for at, _, _ in shown]
         self._reached = list(accumulate(shown, _further))
 
-    def at_most(self, moment: int) -> int:
-        """The revision beyond which the store cannot have been compacted by then."""
+    def at_most(self, moment: int, revision: int = ANY) -> int:
+        """The revision beyond which the store cannot have been compacted by then, if it was not past that."""
         place = bisect_right(self._called, moment)
-        return self._furthest[place - 1] if place else -1
+        if (furthest := self._furthest[place - 1] if place else -1) <= revision:
+            return furthest
+        requested = (target for at, target in self._requested if at <= moment and target <= revision)
+        return max([-1, *requested, *(min(bound, revision) for at, bound in self._bounds if at <= moment)])
 
     def at_least(self, operation: Operation) -> tuple[int, Operation | None]:
         """The compacted revision that the operation must have met, and the response that shows it."""
@@ -66,6 +69,14 @@ class Compactions:
                 return call.revision, first
         place = bisect_left(self._returned, operation.call_time_ns)
         return self._reached[place - 1][1:] if place else (-1, None)
+
+
+def _implied(call: object) -> int:
+    """The least compacted revision at which the call fails as compacted; 0 where that says nothing."""
+    if isinstance(call, c.Compact):
+        return call.revision
+    reads = [part.revision for part in each_of(call) if isinstance(part, c.Range) and part.revision]
+    return min(reads) + 1 if reads and min(reads) > 0 else 0
 
 
 def _further(one: _Shown, other: _Shown) -> _Shown:

@@ -9,18 +9,17 @@ wrong if it does not apply at any revision of the call, even with the fewest lea
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 from functools import cached_property
 from typing import NamedTuple, cast
 
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.requests import (
     executed,
+    is_recipe,
     leases_of,
     may_delete,
     overlap,
     puts,
-    recipe,
     spans,
 )
 from gauntlet.checkers.model.specification import state_errors, succeeds
@@ -49,8 +48,8 @@ class Errors:
 
     def __init__(self, run: Run, known: Known, expiries: Sequence[Operation] = ()) -> None:
         self._run, self._known = run, known
-        self._leases = EndedLeases([*run.history, *expiries])
-        self._strictest = replace(run.model, max_txn_ops=run.limit("max-txn-ops", run.model.max_txn_ops)[0])
+        self._leases = EndedLeases([*run.history, *expiries], shared=run.own_prefix is not None)
+        self._strictest = run.models()[0]
 
     def due(self, operation: Operation) -> Iterator[Due]:
         """Of a call that succeeded."""
@@ -60,7 +59,9 @@ class Errors:
         called, returned = operation.call_time_ns, operation.return_time_ns or NEVER
         path = c.Txn((), tuple(executed(call, response))) if isinstance(call, c.Txn) else call
         revision = (
-            response.revision - c.effective(response) if response.revision else known.shown.after(returned)
+            response.revision - c.effective(response)
+            if response.revision
+            else min(known.shown.after(returned), known.ceiling)
         )
         compacted, compaction = known.compactions.at_least(operation)
         leases, end = {}, None
@@ -69,7 +70,8 @@ class Errors:
                 leases[call.id] = 0
         else:
             for lease in leases_of(path):
-                if ended := self._leases.before(lease, called, returned, response.revision or 0):
+                ended = self._leases.before(lease, called, returned, response.revision or 0)
+                if ended := ended or self._leases.revoked_too(operation):
                     end = ended
                 else:
                     leases[lease] = 0
@@ -94,10 +96,9 @@ class Errors:
     ) -> Iterator[tuple[State, c.Call]]:
         """Each state that the call can have met. Where keys are unknown, it comes with all its paths."""
         known, store = self._known, self._known.store
-        compacted = known.compactions.at_most(returned)
         low = 0 if c.is_serializable(call) else known.shown.reached(called)
         high = NEVER if c.is_serializable(call) else max(low, known.shown.after(returned))
-        last = min(high, store.last)
+        compacted, last = known.compactions.at_most(returned, min(high, known.ceiling)), min(high, store.last)
         if isinstance(call, c.Grant):
             gone = self._leases.before(call.id, called, returned)
             yield State(leases={} if gone else {call.id: 0}), call
@@ -149,7 +150,7 @@ class Errors:
     @cached_property
     def _unrecorded(self) -> bool:
         """Can keys have changed without a request of their own in the history?"""
-        services = any(recipe(operation.call) is not None for operation in self._run.history)
+        services = any(is_recipe(operation.call) for operation in self._run.history)
         return services or self._run.own_prefix is not None or self._known.jump is not None
 
 

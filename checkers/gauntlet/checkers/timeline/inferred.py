@@ -28,7 +28,7 @@ from operator import attrgetter, itemgetter
 from typing import Any, Final
 
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.etcd.requests import as_answered, concerned, puts, recipe, written_by
+from gauntlet.checkers.etcd.requests import as_answered, concerned, is_recipe, puts, written_by
 from gauntlet.checkers.guarantees import Finding
 from gauntlet.checkers.model.compare import Difference, agrees, differences
 from gauntlet.checkers.model.specification import Model, state_errors, written
@@ -135,7 +135,7 @@ class Inference:
     # ---- what is known ----
 
     def _study(self, operations: Sequence[Operation], shown: Shown) -> None:
-        self._recipes = any(recipe(each.call) is not None for each in operations)
+        self._recipes = any(is_recipe(each.call) for each in operations)
         calls = [each for each in operations if isinstance(each.call, (c.Range, c.Put, c.Delete, c.Txn))]
         calls = [
             each

@@ -6,20 +6,19 @@ In this order: who watched the whole store, an answered write, and what all answ
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Iterator, Sequence
-from dataclasses import replace
 from functools import partial
 from itertools import pairwise
 from typing import Any, Final
 
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.etcd.requests import puts, recipe
+from gauntlet.checkers.etcd.requests import is_recipe, puts
 from gauntlet.checkers.etcd.watches import Event, Watcher, order, span
 from gauntlet.checkers.guarantees import Finding, Tally
 from gauntlet.checkers.model.compare import Difference
 from gauntlet.checkers.model.state import Change
 from gauntlet.checkers.run import Run, once
 from gauntlet.checkers.timeline.compactions import ANY, Compactions
-from gauntlet.checkers.timeline.inferred import Inference
+from gauntlet.checkers.timeline.inferred import Inference, store_pairs
 from gauntlet.checkers.timeline.observations import named, observations
 from gauntlet.checkers.timeline.possible import merged
 from gauntlet.checkers.timeline.shown import Seen, Shown
@@ -39,16 +38,13 @@ class Known:
     """`store`: what all revisions did. `shown`: how far it had come, at any time. `disputed`: revisions of
     which watchers were told different things; `outvoted`: what the fewer were told of the first of them.
     `watched`: did anybody watch all of it? `acknowledged`: the writes, by the revision in their response.
-    `model`: with the widest limits that a member can have."""
+    `model`: with the widest limits that a member can have. `complete`: can only the history's calls and the
+    leases that it shows have made revisions? `ceiling`: the last revision that they can have made."""
 
     def __init__(self, run: Run, start: Store | None = None) -> None:
         """start: the store before the history, if nobody watched it and it is known to be new."""
         operations, watchers, own_prefix = run.history, run.watches, run.own_prefix
-        self.model = replace(
-            run.model,
-            max_txn_ops=run.limit("max-txn-ops", run.model.max_txn_ops)[1],
-            max_request_bytes=run.limit("max-request-bytes", run.model.max_request_bytes)[1],
-        )
+        self.model = run.models()[1]
         # An application's watches may start before the history does.
         begun = _beginning(operations, [each for each in watchers if each.client not in run.processes])
         self.watched = begun is not None
@@ -85,7 +81,11 @@ class Known:
         if newest is not None and not self.watched:
             last = max(last, newest[1])
         self.shared = own_prefix is not None or scope != EVERYTHING
-        self.jump = self._jump(operations, {*told, *answered, last})
+        leased = sum(kv.lease != 0 for kv in store_pairs(self.store))
+        unacknowledged = _unacknowledged(operations) + leased
+        self.jump = self._jump(operations, {*told, *answered, last}, SLACK + unacknowledged)
+        self.complete = self.store.whole and not self.shared
+        self.ceiling = last + unacknowledged if self.complete else NEVER
         if self.jump is not None:
             last = self.jump[0]
         whole = [watcher for watcher in watchers if _scope(watcher) == scope]
@@ -111,10 +111,11 @@ class Known:
         seen = self.shown.first(revision)
         return True if seen is not None and seen[0] <= moment else None
 
-    def _jump(self, operations: Sequence[Operation], revisions: set[int]) -> tuple[int, int] | None:
+    def _jump(
+        self, operations: Sequence[Operation], revisions: set[int], most: int
+    ) -> tuple[int, int] | None:
         """The first two revisions with more between them than anybody can have written. Knowledge ends
         there: inference takes time and memory for every revision."""
-        most = SLACK + _unacknowledged(operations)
         first = self.store.last
         for low, high in pairwise([first, *sorted(each for each in revisions if each > first)]):
             if high - low > most and (
@@ -147,7 +148,7 @@ def _unacknowledged(operations: Iterable[Operation]) -> int:
     return 3 * sum(
         each.is_unknown
         or isinstance(each.call, (c.Grant, c.Revoke, c.Expire))
-        or recipe(each.call) is not None
+        or is_recipe(each.call)
         or (isinstance(each.response, _WRITTEN) and (c.untold(each.response) or not each.response.revision))
         for each in operations
     )

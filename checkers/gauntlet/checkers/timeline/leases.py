@@ -5,7 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterable
-from itertools import accumulate
+from itertools import accumulate, pairwise
 from typing import NamedTuple
 
 from gauntlet.checkers.etcd import calls as c
@@ -36,22 +36,32 @@ def _later(one: Operation, other: Operation) -> Operation:
 
 
 class EndedLeases:
-    """operations: those of the history, and an `Expire` for each expiry that the store shows."""
+    """operations: those of the history, and an `Expire` for each expiry that the store shows. shared: other
+    clients grant leases too, and may choose any ID that the server has not."""
 
-    def __init__(self, operations: Iterable[Operation]) -> None:
+    def __init__(self, operations: Iterable[Operation], shared: bool) -> None:
         grants: dict[int, list[Moment]] = defaultdict(list)
         gone: dict[int, list[Operation]] = defaultdict(list)
+        chosen: set[int] = set()  # by the server
         for operation in operations:
             call, response = operation.call, operation.response
             if isinstance(response, c.GrantAnswer):
                 grants[response.id].append(moment(operation))
+                chosen.update([response.id] if isinstance(call, c.Grant) and not call.id else ())
             elif isinstance(call, c.Grant) and operation.is_unknown:
                 grants[call.id].append(moment(operation))
             elif isinstance(response, c.RevokeAnswer) or response == c.LEASE_NOT_FOUND:
                 named = leases_of(call)  # of several, any may be the one that is missing
                 gone[named.pop() if len(named) == 1 else 0].append(operation)
         self._by_time, self._by_revision = {}, {}
+        self._revoked_before: dict[int, Operation] = {}  # by id() of a revocation: the one before it
         for lease, ends in gone.items():
+            if shared and lease not in chosen:
+                continue
+            revocations = (
+                end for end in ends if isinstance(end.call, c.Revoke) and end.response != c.LEASE_NOT_FOUND
+            )
+            self._revoked_before |= {id(second): first for first, second in pairwise(revocations)}
             self._by_time[lease] = _Latest.of((end.return_time_ns or NEVER, end) for end in ends)
             self._by_revision[lease] = _Latest.of((c.answer_of(end).revision or NEVER, end) for end in ends)
         self._grants: dict[int, tuple[list[int], list[int]]] = {}  # their calls, and the last return so far
@@ -64,9 +74,19 @@ class EndedLeases:
         grant that can lie between the two."""
         if lease not in self._by_time:
             return None
+        ends = self._by_time[lease].below(called) + self._by_revision[lease].below(revision)
+        return next((end for end in ends if not self._granted(lease, end.call_time_ns, returned)), None)
+
+    def revoked_too(self, operation: Operation) -> Operation | None:
+        """Another revocation that has succeeded for the same grant. The two may overlap."""
+        if (other := self._revoked_before.get(id(operation))) is None:
+            return None
+        (lease,), both = leases_of(operation.call), (operation, other)
+        times = min(op.call_time_ns for op in both), max(op.return_time_ns or NEVER for op in both)
+        return None if self._granted(lease, *times) else other
+
+    def _granted(self, lease: int, since: int, until: int) -> bool:
+        """Can a grant have taken effect between these moments?"""
         calls, returns = self._grants.get(lease, ((), ()))
-        place = bisect_right(calls, returned)
-        for end in self._by_time[lease].below(called) + self._by_revision[lease].below(revision):
-            if not place or returns[place - 1] < end.call_time_ns:
-                return end
-        return None
+        place = bisect_right(calls, until)
+        return bool(place) and returns[place - 1] >= since

@@ -56,15 +56,20 @@ def open_delete_of_a_put_key(finding: Finding, operations: Sequence[Operation]) 
 
 
 def refused_for_a_read(*errors: str) -> Shows:
-    """A txn with a read was refused with one of these, and applied."""
-    return lambda finding, operations: (
-        finding.has(Code.REFUSED_WRITE_APPLIED)
-        and any(
-            error_of(each).get("message") in errors
-            and any(isinstance(part, c.Range) for part in each_of(each.call))
-            for each in operations
+    """A txn with a read was refused with one of these, or timed out where one was due, and was applied."""
+
+    def shows(finding: Finding, operations: Sequence[Operation]) -> bool:
+        def failed(txn: Operation) -> bool:
+            if txn.is_unknown:
+                return finding.guarantee == "refusals" and bool(finding.due and finding.due[0] in errors)
+            return finding.has(Code.REFUSED_WRITE_APPLIED) and error_of(txn).get("message") in errors
+
+        return any(
+            failed(operation) and any(isinstance(part, c.Range) for part in each_of(operation.call))
+            for operation in operations
         )
-    )
+
+    return shows
 
 
 def stayed_leader(*faults: str) -> Shows:
