@@ -24,7 +24,8 @@ class Shown:
             if operation.is_ok and revision and operation.return_time_ns is not None:
                 shown.append((operation.return_time_ns, revision, operation))
                 call = c.call_of(operation)
-                if isinstance(call, c.REQUESTS) and not c.is_serializable(call):
+                empty = isinstance(call, c.Txn) and not (call.success or call.failure)  # it may be local
+                if isinstance(call, c.REQUESTS) and not (empty or c.is_serializable(call)):
                     called.append((operation.call_time_ns, revision))
         shown.sort(key=itemgetter(0))
         self._times = [at for at, _, _ in shown]

@@ -431,6 +431,7 @@ KNOWN_BUGS: Final = (
         "etcd#13554",
         "sort options are not checked, and an unknown sort target crashes the member",
         "3.4-3.6",
+        lambda finding, _operations: finding.due == (c.INVALID_SORT.message, "no error"),
         cases=("errors.range_with_an_unknown_order", "errors.range_with_an_unknown_sort_target"),
     ),
     KnownBug(

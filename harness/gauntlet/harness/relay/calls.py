@@ -17,7 +17,6 @@ from gauntlet.workloads.client import HURRY, History, pending_of, reads_only
 
 _CANCELLED: Final = RpcError(Code.CANCELLED, "the application cancelled the call")
 _TIMED_OUT: Final = RpcError(Code.DEADLINE_EXCEEDED, "the application's deadline passed")
-_ENUMS: Final = ("sort_order", "sort_target", "result", "target")
 
 
 class Undecodable(Exception):
@@ -71,8 +70,6 @@ class Call:
         fields, first = plain(message), self._request is None
         if not (first or self.method.client_streaming):
             raise Undecodable("a second request")
-        if _has_unknown_enum(fields):
-            raise Undecodable("an unknown sort option or comparison")
         self._request = message
         if self.method.unary:
             self._line = {"id": self._history.number(), "client": self._caller.client(), **self._line}
@@ -135,15 +132,3 @@ class Call:
 
 def _status(error: RpcError | None) -> dict[str, str]:
     return {"code": error.code.name, "message": error.message} if error else {"code": "OK", "message": ""}
-
-
-def _has_unknown_enum(request: dict[str, Any]) -> bool:
-    """`plain` leaves those as numbers, and no check knows what they mean."""
-    for name, value in request.items():
-        if name in _ENUMS and isinstance(value, int):
-            return True
-        if name in ("compare", "success", "failure") and any(map(_has_unknown_enum, value)):
-            return True
-        if name in ("request_range", "request_txn") and _has_unknown_enum(value):
-            return True
-    return False
