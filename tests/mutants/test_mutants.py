@@ -85,7 +85,7 @@ OF_MEMBERS = {
     ),
     "members": (
         "invalid",
-        dict.fromkeys(("ends_without_a_word", "killed_by_a_signal", "cannot_start_again"), "ended"),
+        dict.fromkeys(("ends_without_a_word", "killed_by_a_signal", "cannot_start_again"), "died with"),
     ),
     "hashes": (
         "invalid",
@@ -99,6 +99,7 @@ OF_MEMBERS = {
         ),
     ),
 }
+AT_RESTART = ("cannot_start_again", "hangs_at_restart")  # a default schedule need not restart a member
 # What only a loss of power shows, which no real cluster has.
 DURABILITY = (
     "missing-sync",
@@ -177,11 +178,14 @@ def check_mutant(name: str, seed: int, directory: Path, tries: int = 1) -> None:
     assert status == 1, f"{name} with seed {seed} was not caught: exit {status}"
     assert results["verdict"] == "invalid"
     explanation = results["explanation"]
-    assert isinstance(explanation, dict)
-    assert 1 <= len(explanation["operations"]) <= 5, explanation  # one, where a watch showed the other side
+    if explanation is None:  # a member that lost acknowledged entries may notice before any client does
+        assert name == "early-acknowledgement"
+        assert "and the database stands at" in json.dumps(results["checks"])
+    else:
+        assert 1 <= len(explanation["operations"]) <= 5, explanation  # one, if a watch showed the other side
+        assert explanation.get("at_ns", 0) < LIMIT
     assert (out / "report.html").stat().st_size > 10_000
     shutil.rmtree(out)
-    assert explanation.get("at_ns", 0) < LIMIT
 
 
 def said_by(check: str, command: list[str | Path], out: Path) -> dict[str, Any]:
@@ -199,7 +203,8 @@ def said_within_a_minute(check: str, script: str, name: str, workload: str, fold
     """On real processes, with the options of everybody who names the workload."""
     target = f"etcd:{launcher(folder, HERE / script, name)}"
     command = [sys.executable, "-m", "gauntlet.harness", "run", "--target", target, "--seed", str(SEEDS[1])]
-    said = said_by(check, [*command, "--workload", workload], folder / "run")
+    faults = ("--faults", "kill") if name in AT_RESTART else ()
+    said = said_by(check, [*command, "--workload", workload, *faults], folder / "run")
     assert (said.get("explanation") or {}).get("at_ns", 0) < LIMIT
     return said
 

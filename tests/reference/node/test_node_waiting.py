@@ -39,6 +39,16 @@ def without_a_leader(cluster: Any) -> Any:
     return leader
 
 
+def test_a_follower_does_not_forward_what_only_a_leader_may_propose(world: MakeWorld) -> None:
+    cluster = world(3)
+    leader = cluster.leader()
+    answers: list[Any] = []
+    others(cluster, leader)[0].node.propose("put", pb.PutRequest(key=b"k"), answers.append, as_leader=True)
+    cluster.tick(5)
+    assert [answer.error for answer in answers] == [errors.NOT_LEADER]
+    assert leader.node.machine.store.range(b"k", b"").count == 0
+
+
 def test_what_was_answered_as_timed_out_is_never_proposed_later(world: MakeWorld) -> None:
     cluster = world(3)
     member = without_a_leader(cluster)
