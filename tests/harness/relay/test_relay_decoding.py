@@ -125,7 +125,6 @@ def test_the_end_of_a_connection_leaves_writes_open_and_says_who_ended_streams(w
         ("KV/Increment", PUT),
         ("KV/Put", b"\xff"),
         ("KV/Put", PUT, bytes, "snappy"),
-        ("KV/Txn", pb.TxnRequest(compare=[{"result": 9}])),
     ],
 )
 def test_an_unreadable_call_is_undecoded_unless_refused_and_spares_the_others(wire, call, refused):
@@ -134,6 +133,12 @@ def test_an_unreadable_call_is_undecoded_unless_refused_and_spares_the_others(wi
     wire.headers(1, {":status": "200", "grpc-status": "12" if refused else "0"}, False, end=True)
     wire.answer(3, 2)
     assert wire.kinds() == ["undecoded"] * (not refused) + ["ok"]
+
+
+def test_a_call_with_an_unknown_enum_number_is_recorded(wire):
+    wire.call(1, "KV/Txn", pb.TxnRequest(compare=[{"result": 9}]))
+    wire.headers(1, {":status": "200", "grpc-status": "3"}, False, end=True)
+    assert wire.kinds() == ["failed"]
 
 
 @pytest.mark.parametrize(
