@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pytest
+from gauntlet.checkers.environment.windows import Span, Windows
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.registry import by_name, judge
 from gauntlet.checkers.run import Load
 from gauntlet.checkers.service.stats import quantiles
-from gauntlet.checkers.timeline.windows import Windows
 from gauntlet.checkers.verdict import CheckResult, first_explanation, overall
 from porcupine import Verdict
 from support.history_lines import answer, call, kv, run_of, watcher
@@ -47,7 +47,7 @@ def test_invalid_outranks_unknown_outranks_valid() -> None:
 
 
 def test_fault_windows_merge_and_an_open_one_lasts() -> None:
-    windows = Windows([{"start_ns": a, "end_ns": b} for a, b in [(10, 20), (15, 30), (50, None)]])
+    windows = Windows([Span(10, 20), Span(15, 30), Span(50, 1 << 62)])
     spans = {(0, 9): False, (0, 10): True, (30, 31): True, (31, 49): False, (49, 50): True, (99, 99): True}
     assert {span: windows.touches(*span) for span in spans} == spans
 

@@ -94,7 +94,7 @@ def of_class(name: str, kind: type[Check]) -> Checker:
         tally.names = kind.promises
         if cast(Callable[..., object], kind().judge)(run, tally) is not None:
             raise TypeError("judge returned something; report violations with tally.accuse")
-        if strange := tally.checked.keys() - set(kind.promises):
+        if strange := {*tally.checked, *tally.excused} - set(kind.promises):
             raise ValueError(f"{strange.pop()!r} is none of its promises")
         result = tally.result(name, f"looked {sum(tally.checked.values())} times", {}, run.faults)
         if result.explanation is not None:  # only its author knows what the rule is about

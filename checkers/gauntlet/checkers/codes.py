@@ -119,6 +119,7 @@ class Code(StrEnum):
     WRONG_LEADER_VALUE = "leader with another value"
     LED_AFTER_RESIGNING = "led after resigning"
     LOST_UPDATE = "lost update"
+    OBSERVATION_MISSED = "observer missed a value"
     OBSERVATION_WENT_BACK = "observation went back"
     OLDER_KEY_LED_LATER = "an older key led later"
     OVERLAP_AS_DOCUMENTED = "overlap as documented"
@@ -153,6 +154,8 @@ class Code(StrEnum):
 
     # cluster
     ALARM_NOT_LISTED = "alarm is not told"
+    BACKUP_STALE = "backup lacks acknowledged writes"
+    BACKUP_WRONG_KEYS = "backup differs from the store"
     TWO_CLUSTER_IDS = "answers of two clusters"
     MEMBER_CHANGE_NOT_IN_RESPONSE = "change is not in its own answer"
     CORRUPT_ALARM = "member calls its store corrupt"
@@ -224,6 +227,7 @@ class Code(StrEnum):
 
     # liveness
     SERVICE_UNAVAILABLE = "a healed member does not serve"
+    MEMBER_STAYS_SLOW = "a healed member stays far slower"
     RESPONSES_LOST = "a healthy member loses responses"
     WATCH_STALLED = "watch went silent"
     REQUIRE_LEADER_IGNORED = "stream that requires a leader stayed open without one"

@@ -3,10 +3,14 @@
 Each guarantee ends in one of four states:
 
 - ``invalid``: a finding contradicts it;
-- ``valid``: it was looked at (`checked` times) and nothing contradicts it;
+- ``valid``: observations were judged (`checked` of them) and none contradicts it;
 - ``not proven``: the run could have broken it without anything in the records showing it (say, nobody knows
   what the store did, because there is no history);
 - ``not exercised``: the run gave no occasion to break it. That is neither good nor bad.
+
+An observation is *judged* if the rule applied to it in full, and *excused* if a fault or an election may
+explain whatever it shows. Excused ones are counted by their cause, and prove nothing. A violation that a
+known bug explains is *suppressed*.
 
 The check is invalid with any finding; otherwise unknown when nothing at all was checked or a guarantee is not
 proven; otherwise valid. *Remarks* are findings that break no promise of etcd, only what people tend to
@@ -15,6 +19,7 @@ assume; they are reported and change no verdict.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
@@ -127,10 +132,14 @@ class Tally:
     known_bugs: dict[str, list[Finding]] = field(default_factory=dict)
     refine: Callable[[Finding], None] | None = None
     """As in `Run`."""
+    excused: dict[str, Counter[str]] = field(default_factory=dict)
+    """By guarantee and cause."""
 
-    def saw(self, guarantee: str, times: int = 1) -> None:
-        """Counts that the guarantee was tested, whether or not it held."""
-        if times:
+    def saw(self, guarantee: str, times: int = 1, *, excuse: str = "") -> None:
+        """Counts that the guarantee was tested, whether or not it held. excuse: why it could not be."""
+        if times and excuse:
+            self.excused.setdefault(guarantee, Counter())[excuse] += times
+        elif times:
             self.checked[guarantee] = self.checked.get(guarantee, 0) + times
 
     def doubt(self, guarantee: str, why: str) -> None:
@@ -185,11 +194,14 @@ class Tally:
         """One of `invalid`, `broken by a known bug`, `not proven`, `valid` and `not exercised`."""
         if self.counts.get(guarantee):
             return "invalid"
-        if any(each.guarantee == guarantee for found in self.known_bugs.values() for each in found):
+        if self._suppressed(guarantee):
             return KNOWN
         if guarantee in self.unproven:
             return "not proven"
         return "valid" if self.checked.get(guarantee) else "not exercised"
+
+    def _suppressed(self, guarantee: str) -> int:
+        return sum(each.guarantee == guarantee for found in self.known_bugs.values() for each in found)
 
     def broken(self) -> list[str]:
         """The names of the guarantees that were violated."""
@@ -232,6 +244,9 @@ class Tally:
         held = [each for each in self.names if self.state(each) == "valid"]
         remarks = self.counts.get("remarks", 0)
         more = f"; {remarks} remark{'s' * (remarks > 1)} on behavior that is not guaranteed" * bool(remarks)
+        if excused := {each: self.excused[each].total() for each in self.names if each in self.excused}:
+            shares = (f"{each} {n:,} of {n + self.checked.get(each, 0):,}" for each, n in excused.items())
+            more += f"; excused: {', '.join(shares)}"
         if idle := [each for each in self.names if self.state(each) == "not exercised"]:
             more += f"; not exercised: {', '.join(idle)}"
         return f"kept: {', '.join(held) or 'what was looked at'} ({subject}){more}"
@@ -242,9 +257,14 @@ class Tally:
         return f"; known bugs found: {', '.join(self.known_bugs)}{which}" if self.known_bugs else ""
 
     def _details(self, guarantee: str) -> dict[str, Any]:
+        excuses = self.excused.get(guarantee, Counter())
         return {
             "state": self.state(guarantee),
             "checked": self.checked.get(guarantee, 0),
+            "judged": self.checked.get(guarantee, 0),
+            "excused": excuses.total(),
+            "suppressed": self._suppressed(guarantee),
+            "excuses": dict(excuses.most_common()),
             "violations": self.counts.get(guarantee, 0),
             "why_not_proven": self.unproven.get(guarantee),
         }

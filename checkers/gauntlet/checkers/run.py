@@ -82,6 +82,7 @@ class Load(NamedTuple):
     answered: bool  # any of its calls or streams
     probes: Collection[Hashable] = ()  # clients that give calls up at once: that says nothing of the service
     triers: Collection[Hashable] = ()  # the clients of the liveness trials
+    missing: Sequence[tuple[str, str]] = ()  # (workload, RPC) that had to succeed in its steps, and did not
 
 
 @dataclass(slots=True)
@@ -144,6 +145,8 @@ class Run:
     """Search for an order also where a rule is broken, to show how far one gets."""
     refine: Callable[[Finding], None] | None = None
     """Gives a finding the code that names its circumstances (`known_bugs`)."""
+    leaders: Sequence[tuple[int, str]] = ()
+    """From when each member was seen to lead; an empty name while none was."""
     derived: dict[object, Any] = field(default_factory=dict, init=False, repr=False, compare=False)
     """The results of the functions with `once`."""
 
@@ -173,6 +176,16 @@ class Run:
     def alone(self) -> bool:
         """Whether the history has every request that the cluster ever got."""
         return self.private and not self.continued
+
+    def of_workload(self) -> list[Operation]:
+        """The calls of the workload or the application, without Gauntlet's own: probes, administration,
+        faults, trials and final reads. All of them where the history does not say whose they are."""
+        if self.load is None:
+            return list(self.history)
+        own = set(map(str, self.load.clients))
+        return [
+            each for each in self.history if {str(each.client), str(each.client).rpartition("/")[0]} & own
+        ]
 
     def answered(self, what: type | str) -> Iterator[tuple[Operation, Any, Any]]:
         """(operation, call, answer) of each call of a kind that was answered and not refused. what: a class

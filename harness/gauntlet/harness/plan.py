@@ -235,10 +235,10 @@ class Plan:
     @property
     def election_ms(self) -> int | None:
         """The longest election time-out that a member may have. None where others decide it: the owner of a
-        cluster, a file, a store that does not take etcd's flags, the simulator."""
+        cluster, a file, a store that does not take etcd's flags. The simulator draws none above the default."""
         named = re.findall(r"election[-_]timeout[= ](\S*)", self._settings)
         plain = all(re.fullmatch(r"[1-9][0-9]*", each) for each in named)  # Go takes 0x3e8 and 1_000 too
-        if self.configured_elsewhere or self.spec.simulated:
+        if self.configured_elsewhere:
             return None
         of_all = any(flag.startswith("--election-timeout=") for flag in self.flags)
         return max([*map(int, named), 0 if of_all else ELECTION_MS]) if plain else None

@@ -89,6 +89,7 @@ class Api(Workload):
     """Any request at all, with any values: drawn field by field from the description of etcd's API."""
 
     checks = ("etcd", "watch", "cluster", "lease", "auth")
+    needs = ("KV/Put",)
     mixes = False
     makes_users = True
 

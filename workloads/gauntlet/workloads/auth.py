@@ -16,6 +16,7 @@ from gauntlet.workloads.workload import REST, Swarm, Workload, beside, step
 
 USERS: Final = ("ann", "ben", "cleo")
 FORGETFUL: Final = "dora"  # does nothing but get new passwords
+RETRYING: Final = "erin"  # has only the role of this name, and tries each right again once it is revoked
 ROLES: Final = ("keeper", "reader", "writer")  # where they are kept apart, one for each of the users
 ONLY: Final = {"reader": authpb.Permission.READ, "writer": authpb.Permission.WRITE}
 # Any file does as the secret. This one is the same on every machine, and in every container.
@@ -31,6 +32,7 @@ class Auth(Workload):
     leases and administer, with simple or signed tokens."""
 
     checks = ("auth", "etcd", "watch")
+    needs = ("Auth/RoleGrantPermission", "KV/Put")
     watched_since = 0  # a watch from there has events at once, so that a wrong one shows
     mixes = False  # on this cluster everybody has to log in
     makes_users = needs_auth = True
@@ -44,9 +46,11 @@ class Auth(Workload):
         self.is_root = self.place.shared.setdefault("root", self.place.number) == self.place.number
         self.leases: list[int] = self.place.shared.setdefault("leases", [])
         if self.is_root:
-            for role in ROLES:
+            self.retrying = self.place.connect(self.etcd.member)
+            self.retrying.only = self.etcd.only
+            for role in (*ROLES, RETRYING):
                 await self.make("RoleAdd", pb.AuthRoleAddRequest(name=role))
-            for user in (*USERS, FORGETFUL):
+            for user in (*USERS, FORGETFUL, RETRYING):
                 await self.make("UserAdd", pb.AuthUserAddRequest(name=user, password=user))
             self.place.shared["ready"] = True
         else:
@@ -109,6 +113,35 @@ class Auth(Workload):
         permitted.remove((role, permission))
         keys = {"key": permission.key, "range_end": permission.range_end}
         await self.administer("RoleRevokePermission", pb.AuthRoleRevokePermissionRequest(role=role, **keys))
+
+    @step(0.5)
+    async def revoke_and_retry(self) -> None:
+        """A member may have cached the right, and the next change of any other may clear that."""
+        self.only(root=True)
+        key = self.a_key().encode()
+
+        async def use() -> None:
+            self.retrying.be(RETRYING, RETRYING)
+            with suppress(RpcError):  # this one may only show that a signed token is outdated
+                await self.retrying.range(key)
+            with suppress(RpcError):
+                await self.retrying.put(key, self.fresh())
+
+        permission = authpb.Permission(permType=authpb.Permission.READWRITE, key=key)
+        await self.administer("UserGrantRole", pb.AuthUserGrantRoleRequest(user=RETRYING, role=RETRYING))
+        await self.administer(
+            "RoleGrantPermission", pb.AuthRoleGrantPermissionRequest(name=RETRYING, perm=permission)
+        )
+        await use()
+        if self.one_in(3):
+            await self.administer(
+                "UserRevokeRole", pb.AuthUserRevokeRoleRequest(name=RETRYING, role=RETRYING)
+            )
+            await use()
+        await self.administer(
+            "RoleRevokePermission", pb.AuthRoleRevokePermissionRequest(role=RETRYING, key=key)
+        )
+        await use()
 
     @step(2)
     async def give_role(self) -> None:

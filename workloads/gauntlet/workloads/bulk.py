@@ -26,6 +26,7 @@ class Bulk(Stress):
     fragmented watch responses."""
 
     checks = ("etcd", "watch", "lease")
+    needs = ("KV/Put",)
 
     @step(20)
     @limited(1)

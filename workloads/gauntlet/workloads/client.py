@@ -22,6 +22,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
+from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, Protocol
@@ -46,6 +47,9 @@ READS: Final = frozenset(
     }
 )
 """Calls that change nothing a client could see."""
+
+SETTING_UP: Final = ContextVar("setting up", default=False)
+"""True in a workload's `begin`. Such calls are never left out, and their lines have `setup`."""
 
 Data = str | bytes
 
@@ -175,6 +179,8 @@ class Client:
             line["require_leader"] = True
         if timeout is not None and timeout < HURRY:
             line["hurried"] = True
+        if SETTING_UP.get():
+            line["setup"] = True
         self._pending[line["id"]] = line
         try:
             answer = await self._connection.call(
@@ -272,7 +278,7 @@ class Client:
                 self._screen(PATHS[rpc], request.SerializeToString())
 
     def _may(self, rpc: str) -> bool:
-        return not self.only or rpc in self.only or rpc == "Auth/Authenticate"
+        return not self.only or rpc in self.only or rpc == "Auth/Authenticate" or SETTING_UP.get()
 
     async def close(self) -> None:
         """Ends what it keeps open; the connection is the caller's."""
@@ -509,6 +515,7 @@ class Stream:
             "rpc": rpc,
             **({"user": client.user} if client.user else {}),
             **({"require_leader": True} if client.requires_leader else {}),
+            **({"setup": True} if SETTING_UP.get() else {}),
         }
 
     async def start(self, connection: Connection, requests: Sequence[Message], timeout: float | None) -> None:

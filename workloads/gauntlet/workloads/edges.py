@@ -21,6 +21,7 @@ class Edges(Workload):
     lease, and watches from a future revision, each followed by a read of the result."""
 
     checks = ("etcd", "watch", "lease")
+    needs = ("KV/Put", "KV/Range")
 
     @property
     def own(self) -> bytes:

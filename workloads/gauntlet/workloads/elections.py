@@ -15,6 +15,7 @@ class Election(Workload):
     client does, while others ask who leads and observe."""
 
     checks = ("election", "lease", "etcd", "watch")
+    needs = ("Election/Campaign",)
 
     def an_election(self) -> bytes:
         return self.pick(*self.keys[:2]).encode()

@@ -16,6 +16,7 @@ class Heavy(Workload):
     """Reads, writes and compare-and-swaps, with 16 calls in flight for each client. A step is 128 calls."""
 
     checks = ("etcd", "watch")
+    needs = ("KV/Put",)
     stress = True
     epoch_seconds = 15.0
 

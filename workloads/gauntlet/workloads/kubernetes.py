@@ -17,6 +17,7 @@ class Kubernetes(Workload):
     """Objects are created, updated and deleted by their revision, listed in pages, watched from a list on."""
 
     checks = ("etcd", "watch")
+    needs = ("KV/Put", "KV/Range", "Watch/Watch")
 
     async def begin(self) -> None:
         self.known: dict[str, int] = {}  # object -> the revision that this server has of it

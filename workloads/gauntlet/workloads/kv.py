@@ -34,6 +34,7 @@ class KV(Workload):
     """Reads with every option, puts, deletes of keys and ranges, stale reads, and compactions."""
 
     checks = ("etcd", "watch")
+    needs = ("KV/Put", "KV/Range")
 
     async def begin(self) -> None:
         self.revision = 0  # the newest that this client was shown

@@ -17,6 +17,7 @@ class Lease(Workload):
     """Leases are granted, renewed, asked for, revoked and left to end, with keys on them."""
 
     checks = ("lease", "etcd", "watch")
+    needs = ("Lease/LeaseGrant", "KV/Put")
 
     async def begin(self) -> None:
         self.held: list[int] = self.place.shared.setdefault("leases", [])

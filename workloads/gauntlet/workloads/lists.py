@@ -15,6 +15,7 @@ class Append(Workload):
     """Transactions that read lists and append to them, for the graph of who saw whom."""
 
     checks = ("txn", "etcd")
+    needs = ("KV/Put", "KV/Range")
     write = "append"
 
     def value(self, text: str) -> Any:

@@ -14,6 +14,7 @@ class Lock(Workload):
     guards, with fencing and without."""
 
     checks = ("lock", "lease", "etcd", "watch")
+    needs = ("Lock/Lock",)
 
     @step(1)
     async def work(self) -> None:

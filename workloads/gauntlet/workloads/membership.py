@@ -33,6 +33,7 @@ class Membership(Workload):
     through the old and the new."""
 
     checks = ("cluster", "etcd", "watch")
+    needs = ("Cluster/MemberAdd", "KV/Put")
     mixes = False  # the others would wait while there is no quorum
     spares = 2
     makes_users = True

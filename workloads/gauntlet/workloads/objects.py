@@ -14,6 +14,7 @@ class Set(Workload):
     """Sets whose elements are keys: clients add, and read all of it."""
 
     checks = ("set", "etcd")
+    needs = ("KV/Put", "KV/Range")
 
     @step(3)
     async def add(self) -> None:
@@ -33,6 +34,7 @@ class Counter(Workload):
     """Counters that clients raise by compare-and-swap."""
 
     checks = ("counter", "etcd")
+    needs = ("KV/Put", "KV/Range")
 
     @step(2)
     async def add(self) -> None:
@@ -56,6 +58,7 @@ class Queue(Workload):
     """Queues in the order in which their keys were made: clients put in, and take the oldest."""
 
     checks = ("queue", "etcd")
+    needs = ("KV/Put", "KV/DeleteRange")
 
     async def begin(self) -> None:
         self.lengths: dict[str, int] = self.place.shared.setdefault("lengths", {})

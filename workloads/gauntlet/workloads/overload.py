@@ -29,6 +29,7 @@ class Overload(Stress):
     """Bursts of expensive calls that are abandoned at once, and requests over the size limits, with ordinary
     traffic in between."""
 
+    needs = ("KV/Put",)
     completes_steps = False  # no traffic would follow to show the recovery
 
     @classmethod

@@ -9,6 +9,8 @@ from gauntlet.workloads.workload import Workload, step
 class Register(Workload):
     """Reads, writes, deletes and compare-and-swaps of a few keys."""
 
+    needs = ("KV/Put", "KV/Range")
+
     async def begin(self) -> None:
         self.seen: dict[str, int] = {}  # key -> the mod_revision that this client was shown last
 

@@ -14,6 +14,7 @@ class Txn(Workload):
     """Transactions on many keys: nested, with every comparison, with reads of the past, empty ones."""
 
     checks = ("etcd", "watch")
+    needs = ("KV/Txn", "KV/Put")
 
     async def begin(self) -> None:
         self.revision = 0
@@ -65,6 +66,13 @@ class Txn(Workload):
     async def transact(self) -> None:
         free = self.random.sample(self.keys, len(self.keys))
         self.revision = (await self.etcd.txn(*self.a_txn(free))).header.revision
+
+    @step(0.5)
+    async def compare_what_is_written(self) -> None:
+        """An inner txn compares with the state before the outer one, not with what that has written."""
+        key, value = self.a_key(), self.fresh()
+        inner = etcd.txn([etcd.compare(key, "value", self.pick("=", "!="), value)], [etcd.get(key)])
+        self.revision = (await self.etcd.txn((), [etcd.put(key, value), inner])).header.revision
 
     @step(3)
     async def read(self) -> None:

@@ -26,6 +26,7 @@ class Watchers(Stress):
     and streams that require a leader."""
 
     checks = ("watch", "etcd", "lease")
+    needs = ("KV/Put", "Watch/Watch")
 
     def __init__(self, etcd: Client, settings: Settings, place: Place) -> None:
         super().__init__(etcd, settings, place)

@@ -18,6 +18,7 @@ class Watch(Workload):
     """Keys change while many watch: with every option, many on a stream, from the past, after a cut."""
 
     checks = ("watch", "etcd")
+    needs = ("KV/Put", "Watch/Watch")
 
     @classmethod
     def flags(cls, swarm: Swarm) -> Sequence[str]:

@@ -29,7 +29,7 @@ from functools import cache
 from typing import Any, ClassVar, Final, Protocol, TypeVar, cast
 
 from gauntlet.api.errors import RpcError
-from gauntlet.workloads.client import Avoided, Client
+from gauntlet.workloads.client import PATHS, SETTING_UP, Avoided, Client
 
 T = TypeVar("T")
 Step = Callable[[Any], Awaitable[object]]
@@ -156,6 +156,10 @@ class Workload:
 
     checks: ClassVar[tuple[str, ...]] = ("etcd",)
     """The names of the checks that judge a run. The first must find something to judge."""
+    needs: ClassVar[tuple[str, ...]] = ()
+    """The RPCs, such as `KV/Put`, that must each succeed in its steps or `beside` methods for a run to be
+    valid. An operation inside a transaction counts, and a watch once it has an event. With none, any call
+    will do. A built-in workload's are not inherited."""
     mixes: ClassVar[bool] = True
     """Can it run beside others on one store? Not when it touches keys that are not its own, or all users."""
     stress: ClassVar[bool] = False
@@ -209,6 +213,10 @@ class Workload:
             return "it has no method that is marked with @step(WEIGHT)"
         if isinstance(cast(object, cls.checks), str):
             return f'checks is a text; write ("{cls.checks}",)'
+        if isinstance(cast(object, cls.needs), str):
+            return f'needs is a text; write ("{cls.needs}",)'
+        for rpc in (rpc for rpc in cls.needs if rpc not in PATHS):
+            return f"needs has {rpc!r}, which is no RPC such as KV/Put"
         if not inspect.isroutine(cls.name):
             return "name must be a class method; without it, the name is that of the class"
         wanted = [
@@ -314,7 +322,7 @@ class Workload:
         around: list[asyncio.Task[None]] = []
         try:
             while await turn():
-                if await _attempt(_if_possible, self.begin):
+                if await _attempt(_if_possible, self._begin_unrestricted):
                     around += (
                         asyncio.create_task(self._beside(method), name=f"{self.name()} {method.__name__}")
                         for method in _marked(type(self), "beside")
@@ -329,6 +337,13 @@ class Workload:
             for task in around:
                 task.cancel()
             await asyncio.gather(*around, return_exceptions=True)
+
+    async def _begin_unrestricted(self) -> None:
+        setting_up = SETTING_UP.set(True)
+        try:
+            await self.begin()
+        finally:
+            SETTING_UP.reset(setting_up)
 
     async def _step(self) -> None:
         for _ in range(NOTHING):

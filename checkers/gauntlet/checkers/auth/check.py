@@ -32,6 +32,8 @@ from typing import Any, Final, NamedTuple, cast
 
 from gauntlet.checkers.check import checker
 from gauntlet.checkers.codes import Code
+from gauntlet.checkers.environment.description import environment
+from gauntlet.checkers.environment.effects import ANY
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.requests import may_delete
 from gauntlet.checkers.etcd.watches import Watcher, order
@@ -40,7 +42,6 @@ from gauntlet.checkers.guarantees import Finding, Tally
 from gauntlet.checkers.run import Run, error_of
 from gauntlet.checkers.timeline.known import known_store
 from gauntlet.checkers.timeline.presence import NEVER, Moment, Presence, moment
-from gauntlet.checkers.timeline.windows import Windows
 from gauntlet.checkers.verdict import CheckResult
 from porcupine.history import Operation
 
@@ -340,9 +341,8 @@ def _strangers(run: Run, rights: Rights, tally: Tally) -> None:
 
 
 def _tokens(run: Run, rights: Rights, tally: Tally) -> None:
-    """Rule 6. Under faults, or when the call's time is up, a member may give up waiting for the entry that
-    made the token."""
-    faults = Windows(run.faults)
+    """Rule 6. Behind the others, or when the call's time is up, a member may give up waiting for the entry
+    that made the token."""
     refused: dict[tuple[Any, Any], Operation] = {}
     for operation in run.history:
         shown = operation.tags.get("member"), operation.tags.get("token")
@@ -350,8 +350,10 @@ def _tokens(run: Run, rights: Rights, tally: Tally) -> None:
         if not (shown[1] and run.direct and rights.enforced_by(shown[0], operation.call_time_ns, back)):
             continue
         if _was_refused(operation, INVALID_TOKEN):
-            disturbed = faults.touches(operation.call_time_ns, operation.return_time_ns or 0)
-            if not (disturbed or operation.tags.get("hurried")):
+            times = operation.call_time_ns, operation.return_time_ns or 0
+            if excuse := environment(run).behind(str(shown[0] or ANY), *times):
+                tally.saw("tokens", excuse=excuse)
+            elif not operation.tags.get("hurried"):
                 refused.setdefault(shown, operation)
         elif isinstance(operation.call, c.REQUESTS) and (operation.is_ok or _was_refused(operation)):
             tally.saw("tokens")

@@ -15,6 +15,8 @@ from typing import Any, Final
 from gauntlet.checkers.cluster.evidence import CalledCorrupt, TookSpace
 from gauntlet.checkers.cluster.report import fail, returned_at, who
 from gauntlet.checkers.codes import Code
+from gauntlet.checkers.environment.description import environment
+from gauntlet.checkers.environment.effects import Effect
 from gauntlet.checkers.etcd.calls import (
     Grant,
     GrantAnswer,
@@ -26,7 +28,7 @@ from gauntlet.checkers.etcd.calls import (
 )
 from gauntlet.checkers.etcd.words import operation_words
 from gauntlet.checkers.guarantees import Tally, seconds
-from gauntlet.checkers.run import Fields, Run
+from gauntlet.checkers.run import Run
 from gauntlet.checkers.timeline.presence import Moment, Presence, moment
 from porcupine.history import Operation
 
@@ -51,7 +53,7 @@ def judge_alarms(run: Run, tally: Tally) -> None:
             response: Any = operation.response
             told.append((operation, call.request, set(map(_alarm, response.get("alarms", ())))))
     asked_for = {alarm for alarm, presence in raised.items() if presence.given}
-    broken = any(map(_may_corrupt, run.faults))
+    broken = any(environment(run).of({Effect.DAMAGE}))
     for operation, request, alarms in told:
         for member, kind in sorted(alarms - asked_for):
             if kind == "CORRUPT" and not broken:
@@ -82,12 +84,6 @@ def judge_alarms(run: Run, tally: Tally) -> None:
         full = [span for (_, kind), each in raised.items() if kind == "NOSPACE" for span in each.spans()]
         others = [at for (_, kind), each in raised.items() if kind != "NOSPACE" for at in each.taken]
         _without_space(run.history, sorted(full), others, tally)
-
-
-def _may_corrupt(fault: Fields) -> bool:
-    """Damage that a member can notice has to be repaired or refused."""
-    harmless = fault.get("only_holds") or fault.get("noticeable") or "refused" in fault.get("evidence", ())
-    return fault.get("kind") == "machine" and not harmless
 
 
 def _without_space(

@@ -6,6 +6,7 @@ from typing import Final
 
 from gauntlet.checkers.check import checker
 from gauntlet.checkers.cluster.alarms import judge_alarms
+from gauntlet.checkers.cluster.backups import judge_backups
 from gauntlet.checkers.cluster.hashes import (
     inherited_revisions,
     judge_compaction,
@@ -37,6 +38,7 @@ NAME: Final = "cluster"
     "to a change has the change, and an update that was refused changes nothing",
     alarms="an alarm is reported until it is disarmed; under NOSPACE no key is put and no lease granted",
     snapshots="a snapshot has the length and the digest that it states",
+    backups="a snapshot has every write that its member had acknowledged, and the store's keys of that time",
     service="a member that serves other requests responds to every kind of request, and "
     "offers by JSON what it offers by gRPC",
     leaders="a replaced leader stops claiming to lead within five election timeouts of running",
@@ -52,6 +54,7 @@ def check_cluster(run: Run, tally: Tally) -> CheckResult:
     judge_members(run, tally)
     judge_alarms(run, tally)
     judge_snapshots(run, tally)
+    judge_backups(run, tally)
     if run.direct:
         judge_service(run, tally)
     if run.election_ms is not None:

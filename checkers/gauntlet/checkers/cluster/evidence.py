@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from gauntlet.checkers.environment.windows import Windows
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.timeline.presence import Moment
-from gauntlet.checkers.timeline.windows import Windows
 from porcupine.history import Operation
 
 

@@ -14,10 +14,9 @@ from collections import defaultdict
 from collections.abc import Iterable
 
 from gauntlet.checkers.codes import Code
+from gauntlet.checkers.environment.description import Environment, environment
 from gauntlet.checkers.guarantees import Finding, Tally, seconds
 from gauntlet.checkers.run import PROCESS, REBUILD, Header, Run
-from gauntlet.checkers.timeline.restarts import may_restart
-from gauntlet.checkers.timeline.windows import Windows
 from porcupine.history import Operation
 
 
@@ -28,8 +27,8 @@ class _Highest:
     what it told before is then forgotten here too.
     """
 
-    def __init__(self, restarts: Windows) -> None:
-        self._restarts = restarts
+    def __init__(self, environment: Environment) -> None:
+        self._environment = environment
         self._told: dict[object, tuple[list[int], list[tuple[int, Header]]]] = defaultdict(lambda: ([], []))
 
     def more_before(self, value: int, reached: int, header: Header) -> tuple[int, Header] | None:
@@ -45,15 +44,14 @@ class _Highest:
         place = bisect_left(times, header.call)
         if not place or told[place - 1][0] <= value:
             return None
-        if self._restarts.touches(times[place - 1], header.call):
+        if self._environment.restarts(header.member).touches(times[place - 1], header.call):
             times[:], told[:] = [header.back], [(reached, header)]
             return None
         return told[place - 1]
 
 
 def judge_progress(run: Run, tally: Tally) -> None:
-    restarts = Windows([each for each in run.faults if may_restart(each)])
-    terms, revisions = _Highest(restarts), _Highest(restarts)
+    terms, revisions = _Highest(environment(run)), _Highest(environment(run))
     statuses = {operation.id: status for operation, _, status in run.answered("Maintenance/Status")}
     for header in run.headers:
         status = statuses.get(header.id)

@@ -18,13 +18,15 @@ from gauntlet.checkers.cluster.evidence import WrongMembers
 from gauntlet.checkers.cluster.headers import rebuilds
 from gauntlet.checkers.cluster.report import error_text, fail, returned_at, who
 from gauntlet.checkers.codes import Code
+from gauntlet.checkers.environment.description import environment
+from gauntlet.checkers.environment.effects import Effect
+from gauntlet.checkers.environment.windows import Windows
 from gauntlet.checkers.etcd.calls import (
     Other,
 )
 from gauntlet.checkers.guarantees import Tally
 from gauntlet.checkers.run import PROCESS, Fields, Run
 from gauntlet.checkers.timeline.presence import BEGINNING, NEVER, Presence, moment
-from gauntlet.checkers.timeline.windows import Windows
 from porcupine.history import Operation
 
 NOT_READY: Final = "can only promote a learner member which is in sync"
@@ -133,7 +135,7 @@ def judge_members(run: Run, tally: Tally) -> None:
                 presence.taken.append(moment(rebuild))
             elif not rebuild.response and presence.given[0].call < rebuild.call_time_ns:
                 presence.given[:] = [moment(rebuild)]  # a restored member, who was not there before
-    restarts = Windows([each for each in run.faults if each.get("restarts")])
+    restarts = environment(run).windows({Effect.RESTART})
     if run.direct:  # else others may update them too
         _refused_updates(asked, [operation for operation, _ in lists], restarts, tally)
     refused = [operation for operation, call in asked if call.rpc == UPDATE and not operation.is_ok]

@@ -19,19 +19,20 @@ from typing import Any, Final
 
 from gauntlet.checkers.cluster.report import fail, returned_at, who
 from gauntlet.checkers.codes import Code
+from gauntlet.checkers.environment.description import environment
+from gauntlet.checkers.environment.effects import ANY
 from gauntlet.checkers.etcd.calls import (
     Other,
     Put,
 )
 from gauntlet.checkers.guarantees import Finding, Tally, seconds
 from gauntlet.checkers.run import Fields, Run, error_of
-from gauntlet.checkers.timeline.windows import Windows
 from porcupine.history import Operation
 
 WAITING: Final = frozenset({"Lock/Lock", "Election/Campaign"})  # for others, as long as it takes
 GIVEN_UP: Final = frozenset({"DEADLINE_EXCEEDED", "UNAVAILABLE", "CANCELLED"})
 PATIENCE: Final = 1_000_000_000  # ns that a call must have had
-SETTLED: Final = 3_000_000_000  # ns after a fault or an election
+SETTLED: Final = 2_000_000_000  # ns after an interruption
 MEANWHILE: Final = 10  # writes that the member carried out while such calls waited
 TIMES: Final = 3  # that it happened, and never otherwise
 STEP_DOWN: Final = 5  # election time-outs
@@ -54,19 +55,19 @@ def judge_leaders(run: Run, election_ms: int, tally: Tally) -> None:
                 f"leads, in term {term}, and each time another member did too: in the end {successor}, in "
                 f"term {its_term}. An election timeout is at most {election_ms} ms."
             )
-            suffered = (
-                {"fault": each.get("name"), "member": member}
-                for each in run.faults
-                if member in each.get("targets", ()) and Windows([each]).touches(times[0], times[-1])
-            )
+            faults = {
+                cause.fault: None
+                for cause in environment(run).causes
+                if cause.member == member and cause.start <= times[-1] and cause.served >= times[0]
+            }
+            suffered = ({"fault": fault, "member": member} for fault in faults)
             label, records = Code.REPLACED_LEADER_DID_NOT_STEP_DOWN, (seen[0], seen[-1], *suffered)
             tally.fail(Finding("leaders", label, text, records, at_ns=times[-1]))
 
 
 def judge_service(run: Run, tally: Tally) -> None:
     """One lost answer is nothing; all of a kind are, while everything else is answered."""
-    changes = [{"start_ns": at, "end_ns": at} for at in run.leader_changes or ()]
-    disturbed = Windows([*run.faults, *changes[1:]])  # the first leader was there before the run
+    interruptions = environment(run).interruptions
     writes: dict[Any, list[Operation]] = {}
     kinds: dict[tuple[Any, str], list[Operation]] = {}
     for operation in run.history:
@@ -83,9 +84,10 @@ def judge_service(run: Run, tally: Tally) -> None:
         """How many writes the member carried out while it left this call without an answer; 0 where that says
         nothing against it."""
         begun, back = operation.call_time_ns, returned_at(operation)
-        if back - begun < PATIENCE or disturbed.touches(begun - SETTLED, back):
+        member = str(operation.tags.get("member", ANY))
+        if back - begun < PATIENCE or interruptions(member).touches(begun - SETTLED, back):
             return 0
-        others = writes.get(operation.tags.get("member"), ())
+        others = writes.get(member, ())
         return sum(begun < each.call_time_ns and returned_at(each) < back for each in others)
 
     for (_, kind), operations in kinds.items():

@@ -6,7 +6,8 @@ values that Gauntlet's own workloads wrote have their content, because their che
 after other mentions. Any other is read as a short stand-in, which keeps equality, but not order or size.
 
 A message of a snapshot has `blob_bytes` in place of a long `blob`. A short one, such as the digest at the
-end, has `sha256_before`: that of all blobs before it.
+end, has `sha256_before`: that of all blobs before it. The digest also has the `contents` of the file, unless
+that is too large to read (`backups`).
 
 If the first line states format 3, any line may be packed like this. Otherwise those that state it are.
 """
@@ -19,6 +20,7 @@ import json
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final
 
+from gauntlet.checkers.decoding import backups
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.requests import inside
 from porcupine.history import HistoryError
@@ -58,11 +60,16 @@ class Packer:
         self._digests, self._long = digests, long
         self._settled: set[str] = set()  # stored, or never to be
         self._snapshots: dict[object, Any] = {}  # by stream: the hash so far
+        self._files: dict[object, bytearray] = {}  # by stream: the file so far, while it is small enough
 
     def pack(self, line: Fields) -> Fields:
         packed = dict(line)
         if line["rpc"] == SNAPSHOT and "response" in line:
             return packed | {"response": self._piece(line["stream"], line["response"])}
+        if line["rpc"] == SNAPSHOT and "request" in line:
+            self._files[line["stream"]] = bytearray()
+        elif line["rpc"] == SNAPSHOT:
+            self._files.pop(line["stream"], None)
         if "request" in line:
             store = not (self._digests and "process" in line)
             packed["request"] = _replaced(line["request"], lambda each: self._value(each["value"], store))
@@ -78,6 +85,12 @@ class Packer:
         else:
             piece = {name: held for name, held in response.items() if name != "blob"}
             piece["blob_bytes"] = len(blob)
+        if (file := self._files.get(stream)) is not None:
+            if blob == so_far.digest() and (contents := backups.contents(bytes(file))):
+                piece["contents"] = contents
+            file += blob
+            if len(file) > backups.LARGEST:
+                del self._files[stream]
         so_far.update(blob)
         return piece
 

@@ -118,6 +118,9 @@ class Observed(Stream):
         super().__init__(found, first)
         self.request: Fields = {}
 
+    def owes(self) -> bool:
+        return True
+
     def take(self, record: Fields, number: int) -> None:
         if "request" in record:
             self.request = {**record["request"], "observer": str(record["stream"])}

@@ -3,7 +3,9 @@
 1. one_leader: at one revision there is one leader.
 2. order: leaders follow one another in the order of their keys' create revisions: whoever leads at a later
    revision has no older key, since the older key would have been there, and led, before.
-3. observe: an Observe stream never goes back: (create_revision, mod_revision) of its messages grow.
+3. observe: an Observe stream never goes back: (create_revision, mod_revision) of its messages grow. It has
+   every value that a leader proclaims after the first that it showed of that leader. It may skip leaders, and
+   their earlier values: etcd reads the next leader anew after each deletion.
 4. proclaim: only a leader's proclamation is accepted: not after its resignation, nor at a revision after one
    at which a younger key led.
 5. resign: who has resigned does not lead at a later revision.
@@ -40,6 +42,7 @@ from gauntlet.checkers.lock.records import (
 from gauntlet.checkers.model.compare import agrees
 from gauntlet.checkers.run import Run, error_of
 from gauntlet.checkers.timeline.known import Known
+from gauntlet.checkers.timeline.presence import NEVER
 from gauntlet.checkers.verdict import CheckResult
 from porcupine.history import Operation
 
@@ -70,7 +73,7 @@ def judge_elections(calls: Sequence[Operation], context: Context, tally: Tally |
         elif context.known is not None:
             _refusal(operation, context.known, tally)
     for group in names.values():
-        _Election(group, tally).judge()
+        _Election(group, tally, context.known).judge()
         if context.known is not None:
             for operation in group:
                 _leader(operation, context.known, tally)
@@ -88,8 +91,9 @@ def judge_elections(calls: Sequence[Operation], context: Context, tally: Tally |
 class _Election:
     """The answered operations of one election."""
 
-    def __init__(self, group: Sequence[Operation], tally: Tally) -> None:
+    def __init__(self, group: Sequence[Operation], tally: Tally, known: Known | None) -> None:
         self.group = group
+        self.known = known
         self.tally = tally
         self.observations = [found for each in group if (found := _observation(each)) is not None]
         self.by_high = sorted(self.observations, key=lambda each: each.high)
@@ -156,6 +160,29 @@ class _Election:
             if before is not None and _place(operation) <= _place(before):
                 text = f"{words(before)} was followed by {words(operation)}, which is no newer."
                 fail(self.tally, "observe", Code.OBSERVATION_WENT_BACK, text, before, operation)
+            elif before is not None and (missed := self._missed(before, operation)):
+                text = (
+                    f"{words(before)} was followed by {words(operation)}, without the {missed} between them."
+                )
+                fail(self.tally, "observe", Code.OBSERVATION_MISSED, text, before, operation)
+
+    def _missed(self, before: Operation, after: Operation) -> str:
+        """What the leader that was shown first proclaimed in between. Its key's version counts the values."""
+        if not (isinstance(before.response, Seen) and isinstance(after.response, Seen)):
+            return ""
+        old, new = before.response.kv, after.response.kv
+        last = old.version or 0
+        if old.create_revision == new.create_revision and old.key == new.key:
+            last = (new.version or 0) - 1
+        elif self.known is not None:
+            store, revision = self.known.store, after.response.revision or 0
+            while self.known.tells(revision, old.key) and revision > (old.mod_revision or NEVER):
+                if (kv := store.get(old.key, revision)) and kv.create_revision == old.create_revision:
+                    last = kv.version or 0
+                    break
+                revision = (store.changed(old.key, revision) or 0) - 1
+        count = last - (old.version or last)
+        return f"{count} value{'s' * (count > 1)}" if count > 0 else ""
 
     def _resign(self) -> None:
         gone: dict[int, Operation] = {}
@@ -264,7 +291,7 @@ def _revision(operation: Operation) -> int:
     one_leader="there is one leader at a revision",
     leader='Leader and Observe return the leader and value of that time, and "no leader" only without one',
     order="no older key is left when a leader is elected",
-    observe="an observer is never shown an older leader again",
+    observe="an observer is never shown an older leader again, and misses no later value of its leader",
     proclaim="only the leader proclaims",
     resign="a leader that has resigned leads no more",
     exclusion="there are never two holders whose leases are both alive",

@@ -2,24 +2,29 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
 from gauntlet.checkers.check import checker
+from gauntlet.checkers.environment.description import DEPOSES, LONGEST_ELECTION_MS, Environment, environment
+from gauntlet.checkers.environment.effects import NEVER, Cause, Effect
+from gauntlet.checkers.environment.windows import Span, Windows
 from gauntlet.checkers.etcd.calls import Other
 from gauntlet.checkers.guarantees import Guarantee, Tally
+from gauntlet.checkers.lease.backlog import Backlog
 from gauntlet.checkers.lease.ends import Ends
 from gauntlet.checkers.lease.evidence import Bounds, Evidence, gather
 from gauntlet.checkers.lease.listings import Listings
 from gauntlet.checkers.lease.rules import Keys, Timeline, credible, judge_lease, strangers
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.timeline.known import Known, watched_store
-from gauntlet.checkers.timeline.windows import Windows
 from gauntlet.checkers.verdict import CheckResult
 from porcupine.history import Operation
 
 NAME = "lease"
+MS = 1_000_000
 CHANGES = frozenset(f"Cluster/Member{change}" for change in ("Add", "Remove", "Update", "Promote"))
 
 
@@ -35,13 +40,18 @@ def judge_leases(
     """operations: of a run's history. leader_changes: when new leaders were seen,
     ns; None when nobody wrote that down, and then one change that nobody saw is allowed for. store: what it
     held, where somebody watched it. run: for the rules that need to know its members."""
-    bounds = bounds or Bounds()
-    evidence, lines = timelines(operations, faults, leader_changes, bounds)
+    bounds = bounds or (bounds_of(run) if run else Bounds())
+    evidence, lines = timelines(operations, faults, leader_changes, bounds, run)
     tally = tally or Tally(GUARANTEES)
     if store is not None:
         ends = Ends(store, evidence, operations)
         ends.add()
         ends.left_behind(tally)
+    revoked = (each.back for lease in evidence.leases.values() for each in lease.gone if each.firm)
+    due = [line.due(NEVER) for line in lines.values() if not line.lease.revokes]
+    backlog = None if run and run.own_prefix is not None else Backlog(due, revoked)
+    for line in lines.values():
+        line.backlog = backlog
     lines = {number: credible(line, tally) for number, line in lines.items()}
     for line in lines.values():
         judge_lease(line, tally)
@@ -64,67 +74,76 @@ def judge_leases(
     return tally.result(NAME, f"{len(lines)} leases, {expired} seen to expire", details, faults, nothing)
 
 
+def bounds_of(run: Run) -> Bounds:
+    """By the members' election timeout. etcd's own timeout of a request is 5 s and two of those."""
+    usual, election_ms = Bounds(), environment(run).settings.election_ms
+    if election_ms is None:
+        unknown = LONGEST_ELECTION_MS * MS - usual.extension
+        return replace(
+            usual, unknown_extension=unknown, least_ttl=math.ceil(1.5 * LONGEST_ELECTION_MS / 1000)
+        )
+    election = election_ms * MS
+    return replace(
+        usual,
+        linger=max(usual.linger, 5000 * MS + 2 * election),
+        settle=max(usual.settle, 3 * election),
+        least_ttl=max(usual.least_ttl, math.ceil(1.5 * election_ms / 1000)),
+        extension=election,
+    )
+
+
 def timelines(
     operations: Sequence[Operation],
     faults: Sequence[Mapping[str, Any]],
     leader_changes: Sequence[int] | None,
     bounds: Bounds,
+    run: Run | None = None,
 ) -> tuple[Evidence, dict[int, Timeline]]:
-    """What is known of each lease, by id."""
-    leaps = tuple(
-        _leap(each) for each in faults if (each.get("kind"), each.get("name")) == ("machine", "clock")
-    )
-    woken = tuple(span for each in faults if (span := _woken(each, leader_changes or ())))
-    stalled = tuple(
-        (member, at - bounds.noticed, each["end_ns"])
-        for each in faults
-        if each.get("name") == "stalled-disk"
-        for member in each["targets"]
-        for at in leader_changes or ()
-        if each["start_ns"] < at < each["end_ns"]
-    )
-    bounds = replace(bounds, leaps=leaps, woken=woken, stalled=stalled)
-    changes = [{"start_ns": at - bounds.noticed, "end_ns": at} for at in leader_changes or ()]
-    windows = Windows([*faults, *changes])
-    unsettled = Windows([*filter(_may_unseat, faults), *changes[1:]])  # the first leader deposed nobody
-    evidence = gather(operations, unsettled, bounds, _asleep(faults))
+    """What is known of each lease, by id. run: the one that the first three are from, if there is one."""
+    around = environment(run or Run(operations, faults=faults, leader_changes=leader_changes, direct=True))
+    bounds = _under_faults(bounds, around)
+    evidence = gather(operations, around, bounds)
     members = Windows(
+        Span(each.call_time_ns, each.return_time_ns or each.call_time_ns)
+        for each in operations
+        if isinstance(each.call, Other) and each.call.rpc in CHANGES
+    )
+    # etcd also renews all leases when it drops a change of members.
+    observed = around.leadership.observed
+    renewing = around.of({Effect.UNDECLARED, *([Effect.MEMBERSHIP] if observed else DEPOSES)})
+    more = max(0, bounds.settle - bounds.extension)
+    windows = Windows(
         [
-            {"start_ns": each.call_time_ns, "end_ns": each.return_time_ns or each.call_time_ns}
-            for each in operations
-            if isinstance(each.call, Other) and each.call.rpc in CHANGES
+            *around.leadership.elections,
+            *(Span(each.start, each.served + more, str(each)) for each in renewing),
         ]
     )
-    known = leader_changes is not None
     lines = {
-        number: Timeline(lease, windows, bounds, known, members) for number, lease in evidence.leases.items()
+        number: Timeline(lease, windows, bounds, observed, members, around.leader_delays)
+        for number, lease in evidence.leases.items()
     }
     return evidence, lines
 
 
-def _woken(fault: Mapping[str, Any], leader_changes: Sequence[int]) -> tuple[int, int] | None:
-    """A recovery goes on until its member has caught up, so that one woke at some time before the end."""
-    if not fault.get("paused"):
-        return None
-    start, end = fault["start_ns"], fault["end_ns"]
-    if not (deposed := [at for at in leader_changes if start < at < end]):
-        return None
-    return deposed[0] if fault.get("kind") == "recovery" else end, end
+def _under_faults(bounds: Bounds, around: Environment) -> Bounds:
+    def deposals(cause: Cause) -> list[Span]:
+        return [each for each in around.leadership.elections if cause.start < each.end < cause.end]
 
-
-def _may_unseat(fault: Mapping[str, Any]) -> bool:
-    """Can it leave a leader believing that it still is one? Not where members hear each other all along."""
-    return fault.get("kind") != "client" and not fault.get("keeps_leader")
-
-
-def _asleep(faults: Sequence[Mapping[str, Any]]) -> dict[str, Windows]:
-    members = {member for each in faults for member in each.get("paused", ())}
-    return {name: Windows([each for each in faults if name in each.get("paused", ())]) for name in members}
-
-
-def _leap(clock: Mapping[str, Any]) -> tuple[int, int, int]:
-    start, end = clock["start_ns"], clock["end_ns"]
-    return start, end, int(max(0, 1 - clock["params"]["rate"]) * (end - start))
+    clocks, pauses, stalls = (around.of({each}) for each in (Effect.CLOCK, Effect.PAUSE, Effect.STALL))
+    return replace(
+        bounds,
+        leaps=tuple(
+            (each.start, each.end, int(max(0, 1 - each.rate) * (each.end - each.start))) for each in clocks
+        ),
+        woken=tuple(
+            (each.end if each.exact else deposed[0].end, each.end)
+            for each in pauses
+            if (deposed := deposals(each))
+        ),
+        stalled=tuple(
+            (each.member, deposed.start, each.end) for each in stalls for deposed in deposals(each)
+        ),
+    )
 
 
 @checker(

@@ -5,20 +5,21 @@ return. An operation of unknown outcome may still do so until `linger` after the
 
 Answers about leases come from the leader's memory, not from the log: a leader that was cut off may answer
 from the past. So `firm` says of each observation whether it can be relied upon: revocations, puts and reads
-went through the log or a quorum; keep-alives and time-to-live answers count when no fault was near that can
-unseat a leader.
+went through the log or a quorum; keep-alives and time-to-live answers count unless that member's leader can
+have been deposed (`Environment.stale_leader`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, cast
 
+from gauntlet.checkers.environment.description import Environment
+from gauntlet.checkers.environment.effects import Effect
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.requests import puts
 from gauntlet.checkers.guarantees import seconds
-from gauntlet.checkers.timeline.windows import Windows
 from porcupine.history import Operation
 
 NEVER = 1 << 62
@@ -28,27 +29,29 @@ NEVER = 1 << 62
 class Bounds:
     """How exact time is. Times in ns.
 
-    late: how long after its end a lease may still be there: the leader looks twice a second, revokes at most
-        1,000 leases a second, and each revocation is a write.
+    late: how long after its end a lease may still be there: the leader looks twice a second, and proposes a
+        revocation again after three seconds. Its backlog comes on top.
     linger: how long an operation without an answer may still take effect.
-    settle: how long after a fault answers from memory are not relied upon.
-    noticed: how long a new leader may have led before that was written down.
+    settle: how long a deposed leader may go on answering from memory.
     drift: by how much the clocks of client and member may run apart, as a share of the time.
     leaps: from when to when a member's clock ran slow, and by how much it jumped ahead as it was put right.
     woken: from when to when a member may have gone on that stood still while another became the leader.
     stalled: who waited for its disk from when to when, after another had become the leader.
     least_ttl: in seconds, the most to which servers raise a shorter TTL: one and a half election time-outs.
+    extension: what a new leader adds to every lease: an election timeout.
+    unknown_extension: how much more it may add, where that timeout is unknown.
     """
 
     late: int = 5_000_000_000
     linger: int = 10_000_000_000
     settle: int = 5_000_000_000
-    noticed: int = 2_000_000_000
     least_ttl: int = 5
     drift: float = 0.01
     leaps: tuple[tuple[int, int, int], ...] = ()
     woken: tuple[tuple[int, int], ...] = ()
     stalled: tuple[tuple[str, int, int], ...] = ()
+    extension: int = 5_000_000_000
+    unknown_extension: int = 0
 
 
 @dataclass(slots=True)
@@ -60,6 +63,7 @@ class Observation:
     back: int
     firm: bool
     key: bytes | None = None  # the key that showed it
+    excuse: str = ""  # why it is not firm
 
 
 @dataclass(slots=True)
@@ -74,6 +78,7 @@ class Renewal:
     sure: bool
     is_grant: bool
     overslept: bool = False
+    firm: bool = True
 
 
 @dataclass(slots=True)
@@ -86,6 +91,7 @@ class Lease:
     answers: list[Operation] = field(default_factory=list)  # of time-to-live, for a lease that is there
     overslept: set[int] = field(default_factory=set)  # ids of those by a member that had just stood still
     keys: set[bytes] = field(default_factory=set)
+    excuses: dict[int, str] = field(default_factory=dict)  # by the id of each of these answers
 
     @property
     def grants(self) -> list[Renewal]:
@@ -131,10 +137,8 @@ def back_of(operation: Operation, bounds: Bounds) -> int:
     return NEVER if returned is None else returned + bounds.linger
 
 
-def gather(
-    operations: Sequence[Operation], windows: Windows, bounds: Bounds, asleep: Mapping[str, Windows]
-) -> Evidence:
-    """`operations`: of a run's history. `asleep`: when each member was made to stand still."""
+def gather(operations: Sequence[Operation], environment: Environment, bounds: Bounds) -> Evidence:
+    """`operations`: of a run's history."""
     evidence = Evidence()
     for operation in operations:
         if isinstance(operation.call, c.Other):
@@ -143,7 +147,7 @@ def gather(
             if isinstance(operation.call, c.REQUESTS):
                 _key_calls(operation, evidence, bounds)
             else:
-                _lease_call(operation, evidence, windows, bounds, asleep)
+                _lease_call(operation, evidence, environment, bounds)
     return evidence
 
 
@@ -168,16 +172,14 @@ def _session(operation: Operation, evidence: Evidence, bounds: Bounds) -> None:
             lease.keys.add(c.data(request.get("name", "")) + b"/%x" % number)
 
 
-def _lease_call(
-    operation: Operation, evidence: Evidence, windows: Windows, bounds: Bounds, asleep: Mapping[str, Windows]
-) -> None:
+def _lease_call(operation: Operation, evidence: Evidence, environment: Environment, bounds: Bounds) -> None:
     call: Any = operation.call
     answer: Any = operation.response if operation.is_ok else None
     begin, back = operation.call_time_ns, back_of(operation, bounds)
-    near = windows.touches(begin - bounds.settle, back)
     member = str(operation.tags.get("member"))
-    slept = asleep.get(member)
-    late = slept is not None and slept.touches(begin, back)
+    excuse = environment.stale_leader(member, begin, back, bounds.settle)
+    from_memory = Observation(operation, begin, back, not excuse, excuse=excuse)
+    late = environment.windows({Effect.PAUSE}, member).touches(begin, back)
     match call:
         case c.Grant():
             number = answer.id if isinstance(answer, c.GrantAnswer) else call.id
@@ -192,10 +194,12 @@ def _lease_call(
             if answer is None:
                 lease.renewals.append(Renewal(operation, begin, back, None, False, False))
             elif isinstance(answer, c.KeepAliveAnswer) and answer.ttl > 0:
-                lease.renewals.append(Renewal(operation, begin, back, answer.ttl, not late, False, late))
-                lease.alive.append(Observation(operation, begin, back, not near))
+                lease.renewals.append(
+                    Renewal(operation, begin, back, answer.ttl, not late, False, late, not excuse)
+                )
+                lease.alive.append(from_memory)
             else:
-                lease.gone.append(Observation(operation, begin, back, not near))
+                lease.gone.append(from_memory)
         case c.Revoke():
             lease = evidence.of(call.id)
             if answer == c.LEASE_NOT_FOUND:
@@ -205,20 +209,22 @@ def _lease_call(
             if operation.is_ok:
                 lease.gone.append(Observation(operation, begin, back, True))
         case c.Leases() if isinstance(answer, c.LeasesAnswer):  # of the member alone, which may be behind
+            behind = environment.behind(member, begin - bounds.settle, back)
             for number in answer.ids:
-                evidence.of(number).alive.append(Observation(operation, begin, back, False))
+                evidence.of(number).alive.append(Observation(operation, begin, back, False, excuse=behind))
         case c.TimeToLive() if isinstance(answer, c.TimeToLiveAnswer):
             lease = evidence.of(call.id)
             # Ran out and not yet revoked: a TTL of 0 or less, but still what was granted.
             if answer.granted_ttl or answer.ttl > 0:
-                lease.alive.append(Observation(operation, begin, back, not near))
+                lease.alive.append(from_memory)
                 lease.answers.append(operation)
+                lease.excuses[operation.id] = excuse
                 if late or any(
                     who == member and since <= back and begin <= until for who, since, until in bounds.stalled
                 ):
                     lease.overslept.add(operation.id)
             elif answer.ttl < 0:
-                lease.gone.append(Observation(operation, begin, back, not near))
+                lease.gone.append(from_memory)
 
 
 def _key_calls(operation: Operation, evidence: Evidence, bounds: Bounds) -> None:

@@ -38,8 +38,11 @@ class Listings:
                 if member := self._member.get(operation.id):
                     back = operation.return_time_ns or 0
                     sources = [member] if kind is c.Leases else self._peers(member)
-                    if not any(restarts.between(each, operation.call_time_ns, back) for each in sources):
+                    causes = (restarts.between(each, operation.call_time_ns, back) for each in sources)
+                    if not (excuse := next(filter(None, causes), "")):
                         rule(operation, answer, back)
+                    elif kind is c.Leases or getattr(operation.call, "keys", False):
+                        self.tally.saw("listed", excuse=excuse)
 
     def _peers(self, member: int) -> list[int]:
         """With itself. A restore makes another cluster."""

@@ -4,10 +4,11 @@ Source: etcd's lease package (release 3.7). With `r` a renewal (a grant or an an
 
 1. lives: a lease is not gone before its TTL after the last renewal. The TTL counts from a moment between
    call and return, so it is wrong only to be gone before r.call + TTL, if nobody revoked it.
-2. ends: it is gone soon after. It may stay until the last renewal's return + TTL + `late`; an unanswered
-   keep-alive may have renewed it; and a new leader starts the TTL anew, so every fault or leader change that
-   comes before the end puts the end off to TTL + `late` after the fault. Where nobody recorded the leader
-   changes, one more is allowed for.
+2. ends: it is gone soon after. It may stay until the last renewal's return + TTL + `late` + the wait in
+   the leader's backlog; an unanswered keep-alive may have renewed it. A new leader starts the TTL anew, and
+   adds an election timeout. Time in which a fault keeps the leader from its work does not count. Where nobody
+   recorded the leader changes, one more is allowed for. Where the timeout or the backlog is unknown, or
+   revocations are under way, a lease that stays is not proven to be wrong.
 3. final: what is gone stays gone, until it is granted again.
 4. unique: an id that is in use is not granted. Ids that the server chose never come twice.
 5. ttl: answers are plausible: the TTL that was granted, no more than that left, and as much left as the last
@@ -28,9 +29,11 @@ from operator import is_
 from typing import Any, NamedTuple, TypeVar, cast
 
 from gauntlet.checkers.codes import Code
+from gauntlet.checkers.environment.windows import Windows
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.requests import as_answered, puts, within
 from gauntlet.checkers.guarantees import Tally
+from gauntlet.checkers.lease.backlog import Backlog
 from gauntlet.checkers.lease.evidence import (
     NEVER,
     Bounds,
@@ -41,7 +44,6 @@ from gauntlet.checkers.lease.evidence import (
     Touch,
     words,
 )
-from gauntlet.checkers.timeline.windows import Windows
 from porcupine.history import Operation
 
 SECOND = 1_000_000_000
@@ -69,11 +71,14 @@ class Timeline:
         bounds: Bounds,
         all_changes: bool = True,
         members: Windows | None = None,
+        delays: Windows | None = None,
     ) -> None:
         self.lease = lease
         self.ttl = lease.ttl
         self.grants = lease.grants
-        self.windows = windows
+        self.windows = windows  # when a new leader may have started the TTL anew
+        self.delays = delays or Windows()  # when the leader may have done its work late
+        self.backlog: Backlog | None = Backlog()  # None: other clients' leases may be in it
         self.bounds = bounds
         self.all_changes = all_changes  # does `windows` hold every leader change
         self.members = members or Windows(())  # when somebody asked for other members
@@ -100,7 +105,9 @@ class Timeline:
             gone=[each for each in lease.gone if not left_out(each.operation)],
             answers=[each for each in lease.answers if not left_out(each)],
         )
-        return Timeline(rest, self.windows, self.bounds, self.all_changes, self.members)
+        line = Timeline(rest, self.windows, self.bounds, self.all_changes, self.members, self.delays)
+        line.backlog = self.backlog
+        return line
 
     def _longer(self, one: Renewal, other: Renewal) -> Renewal:
         return other if self.earliest_end(other) >= self.earliest_end(one) else one
@@ -116,7 +123,9 @@ class Timeline:
         ttl = renewal.ttl if renewal.ttl is not None else self.ttl
         if ttl is None or renewal.back == NEVER:
             return NEVER
-        return renewal.back + int(ttl * SECOND * (1 + self.bounds.drift))
+        # The TTL of a grant counts from when the leader applies it.
+        since = self.delays.after(renewal.back) if renewal.is_grant else renewal.back
+        return min(NEVER, since + int(ttl * SECOND * (1 + self.bounds.drift)))
 
     def kept_by(self, call: int) -> Renewal | None:
         """The renewal, returned by then, that keeps the lease longest."""
@@ -135,28 +144,44 @@ class Timeline:
             return None
         return None if self.may_be_revoked(renewal.call, back) else renewal
 
-    def latest_end(self, before: int) -> int:
-        """The last moment at which it can still be there, going by what was called before this one."""
+    def runs_out(self, before: int) -> int:
+        """When its TTL is over at the latest, going by the renewals that were called before this moment."""
         place = bisect_left(self._calls, before)
-        ttl = self.ttl
-        if not place or ttl is None or self.kept_by(before) is None:  # it may be older than the history
+        if not place or self.ttl is None or self.kept_by(before) is None:  # it may be older than the history
             return NEVER
-        end = self._latest[place - 1]
-        if end == NEVER:
+        return self._latest[place - 1]
+
+    def due(self, before: int, unknown: int = 0) -> int:
+        """The same under new leaders. unknown: ns that each adds beyond `Bounds.extension`."""
+        if (end := self.runs_out(before)) == NEVER:
             return NEVER
-        longest = int(ttl * SECOND * (1 + self.bounds.drift))
-        begin = self._calls[0]
+        anew = self.bounds.extension + unknown + int((self.ttl or 0) * SECOND * (1 + self.bounds.drift))
         for start, stop in zip(self.windows.starts, self.windows.ends, strict=True):
-            if stop >= begin and start <= end + self.bounds.late:
-                if stop == float("inf"):
-                    return NEVER
-                end = max(end, int(stop) + self.bounds.settle + longest)
-        if not self.all_changes:
-            end += self.bounds.settle + longest
-        return end + self.bounds.late
+            if stop >= self._calls[0] and start <= self._deadline(end):
+                end = max(end, self.delays.after(stop) + anew)
+        return min(NEVER, end + anew * (not self.all_changes))
+
+    def _deadline(self, due: int) -> int:
+        return self.delays.after(due, self.bounds.late + self.wait(due))
+
+    def wait(self, due: int) -> int:
+        return self.backlog.wait(due, self.bounds.late) if self.backlog else 0
+
+    def latest_end(self, before: int, unknown: int = 0) -> int:
+        """The last moment at which it can still be there, going by what was called before this one."""
+        return min(NEVER, self._deadline(self.due(before, unknown)))
+
+    def extended(self, call: int, back: int) -> str:
+        """Why it may have more time than its last renewal gave it. A keep-alive undoes what came before."""
+        done = (
+            each for each in reversed(self._by_call[: bisect_left(self._calls, call)]) if each.back < call
+        )
+        last = next((each.call for each in done if each.sure and each.firm), min(self._calls, default=0))
+        since = last - self.bounds.extension
+        return self.windows.cause(since, back) or self.delays.cause(last, back)
 
     def undisturbed(self, until: int) -> bool:
-        """No fault from the grant on, so that no leader extended anything."""
+        """No leader can have changed from the grant on."""
         return bool(self._calls) and not self.windows.touches(self._calls[0] - self.bounds.settle, until)
 
     def may_be_granted(self, after: int, before: int) -> bool:
@@ -202,6 +227,10 @@ class TooShort(NamedTuple):
 def credible(line: Timeline, tally: Tally) -> Timeline:
     """Rules 1 and 3 for answers from the leader's memory, against what went through the log. One that is
     wrong is accused, and left out: else it would accuse every right answer after it."""
+    ended = min((each.back for each in line.lease.gone if each.firm), default=NEVER)
+    for each in (*line.lease.gone, *line.lease.alive):
+        if each.call > ended and (each.firm or each.excuse) and not line.may_be_granted(ended, each.back):
+            tally.saw("final", excuse=each.excuse)
     logged = line.without(_from_memory)
     gone, alive = (
         [each for each in observations if _from_memory(each.operation)]
@@ -247,14 +276,17 @@ def judge_lease(line: Timeline, tally: Tally) -> None:
     lease = line.lease
     _lives(line, lease.gone, tally)
     tally.saw("lives", sum(1 for _ in _renewed(line, lease.gone)))
-    tally.saw("lives", sum(1 for each in lease.alive if line.certainly_alive(each.call, each.back)))
-    for alive in lease.alive:
-        _ends(line, alive, tally)
+    tally.saw(
+        "lives", sum(1 for each in lease.alive if each.firm and line.certainly_alive(each.call, each.back))
+    )
+    for each in (*lease.alive, *lease.gone):
+        if each.excuse and _from_memory(each.operation) and line.certainly_alive(each.call, each.back):
+            tally.saw("lives", excuse=each.excuse)
+    _expiry(line, tally)
     _overslept(line, tally)
     _final(line, lease.alive, tally)
     if lease.revokes:  # one that succeeds has found the lease
         _final(line.without(_from_memory), lease.revokes, tally)
-    tally.saw("final", sum(each.firm for each in lease.gone))
     _unique(line, tally)
     for operation in lease.answers:
         _answer(line, operation, tally)
@@ -302,13 +334,55 @@ def _too_early(line: Timeline, renewal: Renewal, gone: Observation, tally: Tally
     tally.accuse("lives", Code.LEASE_ENDED_EARLY, text, renewal.operation, gone.operation, evidence=evidence)
 
 
+def _expiry(line: Timeline, tally: Tally) -> None:
+    """Rule 2. A lease that ran out counts as judged if it was seen gone in time without any allowance."""
+    lease = line.lease
+    for alive in lease.alive:
+        _ends(line, alive, tally)
+    for gone in _expiries(lease):  # its keys were still there when this began
+        _ends(line, replace(gone, back=gone.call), tally)
+    ends = (
+        each.back for each in lease.gone if each.firm and not isinstance(each.operation.call, c.KeepAlive)
+    )
+    if (seen := min(ends, default=NEVER)) < NEVER and len(line.grants) == 1 and line.seen_to_expire():
+        due = line.runs_out(seen)
+        if seen <= due + line.bounds.late + line.wait(due) and due < NEVER:
+            tally.saw("ends")
+        elif any(each.call > due for each in (*lease.alive, *_expiries(lease))):
+            cause = line.windows.cause(due - (line.ttl or 0) * SECOND, seen) or line.delays.cause(due, seen)
+            tally.saw("ends", bool(cause), excuse=cause)
+
+
+def _expiries(lease: Lease) -> Iterator[Observation]:
+    return (each for each in lease.gone if isinstance(each.operation.call, c.Expire))
+
+
+def _unproven(line: Timeline, at: int) -> str:
+    """Why a lease that is still there after its latest end may be right."""
+    if at <= line.latest_end(at, line.bounds.unknown_extension):
+        return "the members' election timeout is unknown"
+    if line.backlog is None:
+        return "other clients' leases may have been waiting for their revocation before it"
+    shrinking = line.wait(line.due(at)) and line.backlog.was_shrinking(
+        at - line.bounds.late, at + line.bounds.late
+    )
+    return "the leader was still revoking a backlog of leases" if shrinking else ""
+
+
 def _ends(line: Timeline, alive: Observation, tally: Tally) -> None:
-    end = line.latest_end(alive.call)
-    if end == NEVER:
+    if alive.call <= line.runs_out(alive.call) + line.bounds.late:
         return
-    tally.saw("ends")
+    end = line.latest_end(alive.call)
     if alive.call <= end or line.may_be_granted(alive.call, alive.back):
         return
+    if alive.excuse:
+        tally.saw("ends", excuse=alive.excuse)
+        return
+    if why := _unproven(line, alive.call):
+        over = (alive.call - line.runs_out(alive.call)) / SECOND
+        tally.doubt("ends", f"lease {line.lease.id:x} outlived its TTL by {over:.1f} s, but {why}")
+        return
+    tally.saw("ends")
     last = max((each for each in line.lease.renewals if each.call < alive.call), key=lambda each: each.back)
     text = (
         f"Lease {line.lease.id:x} was still there for {words(alive.operation)}; the last that could renew it "
@@ -369,7 +443,7 @@ def _as_granted(line: Timeline, operation: Operation, told: int | None, tally: T
     """Rule 5 for the whole TTL that an answer tells: can it be right?"""
     if told is None or not line.is_ours(operation.call_time_ns):
         return told is not None
-    tally.saw("ttl")
+    tally.saw("ttl", isinstance(operation.call, c.KeepAlive))
     # The answer that tells of a raised TTL may have been lost.
     if any(
         each.ttl == told or (not each.sure and (each.ttl or 0) <= told <= line.bounds.least_ttl)
@@ -389,7 +463,6 @@ def _answer(line: Timeline, operation: Operation, tally: Tally) -> None:
     """Rule 5 for a time-to-live answer about a lease that is there."""
     answer = operation.response
     assert isinstance(answer, c.TimeToLiveAnswer)
-    tally.saw("ttl")
     about = f"Lease {line.lease.id:x}: {words(operation)}"
     back = operation.return_time_ns or operation.call_time_ns
     granted, ours = answer.granted_ttl, line.is_ours(operation.call_time_ns)
@@ -406,7 +479,9 @@ def _answer(line: Timeline, operation: Operation, tally: Tally) -> None:
         if key not in line.lease.keys:
             text = f"{about} lists the key {key!r}, which was never attached to it."
             tally.accuse("ttl", Code.KEY_NEVER_ATTACHED, text, operation)
-    if not line.undisturbed(back) or not grants:
+    excuse = line.lease.excuses.get(operation.id) or line.extended(operation.call_time_ns, back)
+    tally.saw("ttl", excuse=excuse)
+    if excuse or not grants:
         if granted and granted + EXTENSION < answer.ttl < NO_EXPIRY and not line.bounds.leaps:
             text = f"{about} leaves it more than any change of the leader adds."
             tally.accuse("ttl", Code.TTL_TOO_LONG, text, operation)
@@ -414,7 +489,7 @@ def _answer(line: Timeline, operation: Operation, tally: Tally) -> None:
     longest = granted if granted is not None and right else max(grants)
     most: float = longest
     if not line.all_changes:  # a new leader adds an election time-out to the whole TTL
-        most += line.bounds.settle / SECOND
+        most += (line.bounds.extension + line.bounds.unknown_extension) / SECOND
     elif ours:
         latest = max(min(each.back, back) for each in line.lease.renewals if each.call <= back)
         end = latest + int(longest * SECOND * (1 + line.bounds.drift))

@@ -32,7 +32,7 @@ from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.watches import text_of
 from gauntlet.checkers.etcd.words import operation_words
 from gauntlet.checkers.guarantees import Finding, Tally
-from gauntlet.checkers.lease.check import timelines
+from gauntlet.checkers.lease.check import bounds_of, timelines
 from gauntlet.checkers.lease.evidence import Bounds
 from gauntlet.checkers.lease.rules import Timeline
 from gauntlet.checkers.lock.records import Campaign, Held, Lock, Proclaim, Resign, Unlock, recipes, words
@@ -175,11 +175,12 @@ class Context:
     faults: Sequence[Mapping[str, Any]] = ()
     leader_changes: Sequence[int] | None = None
     bounds: Bounds = field(default_factory=Bounds)
+    run: Run | None = None
 
     @cached_property
     def lines(self) -> Mapping[int, Timeline]:
         """What is known of each lease, by id."""
-        return timelines(self.operations, self.faults, self.leader_changes, self.bounds)[1]
+        return timelines(self.operations, self.faults, self.leader_changes, self.bounds, self.run)[1]
 
 
 @once
@@ -187,7 +188,9 @@ def recipes_in_context(run: Run) -> tuple[list[Operation], Context]:
     """The run's calls on locks and elections, and what they are judged by. Made once, for both checks."""
     known = watched_store(run)
     found = recipes(run, None if known is None else known.store)
-    return found, Context(run.history if found else (), known, run.faults, run.leader_changes)
+    return found, Context(
+        run.history if found else (), known, run.faults, run.leader_changes, bounds_of(run), run
+    )
 
 
 class Holders:

@@ -11,6 +11,8 @@ from typing import Any, Final, cast
 
 from gauntlet.checkers.auth.check import ROOT, USER, Rights
 from gauntlet.checkers.codes import Code
+from gauntlet.checkers.environment.description import environment
+from gauntlet.checkers.environment.effects import Effect
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.requests import puts
 from gauntlet.checkers.model.requests import txn_size
@@ -19,10 +21,9 @@ from gauntlet.checkers.timeline.errors import Errors
 from gauntlet.checkers.timeline.known import known_store
 from gauntlet.checkers.timeline.presence import NEVER, Presence
 from gauntlet.checkers.timeline.restarts import Restarts
-from gauntlet.checkers.timeline.windows import Windows
 from porcupine.history import Operation
 
-SETTLE: Final = 10_000_000_000  # ns for which a fault may still cause errors
+SETTLE: Final = 10_000_000_000  # ns for which an undeclared fault may still cause errors
 ENVELOPE: Final = 256  # bytes that a member adds to a request, at most, besides the user's name
 LONGEST_NAME: Final = 32768  # bytes: a user or role is a key of the database
 PAGES: Final = 32768  # bytes by which a put grows the database, at most, besides its own
@@ -37,8 +38,8 @@ class Conditions:
     def __init__(self, run: Run) -> None:
         self.run = run
         self.restarts = Restarts(run)
-        self._faults = Windows(run.faults)
-        self._flags = None if run.flags is None else " ".join(run.flags).lower().replace("_", "-")
+        self.environment = environment(run)
+        self._settings = self.environment.settings
         self._requests: dict[str, list[tuple[int, Fields]]] = defaultdict(list)
         for each in run.history:
             if isinstance(each.call, c.Other) and (each.is_ok or each.is_unknown):
@@ -51,9 +52,18 @@ class Conditions:
             for at, request in self._requests[rpc]
         )
 
-    def disturbed(self, call: int, back: int) -> bool:
-        """May a member have been stopped or cut off?"""
-        return self._faults.touches(call - SETTLE, back) or self.requested("Cluster/MemberRemove", back)
+    def stopped(self, member: str, call: int, back: int) -> str:
+        """Why the member may have been stopping or starting."""
+        windows = self.environment.windows
+        return (
+            windows({Effect.RESTART}, member).cause(call, back)
+            or windows({Effect.UNDECLARED}).cause(call - SETTLE, back)
+            or "the removal of a member" * self.requested("Cluster/MemberRemove", back)
+        )
+
+    def interrupted(self, member: str, call: int, back: int) -> str:
+        """The same, or why it may have lost its leader or a connection."""
+        return self.stopped(member, call, back) or self.environment.interruptions(member).cause(call, back)
 
     # ---- members ----
 
@@ -81,7 +91,7 @@ class Conditions:
         )
 
     def restarted(self, member: int, since: int, until: int) -> bool:
-        return not self.run.private or self.restarts.between(member, since, until)
+        return not self.run.private or bool(self.restarts.between(member, since, until))
 
     # ---- the errors of the model ----
 
@@ -123,22 +133,20 @@ class Conditions:
         at_most += self.run.omitted.get(failure.id, 0)
         if failure.rpc.startswith("Auth/") and at_most > LONGEST_NAME:
             return True
-        least = self.run.limit("max-request-bytes", self.run.model.max_request_bytes)[0]
-        return at_most > max(least, self._accepted[failure.member][1])
+        return at_most > max(self._settings.request_bytes, self._accepted[failure.member][1])
 
     @cached_property
     def _may_be_full(self) -> bool:
         written = (len(put.key) + len(put.value) for each in self.run.history for put in puts(each.call))
         at_most = (32 << 20) + sum(4 * size + PAGES for size in written) + 4 * sum(self.run.omitted.values())
-        return at_most > self.run.limit("quota-backend-bytes", 2 << 30)[0]
+        return at_most > self._settings.quota_bytes
 
     def full(self, failure: Failure) -> bool:
         return self._may_be_full or self._raised("NOSPACE", failure)
 
     def corrupt(self, failure: Failure) -> bool:
         """Whether members that compare their hashes were right to raise it is for the check `cluster`."""
-        compare = self._flags is None or "corrupt" in self._flags or "hash" in self._flags
-        return compare or self._raised("CORRUPT", failure)
+        return self._settings.compares_hashes or self._raised("CORRUPT", failure)
 
     def _raised(self, alarm: str, failure: Failure) -> bool:
         return self.requested("Maintenance/Alarm", failure.back, action="ACTIVATE", alarm=alarm)
@@ -154,7 +162,7 @@ class Conditions:
 
     def stale_identity(self, failure: Failure) -> bool:
         """A certificate names a user even with authentication off, at the revision of the users and roles."""
-        certified = self._flags is None or "client-cert-auth" in self._flags
+        certified = self._settings.certificates
         changes = [rpc for rpc in self._requests if re.match("Auth/(User|Role)(?!Get|List)", rpc)]
         return self.auth(failure) or (certified and any(self.requested(rpc, failure.back) for rpc in changes))
 
@@ -164,8 +172,12 @@ class Conditions:
         root = failure.tags.get("user") == ROOT and failure.tags.get("token")
         if not (root and isinstance(failure.call, c.REQUESTS)) or c.is_serializable(failure.call):
             return self.auth(failure)
-        changing = self.disturbed(*times) or self.requested("Auth/AuthDisable", failure.back)
-        return changing or not self._rights.certain(ROOT, None, *times)
+        behind = self.interrupted(failure.member, *times)
+        return (
+            bool(behind)
+            or self.requested("Auth/AuthDisable", failure.back)
+            or not self._rights.certain(ROOT, None, *times)
+        )
 
     def _named(self, kind: str, failure: Failure) -> Presence:
         name = failure.request.get(kind, failure.request.get("name", ""))

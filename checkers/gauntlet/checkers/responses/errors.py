@@ -3,10 +3,11 @@
 1. An error in etcd's words (`CAUSES`) comes only from the RPCs that have it, and only if its cause may have
    held. The model decides that for the errors that it knows (`timeline.errors`).
 2. A time-out, a lost connection, a missing leader and overload can come at any moment on a slow machine. A
-   store may also say that it does not offer something. None of these is a violation here; see `silence`.
+   store may also say that it does not offer something (`messages`). None of these is a violation here; see
+   `silence`. Those that a member sent count as excused, unless an election is what they report.
 3. An error in other words, for keys, leases or watches: a refusal needs one of the causes of rule 1, and an
-   internal error needs a fault. So does one of a lock or an election, and a stream that ends without an
-   error while it owes responses.
+   internal error needs a fault of that member. So does one of a lock or an election, and a stream that
+   ends without an error while it owes responses.
 4. A watch is refused only for its request, and cancelled only by its client or a compaction, unless the
    reason given is allowed by rule 1 or 2.
 """
@@ -15,13 +16,15 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
-from typing import Final
+from typing import Final, NamedTuple
 
 from gauntlet.checkers.auth.check import ROLE, USER
 from gauntlet.checkers.codes import Code
+from gauntlet.checkers.environment.effects import Effect
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.guarantees import Finding, Tally, seconds
 from gauntlet.checkers.model.requests import invalid_watch
+from gauntlet.checkers.responses import messages
 from gauntlet.checkers.responses.conditions import Conditions
 from gauntlet.checkers.run import WATCH_CANCELLED, WATCH_REFUSED, Failure
 
@@ -68,7 +71,7 @@ CAUSES: Final[Mapping[str, Cause]] = {
         "the store was far below its quota and no client had raised the alarm",
     ),
     "corrupt cluster": ("", Conditions.corrupt, "no client had raised the alarm"),
-    "server stopped": ("", lambda x, f: x.disturbed(f.called, f.back), "no member had been stopped"),
+    "server stopped": ("", lambda x, f: bool(x.stopped(f.member, f.called, f.back)), "it was not stopped"),
     "rpc not supported for learner": (
         "",
         lambda x, f: x.requested("Cluster/MemberAdd", f.back, isLearner=True),
@@ -104,19 +107,23 @@ CAUSES: Final[Mapping[str, Cause]] = {
         *("cluster has a downgrade job in progress", "no inflight downgrade job"),
     ),
 }
-"""By the error's text, without what stands before its last colon."""
+"""By the error's text, without the names of packages before it."""
 
-_ANY_TIME_CODES: Final = frozenset(
-    {"UNAVAILABLE", "DEADLINE_EXCEEDED", "CANCELLED", "RESOURCE_EXHAUSTED", "ABORTED", "UNIMPLEMENTED"}
-)
-_ANY_TIME: Final = re.compile(  # for etcd, gRPC and SQL stores send these under other codes too
-    "timed? ?out|deadline|context cancel|leader|too many requests|proposal dropped|not capable|unavailable"
-    "|connect|transport|socket|stream (removed|terminated)|rst_stream|eof|from core|locked|busy|slow"
-    "|support|implement",
+_TOO_LARGE: Final = re.compile(  # in gRPC's words
+    r"((grpc: |SERVER: |CLIENT: )?(received|trying to send|sent) message (after decompression )?)?"
+    "larger than max.*",
     re.IGNORECASE,
 )
-_OF_RECIPES: Final = re.compile("(etcdserver|mvcc|raft|mutex|election): |lost watcher|lease|session")
 _MODELLED: Final = ("KV/", "Watch/", "Lease/")
+
+
+class _Explained(NamedTuple):
+    """`impossible`: why it has no cause. `excuse`: why it was not judged. A client's own error is no
+    response."""
+
+    impossible: str = ""
+    excuse: str = ""
+    is_response: bool = True
 
 
 def judge_failures(conditions: Conditions, tally: Tally) -> None:
@@ -128,38 +135,50 @@ def judge_failures(conditions: Conditions, tally: Tally) -> None:
             guarantee, code, did = "streams", Code.WATCH_CANCELLED_WITHOUT_CAUSE, "cancelled a watch"
         elif failure.code == "OK" or failure.rpc == "Watch/Watch":
             guarantee, code, did = "streams", Code.STREAM_ENDED_WITHOUT_CAUSE, f"ended {failure.rpc}"
-        tally.saw(guarantee)
-        if why := _impossible(conditions, failure):
+        why, excuse, is_response = _explain(conditions, failure)
+        tally.saw(guarantee, is_response, excuse=excuse)
+        if why:
             reason = f" ({failure.message[:200]!r})" if failure.message else ""
             brief = f"{failure.member or 'A member'} {did}{reason}, but {why}"
             text = f"{brief} (#{failure.id} in the history, at {seconds(failure.back)})."
             tally.fail(Finding(guarantee, code, text, (), [failure.id], failure.back, brief=brief))
 
 
-def _impossible(conditions: Conditions, failure: Failure) -> str:
-    """Why it has no cause; empty if it may have one."""
+def _explain(conditions: Conditions, failure: Failure) -> _Explained:
     of_a_watch = failure.code in (WATCH_REFUSED, WATCH_CANCELLED)
     if of_a_watch and (failure.request["provoked"] or any(map(invalid_watch, failure.request["pending"]))):
-        return ""
-    text = failure.message.rpartition(": ")[2]
-    if text in OF_REQUESTS and failure.rpc.startswith(("Lock/", "Election/")):
-        return ""  # they pass on the errors of their own requests
-    if failure.rpc == "KV/Put" and "larger than max" in text and not failure.call.prev_kv:
-        text = "request is too large"  # in gRPC's words
+        return _Explained()
+    text, of_a_recipe = messages.text_of(failure), failure.rpc.startswith(("Lock/", "Election/"))
+    if of_a_recipe and (text in OF_REQUESTS or messages.is_of_a_recipe(failure)):
+        return _Explained()  # they pass on the errors of their own requests
+    if failure.rpc == "KV/Put" and _TOO_LARGE.fullmatch(text) and not failure.call.prev_kv:
+        text = "request is too large"
     if (failure.code, failure.message) == ("NOT_FOUND", "Not Found"):
-        return ""  # a JSON gateway does not offer the call
+        return _Explained()  # a JSON gateway does not offer the call
     if text in CAUSES:
-        return _ruled_out(CAUSES[text], conditions, failure)
-    if failure.code in _ANY_TIME_CODES or _ANY_TIME.search(failure.message):
-        return ""
+        return _Explained(_ruled_out(CAUSES[text], conditions, failure))
+    if (failure.rpc, failure.code) == ("Election/Observe", "OK"):
+        return _Explained(is_response=False)  # etcd ends it like this whatever went wrong
+    if messages.is_transient(failure):
+        return _transient(conditions, failure, text)
     if of_a_watch:
-        return "the request was valid" if failure.code == WATCH_REFUSED else "its client had not asked for it"
-    broke = (
-        failure.rpc.startswith(("Lock/", "Election/"))
-        and failure.code in ("UNKNOWN", "INTERNAL", "DATA_LOSS")
-        and not _OF_RECIPES.search(failure.message)
-    )
-    return _in_other_words(conditions, failure) if broke or failure.rpc.startswith(_MODELLED) else ""
+        refused = failure.code == WATCH_REFUSED
+        return _Explained("the request was valid" if refused else "its client had not asked for it")
+    broke = of_a_recipe and failure.code in ("UNKNOWN", "INTERNAL", "DATA_LOSS")
+    if broke or failure.rpc.startswith(_MODELLED):
+        return _in_other_words(conditions, failure)
+    return _Explained(excuse="no rule for the errors of this call")
+
+
+def _transient(conditions: Conditions, failure: Failure, text: str) -> _Explained:
+    """Rule 2."""
+    if messages.is_a_lack(failure) or not messages.is_of_a_member(failure):
+        return _Explained(is_response=messages.is_a_lack(failure))
+    elected = conditions.environment.leadership.changes.touches(failure.called, failure.back)
+    if elected and text in ("leader changed", "no leader", "not leader"):
+        return _Explained()
+    cause = conditions.interrupted(failure.member, failure.called, failure.back)
+    return _Explained(excuse=cause or "a slow machine")
 
 
 def _ruled_out(cause: Cause, conditions: Conditions, failure: Failure) -> str:
@@ -169,16 +188,23 @@ def _ruled_out(cause: Cause, conditions: Conditions, failure: Failure) -> str:
     return "" if holds(conditions, failure) else otherwise
 
 
-def _in_other_words(conditions: Conditions, failure: Failure) -> str:
+def _in_other_words(conditions: Conditions, failure: Failure) -> _Explained:
     """Rule 3. The JSON gateway has errors of its own, and so has a call that is cut off at once."""
-    if failure.tags.get("gateway") or failure.tags.get("hurried") or not conditions.run.private:
-        return ""
+    if failure.tags.get("gateway") or failure.tags.get("hurried"):
+        return _Explained(
+            excuse="the JSON gateway" if failure.tags.get("gateway") else "a call given up at once"
+        )
+    if not conditions.run.private:
+        return _Explained(excuse="other clients")
     if failure.code in ("PERMISSION_DENIED", "UNAUTHENTICATED") or failure.message.startswith("auth: "):
-        return "" if conditions.auth(failure) else _AUTH_OFF
+        return _Explained("" if conditions.auth(failure) else _AUTH_OFF)
     if failure.code != "OK" and not all(
         _ruled_out(each, conditions, failure) for each in OF_REQUESTS.values()
     ):
-        return ""
-    if failure.code in ("OK", "UNKNOWN", "INTERNAL", "DATA_LOSS"):
-        return "" if conditions.disturbed(failure.called, failure.back) else "there was no fault"
-    return "the request was valid"
+        return _Explained()
+    if failure.code not in ("OK", "UNKNOWN", "INTERNAL", "DATA_LOSS"):
+        return _Explained("the request was valid")
+    member, times = failure.member, (failure.called, failure.back)
+    cause = conditions.stopped(member, *times)
+    cause = cause or conditions.environment.windows({Effect.DAMAGE}, member).cause(*times)
+    return _Explained(excuse=cause) if cause else _Explained("no fault had stopped or damaged that member")

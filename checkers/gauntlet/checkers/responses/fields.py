@@ -12,6 +12,8 @@ from typing import Any
 
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.decoding.messages import kv_of
+from gauntlet.checkers.environment.description import environment
+from gauntlet.checkers.environment.effects import Effect
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.watches import Delivery, order
 from gauntlet.checkers.explain.story import describe
@@ -21,7 +23,6 @@ from gauntlet.checkers.responses.conditions import Conditions, Wrong
 from gauntlet.checkers.responses.raft import indexes, judge_terms, roles
 from gauntlet.checkers.timeline.known import Known, known_store
 from gauntlet.checkers.timeline.presence import NEVER
-from gauntlet.checkers.timeline.windows import Windows
 from gauntlet.checkers.watch.single_watcher import report, told
 from porcupine.history import Operation
 
@@ -64,7 +65,7 @@ def _headers(conditions: Conditions) -> Wrong:
         """etcd's term is that of the last entry applied since the member started."""
         call, back = operation.call_time_ns, operation.return_time_ns or NEVER
         member = getattr(headers.get(operation.id), "member_id", 0)
-        new = with_term.get(member, NEVER) > call and conditions.disturbed(call, back)
+        new = with_term.get(member, NEVER) > call and conditions.environment.windows(Effect).touches(0, back)
         return new or conditions.restarted(member, call, back)
 
     for name in ("cluster_id", "member_id", "raft_term", "revision"):
@@ -157,7 +158,7 @@ def _leader_keys(conditions: Conditions) -> Wrong:
 def _members(conditions: Conditions) -> Wrong:
     """A member publishes its name and client URLs when it starts. Its peer URLs change by MemberUpdate."""
     run = conditions.run
-    restarts = Windows([each for each in run.faults if each.get("restarts")])
+    restarts = environment(run).windows({Effect.RESTART})
     updates = (each.call for each in run.history if isinstance(each.call, c.Other))
     updated = {each.request.get("ID", 0) for each in updates if each.rpc == "Cluster/MemberUpdate"}
     last: dict[tuple[int, str], tuple[Any, int]] = {}

@@ -14,11 +14,13 @@ from collections.abc import Collection, Hashable, Sequence
 from typing import Final
 
 from gauntlet.checkers.codes import Code
+from gauntlet.checkers.environment.description import environment
+from gauntlet.checkers.environment.effects import ANY, Effect
+from gauntlet.checkers.environment.windows import Span, Windows
 from gauntlet.checkers.etcd.calls import Other, Range
 from gauntlet.checkers.etcd.watches import Event, Watcher
 from gauntlet.checkers.guarantees import Finding, Tally, seconds
 from gauntlet.checkers.run import Failure, Run, error_of
-from gauntlet.checkers.timeline.windows import Windows
 from gauntlet.checkers.timeline.writers import observed_writes
 from porcupine.history import Operation
 
@@ -26,7 +28,7 @@ TICK: Final = 100_000_000  # ns; a prompt response takes no longer
 WATCH_TICKS: Final = 25
 RESPONSE_TICKS: Final = 10
 LOSSES: Final = 3  # of responses: fewer may be chance
-SETTLED: Final = 2_000_000_000  # ns after a fault or an election
+APART: Final = 2_000_000_000  # ns between losses that count as several
 NEARBY: Final = 3 * TICK
 _ALWAYS_SERVED: Final = ("KV/", "Watch/", "Lease/", "Lock/", "Election/")
 _STREAMS: Final = ("Watch/Watch", "Lease/LeaseKeepAlive")
@@ -34,7 +36,6 @@ _UNAVAILABLE: Final = ("etcdserver: no leader", "etcdserver: too many requests")
 _NOT_OF_A_MEMBER: Final = re.compile(  # the client library's own, or for a deadline that the client chose
     "connect|transport|socket|stream|ping|cancel|eof|timed? ?out", re.IGNORECASE
 )
-_OF_MEMBERS: Final = ("network", "process", "recovery", "machine", "admin")  # kinds of faults
 
 
 class Promptness:
@@ -47,15 +48,13 @@ class Promptness:
             if each.is_ok and not local and (each.return_time_ns or 0) - each.call_time_ns <= TICK:
                 ticks[each.tags.get("member")].add(each.call_time_ns // TICK)
         self._ticks = {}
+        self.held: dict[object, Windows] = defaultdict(Windows)
+        """By member: when a fault may have held up single connections of its clients."""
         for member, its in ticks.items():
             # TCP backs off for as long again as its packets were lost.
-            held = Windows(
-                [
-                    {"start_ns": each["start_ns"], "end_ns": 2 * each["end_ns"] - each["start_ns"]}
-                    for each in run.faults
-                    if each.get("kind") not in _OF_MEMBERS and each.get("end_ns")
-                    if each.get("kind") != "client" or f"client>{member}" in each.get("targets", ())
-                ]
+            causes = environment(run).of({Effect.CLIENTS}, str(member or ANY))
+            held = self.held[member] = Windows(
+                Span(each.start, 2 * each.end - each.start, str(each)) for each in causes
             )
             self._ticks[member] = sorted(tick for tick in its if not held.touches(tick * TICK, tick * TICK))
 
@@ -66,40 +65,48 @@ class Promptness:
 
 def lost_responses(run: Run, clients: Collection[Hashable], prompt: Promptness, tally: Tally) -> None:
     """Of reads of one key, and of writes that took effect: raft may drop a proposal, but not its result."""
-    disturbed, applied = _disturbances(run), observed_writes(run)
+    interruptions, applied = environment(run).interruptions, observed_writes(run)
     lost: list[Operation] = []
-    for each in run.history:
-        if each.client in clients and error_of(each).get("code") == "DEADLINE_EXCEEDED":
-            begun, back = each.call_time_ns, each.return_time_ns or 0
+    for each in (each for each in run.history if each.client in clients):
+        member, begun = str(each.tags.get("member", ANY)), each.call_time_ns
+        back = each.return_time_ns or begun
+        excuse = interruptions(member).cause(begun, back)
+        if each.is_ok or _reached_a_member(each):
+            tally.saw("responds", excuse=excuse)
+        if not excuse and error_of(each).get("code") == "DEADLINE_EXCEEDED":
             owed = each.id in applied or (isinstance(each.call, Range) and not each.call.end)
-            overtaken = prompt.between(each.tags.get("member"), begun, back) >= RESPONSE_TICKS
-            lost += [each] * (owed and overtaken and not disturbed.touches(begun - SETTLED, back))
-    if len({each.call_time_ns // SETTLED for each in lost}) >= LOSSES:
+            lost += [each] * (owed and prompt.between(member, begun, back) >= RESPONSE_TICKS)
+    if len({each.call_time_ns // APART for each in lost}) >= LOSSES:
         text = (
-            f"{len(lost)} requests got no response, outside faults and elections, while their member promptly"
-            " responded to later ones."
+            f"{len(lost)} requests got no response, while their member promptly responded to later ones."
+            " No election and no fault of that member or its leader explains it."
         )
         tally.fail(Finding.of("responds", Code.RESPONSES_LOST, text, *lost[:LOSSES], brief=text[:-1]))
 
 
+def _reached_a_member(operation: Operation) -> bool:
+    """A call for which the client had no connection was never sent."""
+    return not str(error_of(operation).get("message")).startswith("failed to connect")
+
+
 def needless_unavailability(run: Run, prompt: Promptness, tally: Tally) -> None:
     """Calls refused at once, and ended streams. To lose its leader takes a member longer than NEARBY."""
-    disturbed = _disturbances(run)
+    interruptions = environment(run).interruptions
     needless = [
         each
         for each in run.failures
         if each.rpc.startswith(_ALWAYS_SERVED) and _claims_unavailability(each)
         if each.rpc in _STREAMS or each.back - each.called <= TICK
-        if not disturbed.touches(each.called - SETTLED, each.back + SETTLED)
+        if not interruptions(each.member).touches(each.called, each.back + NEARBY)
         if prompt.between(each.member, each.back - NEARBY, each.back)
         if prompt.between(each.member, each.back, each.back + NEARBY)
     ]
-    if len({each.back // SETTLED for each in needless}) >= LOSSES:
+    if len({each.back // APART for each in needless}) >= LOSSES:
         first = needless[0]
         brief = f"{first.member} failed {first.rpc} with {first.message[:200]!r} while it was healthy"
         text = (
-            f"{brief}. {len(needless)} requests failed like this outside faults and elections, although their"
-            " member promptly served others just before and after."
+            f"{brief}. {len(needless)} requests failed like this, although their member promptly served"
+            " others just before and after. No election or fault of that member or its leader explains it."
         )
         tally.fail(
             Finding("responds", Code.ERROR_WITHOUT_CAUSE, text, (), [first.id], first.back, brief=brief)
@@ -109,11 +116,6 @@ def needless_unavailability(run: Run, prompt: Promptness, tally: Tally) -> None:
 def _claims_unavailability(failure: Failure) -> bool:
     claimed = failure.code == "UNAVAILABLE" or failure.message.endswith(_UNAVAILABLE)
     return claimed and not (failure.tags.get("gateway") or _NOT_OF_A_MEMBER.search(failure.message))
-
-
-def _disturbances(run: Run) -> Windows:
-    changes = [{"start_ns": at - SETTLED, "end_ns": at} for at in (run.leader_changes or ())[1:]]
-    return Windows([*run.faults, *changes])
 
 
 def stalled_watches(run: Run, clients: Collection[Hashable], prompt: Promptness, tally: Tally) -> None:
@@ -131,13 +133,12 @@ def stalled_watches(run: Run, clients: Collection[Hashable], prompt: Promptness,
     for watcher in run.watches:
         if watcher.client not in clients or (silence := _last_silence(watcher)) is None:
             continue
-        tally.saw("delivers")
         member, (revision, since, until) = watcher.member, silence
         # A machine that loses power resets no connection, so a stream can outlast its server unnoticed.
-        for fault in run.faults:
-            restarted = fault.get("restarts") and member in fault.get("targets", ())
-            if restarted and (fault.get("end_ns") or until) >= since:
-                until = min(until, fault["start_ns"])
+        restarts = environment(run).windows({Effect.RESTART}, member)
+        excuse = restarts.cause(since, until) or prompt.held[member].cause(since, until)
+        tally.saw("delivers", excuse=excuse)
+        until = min([until, *(span.start for span in restarts.spans if span.end >= since)])
         if prompt.between(member, since, until) < WATCH_TICKS:
             continue
         later = ordered[member][bisect_left(ordered[member], revision, key=_revision) :]

@@ -4,6 +4,7 @@ A cluster that refuses everything never contradicts itself. So when fewer than h
 clear of every fault succeeded, the run is unknown, whatever the other checks say. A write without an answer
 succeeded as well when those who watched the store saw what it did: it was judged like the others. The same is
 asked of the workload's own calls, so that an administrator who is served cannot make up for them.
+And every kind of call that the workload declares it needs must have succeeded in its own steps.
 """
 
 from __future__ import annotations
@@ -14,10 +15,12 @@ from itertools import pairwise
 from typing import Any
 
 from gauntlet.checkers.check import checker
+from gauntlet.checkers.environment.description import environment
+from gauntlet.checkers.environment.effects import Effect
+from gauntlet.checkers.environment.windows import Span, Windows
 from gauntlet.checkers.etcd.calls import Other, Put, Refused, Txn
 from gauntlet.checkers.guarantees import Tally
 from gauntlet.checkers.run import Load, Run, error_of
-from gauntlet.checkers.timeline.windows import Windows
 from gauntlet.checkers.timeline.writers import observed_writes
 from gauntlet.checkers.verdict import CheckResult
 from porcupine.history import Operation, Outcome
@@ -49,10 +52,8 @@ def _service(operations: Sequence[Operation]) -> dict[str, float]:
     latencies = [(each.return_time_ns or each.call_time_ns) - each.call_time_ns for each in succeeded]
     silences = [gap for gap in pairwise([0, *ends]) if gap[1] - gap[0] >= OUTAGE_NS]
     asked = Windows(
-        [
-            {"start_ns": each.call_time_ns, "end_ns": (each.return_time_ns or each.call_time_ns) + REST_NS}
-            for each in (operations if silences else ())
-        ]
+        Span(each.call_time_ns, (each.return_time_ns or each.call_time_ns) + REST_NS)
+        for each in (operations if silences else ())
     )
     gaps = [asked.within(*gap) for gap in silences]
     return {
@@ -90,7 +91,7 @@ def _availability(operations: Sequence[Operation]) -> dict[str, Any]:
 @checker("stats", "Enough operations succeeded outside faults for the run to prove anything.")
 def check_stats(run: Run, tally: Tally) -> CheckResult:
     """Valid, or unknown when too little succeeded for the other checks to mean anything."""
-    windows = Windows(run.faults)
+    windows = environment(run).windows(Effect)
     inside: list[Operation] = []
     outside: list[Operation] = []
     counts: dict[str, dict[Outcome, int]] = defaultdict(lambda: dict.fromkeys(Outcome, 0))
@@ -130,7 +131,10 @@ def check_stats(run: Run, tally: Tally) -> CheckResult:
     verdict, summary = _judge(clear, faulty, bool(run.faults))
     if verdict is Verdict.VALID and (load := run.load):
         why = (
-            _unserved(load, outside, seen) or _no_write(load, history, seen) or _never(outside, inside, seen)
+            _unserved(load, outside, seen)
+            or _no_write(load, history, seen)
+            or _missing(load, history, seen)
+            or _never(outside, inside, seen)
         )
         verdict, summary = (Verdict.UNKNOWN, why + _usual_error(load, history)) if why else (verdict, summary)
     return CheckResult("stats", verdict, summary, details)
@@ -162,6 +166,19 @@ def _no_write(load: Load, history: Sequence[Operation], seen: Collection[int]) -
     writes = [each for each in history if each.client in load.clients and _puts(each.call)]
     done = (each.id in seen or (each.is_ok and not isinstance(each.response, Refused)) for each in writes)
     return f"none of the workload's {len(writes)} writes succeeded" if writes and not any(done) else None
+
+
+def _missing(load: Load, history: Sequence[Operation], seen: Collection[int]) -> str | None:
+    """What the workloads declare that they need. A put that timed out counts if it took effect."""
+    late = any(each.id in seen and each.client in load.clients and _puts(each.call) for each in history)
+    needs: dict[str, list[str]] = defaultdict(list)
+    for workload, rpc in load.missing:
+        if not (late and rpc == "KV/Put"):
+            needs[workload].append(rpc)
+    said = (
+        f"no {' or '.join(rpcs)} succeeded in a step of the workload {name}" for name, rpcs in needs.items()
+    )
+    return "; ".join(said) or None
 
 
 def _never(outside: Sequence[Operation], inside: Sequence[Operation], seen: Collection[int]) -> str | None:

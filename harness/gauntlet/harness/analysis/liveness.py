@@ -15,7 +15,7 @@ from gauntlet.checkers.service.silence import (
 )
 from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.analysis.cluster import Cluster
-from gauntlet.harness.records.schema import FaultRecord, Trial
+from gauntlet.harness.records.schema import PROMPT_WRITE, FaultRecord, Trial
 from msgspec import to_builtins
 
 LEADERLESS = 6  # election time-outs; etcd ends streams after three or four
@@ -25,6 +25,7 @@ LEADERLESS = 6  # election time-outs; etcd ends streams after three or four
     "liveness",
     "After the faults every member provides every service that the workload used; nothing goes silent.",
     serves="a healed, quiet cluster provides each service at each member, without help from other requests",
+    speed="after the faults no member takes ten times as long for every write as it did under load",
     responds="a healthy member does not keep losing responses, or claiming to be unavailable",
     delivers="an open watch catches up with the events that its member has sent to others",
     require_leader="a member without a leader ends the streams that require one (fault: leaderless)",
@@ -67,18 +68,21 @@ def recovery_seconds(faults: list[FaultRecord]) -> dict[str, float]:
 
 
 def _check_trial(trial: Trial, tally: Tally) -> None:
-    tally.saw("serves")
+    of_speed = trial.service == PROMPT_WRITE
+    guarantee, code = ("speed", Code.MEMBER_STAYS_SLOW) if of_speed else ("serves", Code.SERVICE_UNAVAILABLE)
+    undecided = not (trial.served or trial.control_healthy)
+    tally.saw(guarantee, excuse="a slow machine" * undecided)
     tally.saw("responds", trial.requests)
     brief = f"{trial.member} served no {trial.service} for {trial.seconds:.0f} s ({trial.error})"
-    guarantee, code = "serves", Code.SERVICE_UNAVAILABLE
     if trial.lost >= LOSSES:
         guarantee, code = "responds", Code.RESPONSES_LOST
         brief = f"{trial.member} failed {trial.lost} of {trial.requests} {trial.service} requests"
         brief += f" ({trial.error})"
     elif trial.served:
         return
-    elif not trial.control_healthy:
-        tally.doubt("serves", f"{brief}, but no healthy control rules out a slow machine")
+    elif undecided:
+        if not of_speed:  # the member has served writes in the trials before
+            tally.doubt("serves", f"{brief}, but no healthy control rules out a slow machine")
         return
     text = (
         f"With no fault active and no other load, {brief}. Meanwhile every member served local reads within"

@@ -28,6 +28,7 @@ from gauntlet.harness.analysis.parts import APPLICATION, COMMAND_FAILED, parts
 from gauntlet.harness.analysis.undecided import why_undecided
 from gauntlet.harness.instrumented.settings import named_in_vain
 from gauntlet.harness.known_bugs.matching import affecting, avoided, recognise
+from gauntlet.harness.known_bugs.table import SPOILS_THE_RUN
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records import earlier
 from gauntlet.harness.records.formats import RUN_FORMAT, Format
@@ -152,6 +153,13 @@ def judge(
         each for each in found if not plan.relayed or each.exercised or each.name in (*required, APPLICATION)
     ]
     undecided = why_undecided(reasons, plan, cluster, unused) if verdict is Verdict.UNKNOWN else None
+    spoiling = (bug for each in found for bug in each.known_bugs if bug in SPOILS_THE_RUN)
+    if verdict is Verdict.VALID and (bug := next(spoiling, None)):
+        reason = f'the known bug "{bug}" left members with wrong data, so the rest of the run proves nothing'
+        verdict, undecided = (
+            Verdict.UNKNOWN,
+            Undecided(reason, ["another seed", "--strict, to see its findings"]),
+        )
     if missing := directory.missing_lines():  # which can hide a violation, or look like one
         verdict, undecided = Verdict.UNKNOWN, Undecided(missing, ["a whole copy of the run directory"])
     results = Results(
@@ -199,24 +207,29 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
     if not (plan.strict if strict is None else strict):
         reported = (stored.get("versions") or {}).get("members") or {}
         versions = stored.get("etcd_versions", earlier.etcd_versions(plan.spec, reported))
-        run.known = _known(plan, [*versions, plan.bugs_of], faults, directory.members)
+        run.known = _known(plan, [*versions, plan.bugs_of], faults, directory.members, run)
     run.faults, run.leader_changes, run.rivals = (
         directory.faults(),
         directory.leader_changes(),
         directory.rivals(),
     )
-    if plan.election_ms is not None:  # by the slowest clock that a member had
+    seen = (each for each in directory.leaders() if isinstance(each.get("at_ns"), int))
+    run.leaders = [(each["at_ns"], str(each.get("member") or "")) for each in seen]
+    if isinstance(election_ms := stored.get("election_ms", plan.election_ms), int):  # by the slowest clock
         rates = (each.params.get("rate", 1) for each in faults if each.name == "clock")
-        run.election_ms = round(plan.election_ms / min([1, *rates]))
+        run.election_ms = round(election_ms / min([1, *rates]))
     run.direct, run.continued = not plan.foreign, stored.get("continued") is True
-    run.others_compact = plan.others_compact
+    run.others_compact = plan.others_compact or stored.get("others_compact") is True
     run.own_prefix = f"{plan.prefix}/".encode() if plan.others_write else None
     if plan.foreign and (not run.leader_changes or (members.examined and members.examined.partly)):
+        run.leaders = ()
         run.leader_changes = _new_terms(run) or None  # the leader may be a member that was never asked
     if load := members.workload:
         answered = load.answered or _application_was_served(run)
         clients = frozenset((*load.clients, *run.processes))
-        run.load = Load(plan.load, clients, answered, frozenset(load.probes), frozenset(load.triers))
+        run.load = Load(
+            plan.load, clients, answered, frozenset(load.probes), frozenset(load.triers), load.missing
+        )
     run.locks = [lock.partition("=")[::2] for lock in plan.locks]
     unknown = plan.configured_elsewhere or plan.env or plan.spec.has_own_flags
     flags = None if unknown else stored.get("member_flags")
@@ -252,7 +265,7 @@ def applied(check: Checker, run: Run, refusal: type[Exception] = HistoryError) -
     return apply(check, shown, refusal)
 
 
-def _known(plan: Plan, versions: list[str], faults: list[FaultRecord], logs: Path) -> Known:
+def _known(plan: Plan, versions: list[str], faults: list[FaultRecord], logs: Path, run: Run) -> Known:
     """What looks like a bug whose requests were never sent is another one."""
     unasked = [] if plan.relayed else avoided(plan, versions)  # an application sends what it likes
     cuts = [
@@ -262,8 +275,7 @@ def _known(plan: Plan, versions: list[str], faults: list[FaultRecord], logs: Pat
         for member in each.targets
         if took_damage_for_an_end(logs / f"{member}.log")
     ]
-    had = ["pause" if each.paused else each.name for each in faults]
-    of_etcd = recognise([bug for bug in affecting(versions) if bug not in unasked], had, cuts)
+    of_etcd = recognise([bug for bug in affecting(versions) if bug not in unasked], run, cuts)
     return lambda finding, operations: (
         finding.code if finding.code in plan.known else of_etcd(finding, operations)
     )

@@ -99,11 +99,11 @@ class ClientPool:
 
         await asyncio.gather(*(one(client, link) for client, link in self._open if link is not None))
 
-    async def turn_auth_on(self) -> None:
-        """From now on every client is root until it logs in as somebody else."""
+    async def turn_auth_on(self, client: Client) -> None:
+        """From now on every client is root until it logs in as somebody else. client: none of a workload."""
         if self._user is not None:  # it is on, and who we are is somebody else's business
             return
-        call = partial(self._open[0][0].call, timeout=CONNECT_SECONDS)  # a password can take seconds
+        call = partial(client.call, timeout=CONNECT_SECONDS)  # a password can take seconds
         try:
             await call("Auth/UserAdd", pb.AuthUserAddRequest(name=ROOT, password=ROOT))
             await call("Auth/RoleAdd", pb.AuthRoleAddRequest(name=ROOT))

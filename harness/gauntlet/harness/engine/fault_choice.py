@@ -12,13 +12,15 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from gauntlet.harness.faults import FaultPlan, make_plan, parse_faults
+from gauntlet.harness.faults import FaultPlan, Phase, make_plan, parse_faults
 from gauntlet.harness.faults.fault import APPLICATION, USERS, Fault
 from gauntlet.harness.faults.plan_file import read_plan
 from gauntlet.harness.faults.registry import GROUPS
 from gauntlet.harness.plan import FaultUnavailable, NotPossible, Plan
 from gauntlet.harness.targets.base import CLOCK, DISK, PACKETS, PEER_PACKETS, POWER, TRACED, Target
 
+LONG_SECONDS: Final = 15.0  # of a run that has a quiet stretch
+QUIET_SECONDS: Final = 5.0
 EXTENSIONS: Final = 3  # phases that are added while no fault has taken effect
 ROUND_SECONDS: Final = 120.0  # of faults that are drawn at a time for a run without a time limit
 _OF_THE_MACHINE: Final = (CLOCK, DISK, PACKETS, PEER_PACKETS, POWER, TRACED)
@@ -45,7 +47,15 @@ def choose(plan: Plan, target: Target) -> tuple[Plan, FaultPlan]:
     missing = [name for name in varying if name in faults.refused]
     if missing or {*varying} - {*named}:
         plan = replace(plan, left_out=",".join(unwanted + missing) or "none")
-    return plan, replace(faults, refused=refused)
+    return plan, replace(faults, refused=refused, phases=_with_a_quiet_stretch(plan, faults))
+
+
+def _with_a_quiet_stretch(plan: Plan, faults: FaultPlan) -> tuple[Phase, ...]:
+    """Before the last faults, so that it follows others and is under load. No fault excuses anything in it."""
+    if plan.relayed or plan.duration < LONG_SECONDS or len(faults.phases) < 2:
+        return faults.phases
+    *earlier, final, rest = faults.phases
+    return (*earlier, replace(final, quiet=round(final.quiet + QUIET_SECONDS, 3)), rest)
 
 
 def extensions(plan: Plan, target: Target, count: int) -> Iterator[FaultPlan]:

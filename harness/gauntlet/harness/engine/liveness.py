@@ -18,6 +18,8 @@ from contextlib import suppress
 from typing import Final
 
 from gauntlet.api.errors import Code, RpcError
+from gauntlet.checkers.codes import Code as Violation
+from gauntlet.checkers.guarantees import Finding
 from gauntlet.checkers.service.silence import LOSSES
 from gauntlet.checkers.service.stats import FAILURES
 from gauntlet.harness.client import EtcdClient
@@ -25,11 +27,13 @@ from gauntlet.harness.confinement.terms import probe_key
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import RunClock
 from gauntlet.harness.engine.services import Service, Services
+from gauntlet.harness.known_bugs.matching import affecting
 from gauntlet.harness.known_bugs.shows import NO_RESPONSE
-from gauntlet.harness.records.schema import Trial
+from gauntlet.harness.records.schema import PROMPT_WRITE, Trial
 from gauntlet.harness.targets.foreign import not_offered
 from gauntlet.harness.tasks import ended
 from gauntlet.workloads.client import Avoided
+from msgspec import to_builtins
 
 PATIENCE: Final = (1, 1, 3)  # of the tries, in multiples of the first
 LEAST_SECONDS: Final = 2.0  # of the first try
@@ -74,7 +78,7 @@ class Liveness:
         self._trials: list[Trial] = []
 
     async def trials(self) -> list[Trial]:
-        """Ends with the first that fails: each failure takes a long time."""
+        """Ends with the first failure that decides the verdict: each takes a long time."""
         for service in self._services.owed():
             members = [service.member] if service.member else list(self._controls)
             for member in members[: 1 if service.once else None]:
@@ -85,9 +89,22 @@ class Liveness:
                 except _NotOwed as why:
                     trial.not_owed = str(why)
                     break
-                if not trial.served or trial.lost >= LOSSES:
+                if (not trial.served or trial.lost >= LOSSES) and not self._may_be_suppressed(trial):
                     return self._trials
         return self._trials
+
+    def _may_be_suppressed(self, trial: Trial) -> bool:
+        """As a known bug; whether the history has its trigger is decided later. Or as a slow machine's."""
+        plan, lost = self._run.plan, trial.lost >= LOSSES
+        if trial.service == PROMPT_WRITE:
+            return not trial.control_healthy or Violation.MEMBER_STAYS_SLOW.id in plan.known
+        code = Violation.RESPONSES_LOST if lost else Violation.SERVICE_UNAVAILABLE
+        finding = Finding("", code, "", [to_builtins(trial)])
+        bugs = affecting((*self._run.target.etcd_versions, plan.bugs_of))
+        known = code.id in plan.known or any(
+            bug.shows and not bug.spoils and bug.shows(finding, ()) for bug in bugs
+        )
+        return known and not plan.strict
 
     async def _repeat(self, service: Service, trial: Trial) -> None:
         while trial.requests < (CONFIRMATIONS if trial.lost and service.unary else service.times):

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
 from gauntlet.harness.confinement.guard import Guard
 from gauntlet.harness.engine.clients import ClientPool
+from gauntlet.harness.engine.evidence import Evidence
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import Pace
 from gauntlet.harness.engine.usage import Usage
@@ -17,7 +18,7 @@ from gauntlet.harness.targets import PROCESS
 from gauntlet.workloads.client import Client
 from gauntlet.workloads.maintenance import Maintenance
 from gauntlet.workloads.probe import Probe
-from gauntlet.workloads.registry import BUILT_IN, checks
+from gauntlet.workloads.registry import BUILT_IN, MIXED, checks
 from gauntlet.workloads.workload import Place, Settings, Workload
 
 
@@ -30,16 +31,21 @@ class Load:
         self.probes: list[Client] = []
         self.hidden: list[Client] = []  # the harness's own, whose calls users' checks do not see
         self.usage = Usage()
+        only = frozenset(filter(None, plan.calls.split(",")))
+        self.evidence = Evidence(only)
+        self._mixed = plan.workload == MIXED  # which is one workload, whose clients need not all get a turn
         self._prompt: list[int] = []
         self._own: list[Client] = []  # not the harness's, nor the administrator's
         kinds, members = [*run.workloads, *_beside(run)], list(target.members)
         settings = Settings(seed=plan.seed, clients=plan.clients, keys=plan.keys, prefix=run.prefix)
         shared: dict[type[Workload], dict[str, Any]] = {kind: {} for kind in kinds}
         pace = Pace(plan.rate)
+        for kind in dict.fromkeys(run.workloads):
+            self.evidence.require(self._name(kind), _needs(kind))
         for number, kind in enumerate(kinds):
             connect = partial(self._noted, clients.connect, kind)
             etcd = connect(members[number % len(members)])
-            etcd.only = frozenset(filter(None, plan.calls.split(",")))
+            etcd.only = only
             place = Place(
                 *(etcd.number, members, connect, shared[kind], list(target.spares.values())),
                 gateway=None if target.gateway is None else partial(self._noted, clients.by_gateway, kind),
@@ -65,8 +71,20 @@ class Load:
         elif kind is not Maintenance:
             self._own.append(client)
             self.usage.clients.add(client.number)
+            self.evidence.expect(client.number, self._name(kind))
             self._prompt += [client.number] * (kind in BUILT_IN)
         return client
+
+    def _name(self, kind: type[Workload]) -> str:
+        return MIXED if self._mixed else kind.name()
+
+    def note(self, line: Mapping[str, Any]) -> None:
+        self.usage.note(line)
+        self.evidence.note(line)
+
+    @property
+    def is_administered(self) -> bool:
+        return any(isinstance(each, Maintenance) for each in self.workloads)
 
     def reserved(self) -> dict[str, str]:
         """What faults have to leave to the workloads."""
@@ -78,7 +96,13 @@ class Load:
             [client.number for client in each] for each in (self._own, self.probes, self.hidden)
         )
         answered = any(client.answered for client in self._own)
-        return Clients(own, answered, probes + hidden, self._prompt, hidden)
+        return Clients(own, answered, probes + hidden, self._prompt, hidden, self.evidence.missing)
+
+
+def _needs(kind: type[Workload]) -> tuple[str, ...]:
+    """A user's subclass of a built-in workload may take other steps."""
+    declaring = next(each for each in kind.__mro__ if "needs" in vars(each))
+    return () if declaring in BUILT_IN and kind not in BUILT_IN else kind.needs
 
 
 def _beside(run: PreparedRun) -> list[type[Workload]]:

@@ -22,6 +22,7 @@ from typing import Any
 
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.checkers.environment.effects import Effect, causes_of
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.channel import guarded
 from gauntlet.harness.confinement.claim import Claim, claimed
@@ -38,6 +39,7 @@ from gauntlet.harness.engine.application import Application
 from gauntlet.harness.engine.carry import Carried, read_store
 from gauntlet.harness.engine.clients import CONNECT_SECONDS, ClientPool
 from gauntlet.harness.engine.compaction_probe import CompactionProbe
+from gauntlet.harness.engine.durable_state import read_state
 from gauntlet.harness.engine.fault_choice import extensions
 from gauntlet.harness.engine.liveness import Liveness
 from gauntlet.harness.engine.load import Load
@@ -69,6 +71,7 @@ DRAIN_SECONDS = 5.0  # until every member has told of the last change
 LOST_SECONDS = 1.0  # the same where a member ended by itself: the others may have no quorum
 EXPIRY_SECONDS = 14.0  # a short TTL, and the delays that the lease check allows
 QUIET_END = 15.0  # seconds of a run that is long enough for one
+OVERTIME = 8.0  # seconds of load after the faults; etcd adds no member for five after one has reconnected
 TRIAL_SECONDS = 600.0  # a trial ends its calls itself
 EPOCH_BYTES = 50_000_000  # of history, at which an epoch ends early: its checks need four times that
 ROOM = 64 << 20  # bytes; with fewer free, etcd cannot begin a segment of its log
@@ -103,6 +106,8 @@ class Play:
         self.carried: Carried | None = None
         self.load_seconds = 0.0
         self._epoch = epoch
+        self._started = prepared.as_started
+        self._rereading: list[asyncio.Task[None]] = []
         self._over = asyncio.Event() if epoch else None  # ends the load and the faults before their time
         self._stack = AsyncExitStack()
         self._loading = True
@@ -186,7 +191,11 @@ class Play:
         ]:
             programs["instrumented"] = ", ".join(built)
         self.directory.update_plan(
-            versions=programs, etcd_versions=await identified_versions(target), member_flags=self._flags()
+            versions=programs,
+            etcd_versions=await identified_versions(target),
+            member_flags=self._flags(),
+            election_ms=self._started.election_ms,
+            others_compact=self._started.others_compact,
         )
         if not target.spec.simulated:
             self.view.tls = next(iter(target.members.values())).tls
@@ -206,7 +215,7 @@ class Play:
         self._clients = ClientPool(self.plan, target, recorder, guard)
         self._stack.push_async_callback(self._clients.close)
         self._load = Load(self.prepared, self._clients, guard)
-        recorder.listener = self._load.usage.note
+        recorder.listener = self._load.note
         recorder.now_and_then = self._checkpoint
         self._stack.callback(setattr, recorder, "now_and_then", lambda: None)
         await self.stop.unless(self._clients.ready(CONNECT_SECONDS))
@@ -232,7 +241,7 @@ class Play:
             await self.stop.unless(self._take_over(carried))
             return
         if self.plan.auth or any(workload.needs_auth for workload in self._load.workloads):
-            await self.stop.unless(clients.turn_auth_on())
+            await self.stop.unless(clients.turn_auth_on(next(iter(self._watching.values()))))
         await self.stop.unless(self._log_in())
         await self.stop.unless(self._store.start(WATCH_SECONDS))
 
@@ -262,14 +271,14 @@ class Play:
         if carried.as_root:
             clients.as_root(True)
         elif any(workload.needs_auth for workload in self._load.workloads):
-            await clients.turn_auth_on()
+            await clients.turn_auth_on(cleaner)
         await self._log_in()
         await self._store.start(WATCH_SECONDS, carried.revision)
         await carried.make_room(cleaner, self.plan.prefix, compact=not self.plan.confined)
 
     async def _probe_compactions(self) -> Callable[[], Coroutine[Any, Any, None]]:
         """Where others may compact. Returns what ends that with a last look."""
-        if not self.plan.others_compact:
+        if not self._started.others_compact:
             return ended
         readers = [self._clients.of(each, name) for name, each in (await self._direct_connections()).items()]
         self._load.probes += readers
@@ -365,7 +374,7 @@ class Play:
                 await _first(asked, clients, self.plan.timeout + _LOOK_AGAIN)
         finally:
             self._loading = False
-            await ended(*clients, faults, over, asked)
+            await ended(*clients, faults, over, asked, *self._rereading)
         for task in (*clients, faults):
             if not task.cancelled():
                 task.result()
@@ -378,7 +387,8 @@ class Play:
         writer = LineWriter(self.directory.faults_file)
         schedule = self._schedule = Schedule(self.prepared.faults, context, writer, self._patience)
         if self._ends_quietly():
-            schedule.before_last_heal = partial(setattr, self, "_loading", False)
+            schedule.before_last_heal = self._end_load_early
+        schedule.after_phase = self._read_again
         schedule.over = self._over
         self.view.active = lambda: schedule.active
         try:
@@ -395,6 +405,25 @@ class Play:
         finally:
             writer.close()
 
+    def _end_load_early(self) -> None:
+        if not self._load.evidence.missing:
+            self._loading = False
+
+    def _read_again(self, records: Sequence[Mapping[str, Any]]) -> None:
+        """At the members that may have restarted, while the load goes on."""
+        causes = [cause for each in records for cause in causes_of(each) if cause.effect is Effect.RESTART]
+        for name in self.target.members if self._loading else ():
+            if any(cause.hits(name) for cause in causes):
+                self._rereading.append(asyncio.create_task(self._read_state(name), name="state"))
+
+    async def _read_state(self, member: str) -> None:
+        """Not where a run is cut down to some calls, or has no administrator."""
+        if self._load.is_administered and not self.plan.calls:
+            self._load.hidden.append(client := self._clients.connect(member))
+            checks = {check for workload in self._load.workloads for check in workload.checks}
+            key, rights = f"{self.prepared.prefix}/liveness/state", "auth" in checks and self._clients.is_root
+            await read_state(client, key, "lease" in checks, rights)
+
     def _ends_quietly(self) -> bool:
         """Does the load end before the last fault heals, so that no traffic helps members to recover? In a
         third of the longer runs, where earlier faults have healed under load."""
@@ -404,6 +433,7 @@ class Play:
     async def _until_over(self, faults: asyncio.Task[None]) -> None:
         """Until the planned end, and that of the faults unless the load is to be cut short; or until a member
         ended by itself."""
+        overtime = 0.0
         while not self._note_deaths():
             if self._over and self._epoch and self._history.flushed > EPOCH_BYTES:
                 self._over.set()
@@ -411,8 +441,17 @@ class Play:
                 self._loading = False
             left = max(0.0, (self.plan.until or self.plan.duration) - self._load_clock.seconds())
             if not (left and self._loading) and (faults.done() or self.plan.until):
-                return
+                overtime += _LOOK_AGAIN
+                if overtime > OVERTIME or not self._waits_for_evidence():
+                    return
             await asyncio.sleep(min(_LOOK_AGAIN, left or _LOOK_AGAIN))
+
+    def _waits_for_evidence(self) -> bool:
+        """Drawn faults may have left the workload no time for what it needs."""
+        drawn = self.prepared.faults.faults and not (self.plan.phases or self.plan.until or self.plan.relayed)
+        return bool(
+            drawn and self._loading and self._load.evidence.missing and not self.members.faults_broke_off
+        )
 
     def _note_deaths(self) -> bool:
         """Has a member ended by itself? The first one to do so is written down, with the end of its log."""
@@ -460,17 +499,39 @@ class Play:
         self.members.trials = [] if self._note_deaths() else trials
 
     async def _let_leases_expire(self) -> None:
-        """Every fault may extend a lease, so only a quiet time shows one that never ends. A simulated run is
-        too short to have any, and waiting costs it little. A real one waits only if it is about leases, and
-        had faults."""
-        of_leases = any(workload.checks[:1] == ("lease",) for workload in self._load.workloads)
-        worth_it = self.plan.spec.simulated or (self.plan.workload == "lease" and self.prepared.faults.faults)
-        if of_leases and worth_it and not self._found_down:
+        """Every election extends a lease, so only a quiet time shows one that never ends. A simulated run
+        waits it out, which costs little. A real one that had faults waits while a short lease is left."""
+        if self._found_down or not any(
+            workload.checks[:1] == ("lease",) for workload in self._load.workloads
+        ):
+            return
+        if self.plan.spec.simulated or self.prepared.faults.faults:
             self.phase("letting leases run out")
-            await self.stop.unless(asyncio.sleep(EXPIRY_SECONDS))
+            wait = (
+                asyncio.sleep(EXPIRY_SECONDS) if self.plan.spec.simulated else self._until_short_leases_end()
+            )
+            await self.stop.unless(wait)
+
+    async def _until_short_leases_end(self) -> None:
+        """Where the store's list is not the run's to read, only a run that is about leases waits."""
+        if not self.target.whole or self.plan.confined:
+            return await asyncio.sleep(EXPIRY_SECONDS * (self.plan.workload == "lease"))
+        member, connection = next(iter((await self._direct_connections()).items()))
+        self._load.hidden.append(client := self._clients.of(connection, member))
+        self.members.workload = self._load.record()
+        began = self.clock.seconds()
+        while self.clock.seconds() - began < EXPIRY_SECONDS:
+            with contextlib.suppress(RpcError):
+                listed = (await client.call("Lease/LeaseLeases", pb.LeaseLeasesRequest())).leases
+                if self._load.usage.short_leases.isdisjoint(each.ID for each in listed):
+                    return
+            await asyncio.sleep(2 * _LOOK_AGAIN)
 
     async def _read_everything(self) -> None:
         self.phase("reading every key on every member")
+        for name in self.target.members if self.prepared.faults.faults and not self._found_down else ():
+            await self.stop.unless(self._read_state(name))
+            self.members.workload = self._load.record()
         there = [name for name, member in self.target.members.items() if member.running]
         through = {name: self._clients.connect(name) for name in there}
         kinds = {type(workload): workload for workload in self._load.workloads}
@@ -493,7 +554,7 @@ class Play:
         await self._log_in()
         seconds, scope = 0.0 if self._found_down else HASH_SECONDS, self._scope()
         self.members.hashes = await compare_hashes(
-            self._direct, seconds, None if self.target.whole else scope, scope, self.plan.others_compact
+            self._direct, seconds, None if self.target.whole else scope, scope, self._started.others_compact
         )
         if self.plan.foreign:
             self.members.examined = await count_members(self._direct, probe_key(self.plan.prefix))

@@ -67,6 +67,14 @@ class PreparedRun:
         """Of the workloads' keys."""
         return epoch_prefix(self.plan.prefix, self.epoch) if self.epoch else self.plan.prefix
 
+    @property
+    def as_started(self) -> Plan:
+        """With the flags that workloads and faults have added."""
+        added = (flag for flag in self.target.options.flags if flag not in self.plan.flags)
+        return (
+            replace(self.plan, flags=(*added, *self.plan.flags)) if self.plan.spec.takes_flags else self.plan
+        )
+
     def of_epoch(self, number: int, target: Target) -> PreparedRun:
         plan, faults = choose(plan_of(self.plan, number, self.epochs), target)
         return PreparedRun(plan, target, plan.client_workloads(), faults, epoch=number)

@@ -19,12 +19,15 @@ from gauntlet.harness.engine.store_watch import StoreWatch
 from gauntlet.harness.engine.usage import CANCEL, NOTIFY, PROGRESS, Usage
 from gauntlet.harness.known_bugs.shows import ABANDONED, NEXT_CANDIDATE, NEXT_WAITER, OBSERVED
 from gauntlet.harness.known_bugs.table import KEEPS_ABANDONED_KEY
+from gauntlet.harness.records.schema import PROMPT_WRITE
 from gauntlet.harness.tasks import ended
 from gauntlet.workloads.client import Avoided, Client, Stream, compare, put
 from gauntlet.workloads.recipes import ByService
 from gauntlet.workloads.workload import together
 
 MOST_TIMES: Final = 40
+SLOWER: Final = 10  # times its fastest write under load: a member that takes longer is far slower
+SLOW_SECONDS: Final = 0.25  # and longer than this
 LONG_TTL: Final = 120
 _LOOK_AGAIN: Final = 0.05
 IN_A_ROW: Final = 3  # exchanges on one stream, which may work only at first
@@ -68,6 +71,10 @@ class Services:
             if calls[rpc]:  # failures under faults may hide a member that fails some requests
                 more = calls[rpc] // (5 * len(self._at)) if rpc in self.usage.failed else 0
                 yield Service(name, ask, True, min(MOST_TIMES, 1 + more))
+        # On an external cluster, other clients' load may be the reason.
+        for member in self._at if self._run.faults.faults and not plan.spec.external else ():
+            if member in self.usage.fastest_at:
+                yield Service(PROMPT_WRITE, self._prompt_write, member=member)
         if expires and writes:
             yield Service("short lease", self._short_lease, once=True)
         for member in self._at:
@@ -94,9 +101,14 @@ class Services:
                 "periodic progress notification", self._notifications, takes=4 * interval, once=True
             )
         if self._expiring:  # a lease lasts at least one and a half election time-outs
-            yield Service("lease expiry", self._expiry, takes=(plan.election_ms or 5000) / 1000, once=True)
+            yield Service(
+                "lease expiry",
+                self._expiry,
+                takes=(self._run.as_started.election_ms or 5000) / 1000,
+                once=True,
+            )
         if calls["Lock/Lock"]:
-            yield Service(ABANDONED, self._abandon, once=True)
+            yield Service(ABANDONED, self._abandon)
 
     @property
     def logged_in(self) -> bool:
@@ -116,6 +128,13 @@ class Services:
         if not self.usage.calls["KV/Put"]:
             return await self._create(member, key, lease)
         return (await self._at[member].put(key or next(self._keys), "1", lease=lease)).header.revision
+
+    async def _prompt_write(self, member: str) -> None:
+        now, fastest = asyncio.get_running_loop().time, self.usage.fastest_at[member]
+        began = now()
+        await self.write(member)
+        if (took := now() - began) > max(SLOW_SECONDS, SLOWER * fastest):
+            raise RpcError(Code.ABORTED, f"a write took {took:.2f} s, and {fastest:.3f} s under load")
 
     async def _create(self, member: str, key: str = "", lease: int = 0) -> int:
         key = key or next(self._keys)

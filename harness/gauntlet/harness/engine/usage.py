@@ -13,6 +13,7 @@ from gauntlet.checkers.service.stats import FAILURES
 from gauntlet.workloads.client import PATHS, READS
 
 PROGRESS, NOTIFY, CANCEL = "progress_request", "progress_notify", "cancel_request"
+SHORT_TTL: Final = 3  # seconds, of leases whose expiry a run waits for
 REPEATED: Final = 8  # failed requests of each member
 # Other writes would confuse the workload's checks, and a hash takes as long as the store is large.
 _REPEATABLE: Final = {*READS, "KV/Put", "KV/Compact"} - {"Maintenance/Hash", "Auth/Authenticate"}
@@ -28,6 +29,8 @@ class Usage:
     calls: Counter[str] = field(default_factory=Counter)
     failed: set[str] = field(default_factory=set)
     fastest_write: float | None = None
+    fastest_at: dict[str, float] = field(default_factory=dict)  # the same for puts, by member
+    short_leases: set[int] = field(default_factory=set)
     _by_shape: dict[str, dict[Hashable, Line]] = field(default_factory=lambda: defaultdict(dict))
 
     def note(self, line: Line) -> None:
@@ -46,6 +49,13 @@ class Usage:
         elif rpc in ("KV/Put", "KV/Txn", "Lease/LeaseGrant") and line["return_ns"]:
             took = (line["return_ns"] - line["call_ns"]) / 1e9
             self.fastest_write = min(took, self.fastest_write or took)
+            response, member = line.get("response", {}), line["member"]
+            if rpc == "KV/Put" or any("response_put" in each for each in response.get("responses", ())):
+                self.fastest_at[member] = min(took, self.fastest_at.get(member, took))
+            elif rpc == "Lease/LeaseGrant" and 0 < response.get("TTL", 0) <= SHORT_TTL:
+                self.short_leases.add(response.get("ID", 0))
+            elif rpc == "Lease/LeaseGrant":
+                self.short_leases.discard(response.get("ID", 0))
 
     def last_failures(self, member: str) -> Iterator[tuple[str, Any]]:
         """(RPC, request) of those that it failed most recently, each with other fields or of another size."""

@@ -16,6 +16,7 @@ A fault of your own is a subclass of Fault (fault.py): `--faults module:Class`, 
 `gauntlet.faults`.
 """
 
+from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.catalogue import FAULTS as FAULTS
 from gauntlet.harness.faults.command import Command
 from gauntlet.harness.faults.fault import Fault, FaultContext, Refused
@@ -26,6 +27,7 @@ from gauntlet.harness.faults.schedule import Schedule
 
 __all__ = [
     "Command",
+    "Effect",
     "Fault",
     "FaultContext",
     "FaultPlan",

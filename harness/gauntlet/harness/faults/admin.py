@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
+from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.administrator import Administrator, NotYet
 from gauntlet.harness.faults.fault import MEMBERS, ROOT, USERS, Fault, FaultContext, Params, Refused
 from gauntlet.harness.faults.membership import Newcomer
@@ -85,6 +86,8 @@ class Repeated(AdminFault):
 class Compact(Repeated):
     """The store is compacted repeatedly at its newest revision."""
 
+    causes = (Effect.LAG,)
+
     @classmethod
     def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
         return {**super().draw(random, members), "physical": random.random() < 0.5}
@@ -115,6 +118,7 @@ class Compact(Repeated):
 class Defragment(Repeated):
     """Members defragment repeatedly, and apply no entries meanwhile."""
 
+    causes = (Effect.LAG,)
     whom = "one one all"
 
     async def once(self) -> str:
@@ -135,6 +139,7 @@ class Defragment(Repeated):
 class MoveLeader(Repeated):
     """Leadership is transferred repeatedly among some members."""
 
+    causes = (Effect.REQUESTS,)
     least_members = 2
     keeps_leader = False
 
@@ -163,6 +168,7 @@ class MoveLeader(Repeated):
 class NoSpace(AdminFault):
     """A member raises NOSPACE, and writes are rejected until the alarm is cleared."""
 
+    causes = (Effect.REQUESTS,)
     _member_id = 0  # once its alarm may be on
 
     async def start(self) -> None:
@@ -210,6 +216,7 @@ class Grow(AdminFault):
     forgot the removal of the other would wait for its vote for ever.
     """
 
+    causes = (Effect.MEMBERSHIP,)
     needs = FILES
     keeps_leader = False
     spares = 2
@@ -266,6 +273,7 @@ class SwitchAuth(AdminFault):
     The user root that it makes goes again, so a request to switch on that arrives late is refused.
     """
 
+    causes = (Effect.REQUESTS,)
     changes = USERS
     checks = ("auth",)
     _was_on: bool | None = None

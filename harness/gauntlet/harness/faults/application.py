@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from random import Random
 from typing import TYPE_CHECKING, Any, Final
 
+from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.fault import APPLICATION, Fault, Refused
 from gauntlet.harness.targets.proc import process_state
 
@@ -19,6 +20,7 @@ NEXT: Final = "next"  # as the parameter `copy`
 class OfApplication(Fault):
     kind = "client"  # to the store's checks, a copy is one
     needs = APPLICATION
+    causes = (Effect.CLIENTS,)
     seconds = (3.0, 6.0)
     in_groups = False
     done_to: str

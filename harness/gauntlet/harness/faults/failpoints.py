@@ -14,6 +14,7 @@ from random import Random
 from typing import Any, Final
 
 from gauntlet.api.errors import RpcError
+from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.errors import unknown
 from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused
 from gauntlet.harness.faults.process import Kill
@@ -79,6 +80,7 @@ class CrashAt(Kill):
 class CrashInRecovery(SnapshotRecovery):
     """A member crashes at a failpoint while it installs a snapshot, and restarts."""
 
+    causes = (Effect.PARTITION, Effect.LAG, Effect.RESTART)
     kind = "process"
     needs = FAILPOINTS
     _point = _reached = ""
@@ -121,6 +123,7 @@ class CrashInRecovery(SnapshotRecovery):
 class SleepAt(Fault):
     """Members sleep at some failpoints, which widens races."""
 
+    causes = (Effect.STALL,)
     kind = "process"
     only_holds = True
     needs = FAILPOINTS

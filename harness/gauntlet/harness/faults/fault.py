@@ -26,6 +26,7 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
+from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.targets.base import (
     CLOCK,
     COMMANDS,
@@ -69,6 +70,7 @@ _MEANS: Final = {
     TRACED: "strace, and permission to trace the members",
 }
 
+Causes = tuple[Effect, ...] | None
 Params = Mapping[str, Any]  # JSON values only; drawn by the plan, recorded as they are
 
 
@@ -136,6 +138,9 @@ class Fault(ABC):
     """The size of the smallest cluster that it applies to."""
     takes_down: ClassVar[bool] = False
     """Whether its members stop serving while it lasts."""
+    causes: ClassVar[Causes] = None
+    """All that it can do to its `links`, or without any to its `members`. It excuses nothing else. None: it
+    excuses whatever the next three do not rule out, at any member. A built-in fault's is not inherited."""
     only_holds: ClassVar[bool] = False
     """Whether it leaves its members their processes and files. Then it excuses nothing that they forget."""
     keeps_leader: ClassVar[bool] = False
@@ -225,6 +230,12 @@ class Fault(ABC):
     @abstractmethod
     def words(self) -> str:
         """What it does to whom, for people, once it has started: `m2 isolated`."""
+
+    def declared(self) -> Causes:
+        """Its `causes`. A user's subclass of a built-in fault may do more than that one."""
+        declaring = next(kind for kind in type(self).__mro__ if "causes" in vars(kind))
+        ours = [kind.__module__.startswith(f"{__package__}.") for kind in (declaring, type(self))]
+        return None if ours == [True, False] else self.causes
 
     @property
     def who(self) -> str:

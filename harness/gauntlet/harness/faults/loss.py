@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from random import Random
 from typing import Any, Final, TypeVar
 
+from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused
 from gauntlet.harness.targets import packets
 from gauntlet.harness.targets.base import PACKETS, PEER_PACKETS, TargetError
@@ -24,6 +25,7 @@ CATCH_UP_SECONDS: Final = 20.0  # for TCP to send again what was lost
 class PacketLoss(Fault):
     """Some packets between members are dropped, and TCP retransmits them."""
 
+    causes = (Effect.PARTITION,)
     kind = "network"
     needs = PEER_PACKETS
     whom = "one minority all"
@@ -120,6 +122,7 @@ class PacketLoss(Fault):
 class ClientPacketLoss(PacketLoss):
     """Some packets between clients and members are dropped, and TCP retransmits them."""
 
+    causes = (Effect.CLIENTS,)
     kind = "client"
     needs = PACKETS
     whom = "one one minority majority"

@@ -13,6 +13,7 @@ from random import Random
 from typing import Any, Final
 
 from gauntlet.api.errors import RpcError
+from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.administrator import Administrator
 from gauntlet.harness.faults.fault import MEMBERS, Fault, FaultContext, Params, Refused
 from gauntlet.harness.faults.membership import Replacement
@@ -76,6 +77,7 @@ class FailingDisk(ProcessFault):
     A member whose disk fails may end by itself; it must not say that it has kept what it has not.
     """
 
+    causes = (Effect.RESTART,)
     kind = "machine"
     needs = DISK
     whom = "one"
@@ -189,6 +191,8 @@ class Damaging(Replacing):
 class BitFlip(Damaging):
     """While one member is down, one bit of its files is flipped."""
 
+    causes = (Effect.RESTART, Effect.DAMAGE, Effect.MEMBERSHIP)
+
     async def damage(self, member: Member) -> str:
         return await member.flip_bit()
 
@@ -202,6 +206,7 @@ class TornFile(Damaging):
     Any crash can leave half a record, so that is no excuse for not starting.
     """
 
+    causes = (Effect.RESTART, Effect.MEMBERSHIP)
     needs = LOCAL_FILES
     noticeable = True
 
@@ -226,6 +231,7 @@ class TornFile(Damaging):
 class LostDisk(Replacing):
     """One member loses its disk, is removed, and rejoins as a new member."""
 
+    causes = (Effect.RESTART, Effect.MEMBERSHIP)
     least_members = 3
     seconds = (0.3, 2.0)
 
@@ -252,6 +258,7 @@ class LostDisk(Replacing):
 class SlowDisk(Fault):
     """One member's disk delays every write."""
 
+    causes = (Effect.STALL,)
     kind = "machine"
     only_holds = True
     needs = DISK
@@ -322,6 +329,7 @@ class StalledDisk(Stalling):
     from memory. Where only the log has this disk, nothing ever waits for the database, and it answers more.
     """
 
+    causes = (Effect.STALL,)
     seconds = (3.0, 8.0)
 
     @classmethod
@@ -342,6 +350,7 @@ class StalledDatabase(Stalling):
     and replicates: a leader stays one, and its followers answer for what it knows nothing of yet.
     """
 
+    causes = (Effect.LAG,)
     keeps_leader = True
     seconds = (2.0, 6.0)
 
@@ -360,6 +369,7 @@ class StalledDatabase(Stalling):
 class UnreadLog(Fault):
     """One member's log output is blocked, so it waits at its next line."""
 
+    causes = (Effect.STALL,)
     kind = "machine"
     only_holds = True
     needs = TRACED
@@ -401,6 +411,7 @@ class UnreadLog(Fault):
 class Clock(Fault):
     """One member's clock jumps, and runs slow for a while; then it jumps back."""
 
+    causes = (Effect.CLOCK,)
     kind = "machine"
     only_holds = True
     needs = CLOCK
@@ -469,6 +480,7 @@ class Crowd(Fault):
     turn them away; it has to keep what it needs for its own files and for the other members.
     """
 
+    causes = (Effect.LAG, Effect.CLIENTS)
     kind = "machine"
     only_holds = True
     needs = OPEN_FILES

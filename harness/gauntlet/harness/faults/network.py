@@ -10,10 +10,12 @@ from abc import abstractmethod
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from random import Random
-from typing import Any
+from typing import Any, ClassVar
 
+from gauntlet.checkers.environment.effects import Effect as Harm
 from gauntlet.harness.faults.fault import (
     LEADER,
+    Causes,
     Fault,
     FaultContext,
     Params,
@@ -42,6 +44,7 @@ class LinkFault(Fault):
     """Switches links off or puts toxics on them. It took effect when a request through one of them fared as
     it must, and did not do so before."""
 
+    causes: ClassVar[Causes] = (Harm.PARTITION,)
     kind = "network"
     needs = PEER_NETWORK
     least_members = 2
@@ -156,6 +159,7 @@ def both_ways(type: str, **attributes: int) -> list[Toxic]:
 class OfClients(LinkFault):
     """On the links of clients to members, which stay in the cluster."""
 
+    causes = (Harm.CLIENTS,)
     kind = "client"
     needs = NETWORK
     whom = "one one minority majority"
@@ -493,6 +497,7 @@ class StaleCandidate(LinkFault):
     forgotten whom they followed.
     """
 
+    causes = (Harm.PARTITION, Harm.RESTART)
     least_members = 3
     seconds = (4.5, 6.0)
     takes_down = True

@@ -12,6 +12,7 @@ from random import Random
 from typing import Any, Final
 
 from gauntlet.api.errors import RpcError
+from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.administrator import Administrator, NotYet
 from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused
 from gauntlet.harness.spec import Version
@@ -88,6 +89,7 @@ async def wake(member: Member) -> None:
 class Kill(ProcessFault):
     """Members are killed (SIGKILL) and restarted on their data, in any order."""
 
+    causes = (Effect.RESTART,)
     seconds = (0.3, 3.0)
 
     async def take_down(self, name: str) -> None:
@@ -109,6 +111,7 @@ class Kill(ProcessFault):
 class Pause(ProcessFault):
     """Members are paused (SIGSTOP), then resumed; their sockets still accept."""
 
+    causes = (Effect.PAUSE,)
     only_holds = True
     seconds = (0.2, 4.0)  # an election takes one to two
 
@@ -130,6 +133,7 @@ class Pause(ProcessFault):
 class Restart(ProcessFault):
     """Members are stopped gracefully (SIGTERM) and restarted, together or in turn."""
 
+    causes = (Effect.RESTART,)
     whom = "one minority all all"
     seconds = (0.3, 2.0)
 

@@ -8,10 +8,11 @@ from collections.abc import Sequence
 from contextlib import suppress
 from itertools import count
 from random import Random
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from gauntlet.api.errors import RpcError
-from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused
+from gauntlet.checkers.environment.effects import Effect
+from gauntlet.harness.faults.fault import Causes, Fault, FaultContext, Params, Refused
 from gauntlet.harness.faults.process import wake
 from gauntlet.harness.targets.base import PATIENCE, PEER_NETWORK, Member
 from gauntlet.harness.targets.links import PEER
@@ -35,6 +36,7 @@ class SnapshotRecovery(Fault):
     has counted a snapshot that it received.
     """
 
+    causes: ClassVar[Causes] = (Effect.PARTITION, Effect.LAG)
     kind = "recovery"
     needs = PEER_NETWORK
     least_members = 3
@@ -58,6 +60,10 @@ class SnapshotRecovery(Fault):
             "compact": random.choice(("no", "first", "middle", "newest")),  # of what it missed
             "others": random.choice(("busy", "busy", "idle")),  # when it is back
         }
+
+    def declared(self) -> Causes:
+        causes = super().declared()
+        return (*causes, Effect.RESTART) if causes and self.params.get("by") == "kill" else causes
 
     async def start(self) -> None:
         await super().start()

@@ -58,6 +58,7 @@ class Schedule:
         self.records: list[dict[str, Any]] = []
         self.recovered_ns: int | None = None  # when every member last served again after a phase
         self.before_last_heal: Callable[[], None] = lambda: None  # if that fault took effect
+        self.after_phase: Callable[[Sequence[dict[str, Any]]], None] = lambda _records: None
         self.over: asyncio.Event | None = None
         self._context = context
         self._target = context.target
@@ -121,6 +122,7 @@ class Schedule:
             self.recovered_ns = clock.ns()
             for record in self.records[first:]:
                 record["served_ns"] = self.recovered_ns
+            self.after_phase(self.records[first:])
         finally:
             for record in self.records[first:]:
                 self._writer.write(redact_json(record))
@@ -202,6 +204,7 @@ def _record(fault: Fault, start: int, end: int, evidence: Mapping[str, Any]) -> 
         "measured": fault.measured,
         "files": fault.files,
         "paused": fault.paused,
+        "effects": None if (declared := fault.declared()) is None else [str(each) for each in declared],
         "only_holds": fault.only_holds,
         "keeps_leader": fault.keeps_leader,
         "noticeable": fault.noticeable,

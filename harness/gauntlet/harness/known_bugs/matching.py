@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 
-from gauntlet.checkers.codes import Code
 from gauntlet.checkers.guarantees import Finding, Known
-from gauntlet.harness.known_bugs.table import CUT_LOG, KNOWN_BUGS, KnownBug
+from gauntlet.checkers.run import Run
+from gauntlet.harness.known_bugs.table import KNOWN_BUGS, KnownBug
+from gauntlet.harness.known_bugs.triggers import Occasion
 from gauntlet.harness.plan import Plan
 from google.protobuf.message import Message
 from porcupine.history import Operation
@@ -43,27 +44,14 @@ def failing(case: str, versions: Iterable[str]) -> KnownBug | None:
 
 
 def recognise(
-    bugs: Sequence[KnownBug], faults: Iterable[str] = (), cuts: Sequence[tuple[str, int]] = ()
+    bugs: Sequence[KnownBug], run: Run | None = None, cuts: Sequence[tuple[str, int]] = ()
 ) -> Known:
-    """Gives the reference of the bug that a finding shows, for `Run.known`. faults: those of the run; any
-    that made a member stand still is called `pause`. cuts: (member, ns) of each CUT_LOG."""
-    injected = set(faults)
+    """Gives the reference of the bug that a finding shows, for `Run.known`. cuts: as in `Occasion`."""
+    history = run or Run()
 
     def name(finding: Finding, operations: Sequence[Operation]) -> str | None:
-        had = injected | {CUT_LOG for cut in cuts if _may_follow(finding, *cut)}
-        for bug in bugs:
-            shows = bug.stalled if bug.stalled and "stalled-database" in had else bug.shows
-            if shows and (not bug.faults or had.intersection(bug.faults)) and shows(finding, operations):
-                return bug.reference
-        return None
+        shown = (bug for bug in bugs if bug.shows and bug.shows(finding, operations))
+        occasion = Occasion(finding, operations, history, cuts)
+        return next((bug.reference for bug in shown if not bug.trigger or bug.trigger(occasion)), None)
 
     return name
-
-
-def _may_follow(finding: Finding, member: str, at_ns: int) -> bool:
-    """From the log that this member cut then. What has no time of its own has to be about the member."""
-    if finding.at_ns:
-        return finding.at_ns >= at_ns
-    if finding.has(Code.MEMBERS_DIFFER):  # they are compared after all faults
-        return True
-    return finding.part == member and finding.has(Code.CRASH_IN_LOG, Code.MEMBER_NOT_RECOVERED)

@@ -14,6 +14,7 @@ from gauntlet.checkers.known_bugs import txns
 from gauntlet.checkers.lock.records import Lock
 from gauntlet.checkers.model.requests import Collision, collisions
 from gauntlet.checkers.run import error_of
+from gauntlet.checkers.txn.anomalies import NO_ORDER, STRICT_SERIALIZABLE, WRONG_REVISION, forbidden
 from porcupine.history import Operation
 
 Shows = Callable[[Finding, Sequence[Operation]], bool]
@@ -31,6 +32,32 @@ def log(pattern: str) -> Shows:
             re.search(pattern, f"{each['message']} {' < '.join(each['frames'])}") for each in finding.records
         )
     )
+
+
+# Wrong whatever a member's store holds, or not the store's doing.
+_NOT_OF_LOST_ENTRIES: Final = (
+    *(Code.RESPONSE_CONTRADICTS_REQUEST, Code.TXN_WRONG_INNER_REVISION, Code.RANGE_DUPLICATE_KEY),
+    *(Code.RANGE_IGNORED_COUNT_ONLY, Code.UNWANTED_EVENT, Code.WATCH_CANCELLED_WITHOUT_CAUSE),
+    *(Code.WATCH_REFUSED_WITHOUT_CAUSE, Code.RESPONSE_AFTER_CANCEL, Code.BROKEN_FRAGMENTS, Code.DATA_RACE),
+    *(Code.SNAPSHOT_WRONG_LENGTH, Code.SNAPSHOT_WRONG_DIGEST, Code.NOT_OFFERED_BY_GATEWAY),
+    *(Code.INCOMPLETE_HEADER, Code.TWO_CLUSTER_IDS, Code.TWO_MEMBERS_WITH_ONE_ID, Code.WRONG_LEASE_ID),
+    *(Code.PERMISSION_FOR_NO_KEY, Code.REQUIRE_LEADER_IGNORED, Code.REPLACED_LEADER_DID_NOT_STEP_DOWN),
+    *(Code.RETRY_APPLIED_TWICE, Code.WATCH_RESUMED_WITH_GAP),
+    *(Code.WRITE_UNDER_LOST_LOCK, Code.WRITE_WITHOUT_LOCK),
+)
+_OF_LOST_ENTRIES: Final = frozenset(
+    {
+        *(code.id for code in Code if code not in _NOT_OF_LOST_ENTRIES),
+        *forbidden(STRICT_SERIALIZABLE),
+        NO_ORDER,
+        WRONG_REVISION,
+    }
+)
+
+
+def lost_entries(finding: Finding, _operations: Sequence[Operation]) -> bool:
+    """What a user's own check means is not known, so nothing of it is explained."""
+    return finding.code in _OF_LOST_ENTRIES
 
 
 def only_compares(finding: Finding, operations: Sequence[Operation]) -> bool:
@@ -86,30 +113,23 @@ def with_call(rpc: str, code: Code) -> Shows:
     )
 
 
-LAG: Final = 2_000_000_000  # ns by which a leader that serves may be behind in carrying entries out
-STALLED_LAG: Final = 10_000_000_000  # the same where its database stalls
+def _follows(operations: Sequence[Operation], first: tuple[type, ...], asked: tuple[type, ...]) -> bool:
+    return (
+        len(operations) == 2
+        and isinstance(operations[0].call, first)
+        and isinstance(operations[1].call, asked)
+    )
 
 
-def _soon_after(
-    operations: Sequence[Operation], first: tuple[type, ...], asked: tuple[type, ...], lag: int
-) -> bool:
-    """Was the second of them asked while a leader may not have carried out the first?"""
-    if len(operations) != 2 or not (
-        isinstance(operations[0].call, first) and isinstance(operations[1].call, asked)
-    ):
-        return False
-    return operations[1].call_time_ns - (operations[0].return_time_ns or 0) < lag
+def renewed_too_late(finding: Finding, operations: Sequence[Operation]) -> bool:
+    return finding.has(Code.LEASE_CAME_BACK) and _follows(operations, (object,), (c.KeepAlive,))
 
 
-def renewed_too_late(finding: Finding, operations: Sequence[Operation], lag: int = LAG) -> bool:
-    return finding.has(Code.LEASE_CAME_BACK) and _soon_after(operations, (object,), (c.KeepAlive,), lag)
-
-
-def before_the_leader_knew(finding: Finding, operations: Sequence[Operation], lag: int = LAG) -> bool:
+def before_the_leader_knew(finding: Finding, operations: Sequence[Operation]) -> bool:
     """It answered of a lease without the grant or the end that another member had told of."""
     early = finding.has(Code.LEASE_ENDED_EARLY, Code.LEASE_ENDED_EARLY_WITH_REUSED_ID)
     first = (object,) if finding.has(Code.LEASE_CAME_BACK) else (c.Grant,) if early else ()
-    return _soon_after(operations, first, (c.KeepAlive, c.TimeToLive), lag)
+    return _follows(operations, first, (c.KeepAlive, c.TimeToLive))
 
 
 def lock_without_its_key(finding: Finding, operations: Sequence[Operation]) -> bool:

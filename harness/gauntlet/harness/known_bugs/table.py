@@ -8,14 +8,14 @@ that the bug does not hide the next one.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from functools import partial
 from typing import Final
 
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.harness.known_bugs import asks, shows
+from gauntlet.harness.known_bugs import asks, shows, triggers
 from gauntlet.harness.known_bugs.asks import Asks
-from gauntlet.harness.known_bugs.shows import STALLED_LAG, Shows
+from gauntlet.harness.known_bugs.shows import Shows
+from gauntlet.harness.known_bugs.triggers import Trigger
 from gauntlet.harness.spec import Version
 
 
@@ -33,10 +33,10 @@ class KnownBug:
     cases: tuple[str, ...] = ()
     of_users: bool = False
     """Do only those meet it who may not do everything?"""
-    faults: tuple[str, ...] = ()
-    """Where it needs one of these: a run without them has met another bug."""
-    stalled: Shows | None = None
-    """What shows it in a run in which a database has stalled, where that is more."""
+    trigger: Trigger | None = None
+    """Where a finding alone does not show it: a run without this has met another bug."""
+    spoils: bool = False
+    """Does it explain so much of what follows that the run proves nothing?"""
     lasts: bool = False
     """Does it stay with a cluster that looks healthy, so that later runs meet it too?"""
 
@@ -59,13 +59,6 @@ class KnownBug:
 ENDED_EARLY: Final = (Code.LEASE_ENDED_EARLY, Code.KEY_GONE_BEFORE_LEASE)
 ENDED_AFTER_A_PAUSE: Final = tuple(code.variant("AFTER_PAUSE") for code in ENDED_EARLY)
 
-MALFORMED: Final = (  # wrong whatever a member's store holds
-    *(Code.RESPONSE_CONTRADICTS_REQUEST, Code.TXN_WRONG_INNER_REVISION, Code.RANGE_DUPLICATE_KEY),
-    *(Code.RANGE_IGNORED_COUNT_ONLY, Code.UNWANTED_EVENT, Code.WATCH_CANCELLED_WITHOUT_CAUSE),
-)
-
-CUT_LOG: Final = "cut-log"  # as a fault: a bit-flip, at which the member cut its write-ahead log
-
 KEEPS_ABANDONED_KEY: Final = KnownBug(
     "etcd#13330",
     "with authentication on, a cancelled Lock call leaves its key, which blocks later waiters",
@@ -79,8 +72,9 @@ KNOWN_BUGS: Final = (
         "damage taken for the end of the log",
         "a damaged record length truncates the WAL, and the member serves without the later writes",
         "3.4-",
-        lambda finding, _operations: not finding.has(*MALFORMED),
-        faults=(CUT_LOG,),
+        shows.lost_entries,
+        trigger=triggers.cut_log,
+        spoils=True,
     ),
     KnownBug(
         "CVE-2026-33343",
@@ -187,14 +181,14 @@ KNOWN_BUGS: Final = (
         "a lagging leader reports a newly granted lease as expired",
         "3.4-3.4.20 3.5-3.5.3",
         shows.before_the_leader_knew,
-        stalled=partial(shows.before_the_leader_knew, lag=STALLED_LAG),
+        trigger=triggers.leader_lagged,
     ),
     KnownBug(
         "etcd#15247",
         "a stalled leader revokes leases that its successor has renewed",
         "3.4-3.4.31 3.5-3.5.13",
         shows.codes(*ENDED_EARLY, *ENDED_AFTER_A_PAUSE),
-        faults=("stalled-disk", "pause"),
+        trigger=triggers.leader_stood_still,
     ),
     KnownBug(
         "revoked by a deposed leader",
@@ -244,7 +238,7 @@ KNOWN_BUGS: Final = (
         "a lagging leader renews a revoked lease",
         "3.7-",
         shows.renewed_too_late,
-        stalled=partial(shows.renewed_too_late, lag=STALLED_LAG),
+        trigger=triggers.leader_lagged,
     ),
     KnownBug(
         "etcd#22209",
@@ -306,6 +300,7 @@ KNOWN_BUGS: Final = (
         shows.refused_for_a_read("etcdserver: permission denied"),
         asks.writes_and_reads,
         of_users=True,
+        spoils=True,
     ),
     KnownBug(
         "etcd#18667",
@@ -313,6 +308,7 @@ KNOWN_BUGS: Final = (
         "3.4-3.7",
         shows.refused_for_a_read(c.COMPACTED.message, c.FUTURE_REVISION.message),
         asks.writes_and_reads_the_past,
+        spoils=True,
     ),
     KnownBug(
         "compare-only txn",
@@ -473,7 +469,7 @@ KNOWN_BUGS: Final = (
         "after authentication denied one of its own watches, a member hands over no lock and no election",
         "3.4-",
         shows.inner_watch_hangs,
-        faults=("switch-auth",),
+        trigger=triggers.denied_watch,
         lasts=True,
     ),
     KnownBug(
@@ -500,3 +496,4 @@ BY_REFERENCE: Final = {bug.reference: bug for bug in KNOWN_BUGS}
 SPOILING: Final = tuple(bug.reference for bug in KNOWN_BUGS if bug.asks is not None)
 """Those that end or spoil a cluster, by requests that can be left out."""
 LASTING: Final = frozenset({*SPOILING, *(bug.reference for bug in KNOWN_BUGS if bug.lasts)})
+SPOILS_THE_RUN: Final = frozenset(bug.reference for bug in KNOWN_BUGS if bug.spoils)

@@ -95,6 +95,10 @@ class Clients(Struct):
     probes: list[int] = []
     prompt_readers: list[int] = []  # of `clients`, those known to read their streams without delay
     triers: list[int] = []  # of `probes`, those who made the trials, or carried the store between epochs
+    missing: list[tuple[str, str]] = []  # (workload, RPC) that had to succeed in its steps, and did not
+
+
+PROMPT_WRITE = "write at its earlier speed"  # the service of a trial
 
 
 class Trial(Struct):

@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from gauntlet.checkers.guarantees import listed
 from gauntlet.checkers.registry import CHECKERS
 from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.analysis.liveness import recovery_seconds
@@ -69,9 +70,15 @@ def _promises(checks: Sequence[CheckResult]) -> str:
         for promise, found in check.details.get("guarantees", {}).items():
             state = {"valid": "kept", "invalid": "broken"}.get(found["state"], found["state"])
             said = declared.guarantee(promise).text if declared else ""
-            rows.append([*map(text, (f"{name}: {promise}", state, f"{found['checked']:,}", said))])
-    heads = ["Guarantee", "State", "Times checked", "Meaning"]
-    return fold("By guarantee", table(heads, rows)) if rows else ""
+            counts = (f"{found.get(kind, 0):,}" for kind in ("checked", "excused", "suppressed"))
+            causes = listed((f"{cause} ({times:,})" for cause, times in found.get("excuses", {}).items()), 4)
+            rows.append([*map(text, (f"{name}: {promise}", state, *counts, causes, said))])
+    heads = ["Guarantee", "State", "Judged", "Excused", "Suppressed", "Excused by", "Meaning"]
+    key = (
+        "<p>An observation is judged if the rule applied to it in full, and excused if a fault or an election"
+        " may explain whatever it shows. A violation that a known bug explains is suppressed.</p>"
+    )
+    return fold("By guarantee", key + table(heads, rows, (2, 3, 4))) if rows else ""
 
 
 def _counts(run: RunFiles) -> str:

@@ -28,7 +28,7 @@ def standard() -> Iterator[dict[str, Any]]:
     for kind in BUILT_IN:
         yield {"workload": kind.name(), "faults": "all", "duration": 15}
     yield from _in_no_group(5)
-    yield {"workload": "lease", "faults": "none", "duration": 15}  # faults excuse most wrong TTLs
+    yield {"workload": "lease", "faults": "none", "duration": 15}  # every election restarts the TTLs
 
 
 def _in_no_group(duration: int) -> Iterator[dict[str, Any]]:

@@ -1,0 +1,1 @@
+"""What surrounded a history: the members' settings, the faults and the leaders."""

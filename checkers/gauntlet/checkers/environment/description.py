@@ -1,0 +1,161 @@
+"""The environment of a run, as the rules ask for it. No rule reads a fault's record or a flag itself.
+
+Whatever excuses an observation is given by its cause, in a few words; an empty text excuses nothing.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Final
+
+from gauntlet.checkers.environment.effects import ANY, Cause, Effect, causes_of
+from gauntlet.checkers.environment.leadership import Leadership
+from gauntlet.checkers.environment.windows import Span, Windows
+from gauntlet.checkers.run import UNLIMITED, Run
+
+SECOND: Final = 1_000_000_000
+ELECTION_MS: Final = 1000  # etcd's default
+LONGEST_ELECTION_MS: Final = 50_000  # that it accepts
+RECONNECT: Final = SECOND  # after a fault, until its connections are new
+SETTLED: Final = 2 * SECOND  # the same after an undeclared one
+
+HOLDS: Final = frozenset({Effect.RESTART, Effect.PAUSE, Effect.STALL, Effect.LAG})
+"""The effects by which a member does its work late."""
+DEPOSES: Final = frozenset({Effect.RESTART, Effect.PAUSE, Effect.STALL, Effect.PARTITION, Effect.MEMBERSHIP})
+
+
+@dataclass(frozen=True, slots=True)
+class Settings:
+    """Of the members. Where they are configured elsewhere, each is what etcd allows at the most."""
+
+    election_ms: int | None
+    """The longest election timeout of a member; None if it is unknown."""
+    request_bytes: int
+    """That every member accepts."""
+    quota_bytes: int
+    compares_hashes: bool
+    """May members raise the alarm CORRUPT themselves?"""
+    certificates: bool
+    """May a client's certificate name a user?"""
+
+    @classmethod
+    def of(cls, run: Run) -> Settings:
+        def has(pattern: str) -> bool:
+            return run.flags is None or bool(re.search(pattern, " ".join(run.flags), re.IGNORECASE))
+
+        election_ms = run.election_ms or run.limit("election-timeout", ELECTION_MS)[1]
+        return cls(
+            None if election_ms == UNLIMITED else election_ms,
+            run.limit("max-request-bytes", run.model.max_request_bytes)[0],
+            run.limit("quota-backend-bytes", 2 << 30)[0],
+            has("corrupt|hash"),
+            has("client.cert.auth"),
+        )
+
+
+class Environment:
+    def __init__(self, run: Run) -> None:
+        self.settings = Settings.of(run)
+        self.leadership = Leadership(run)
+        self.causes = [cause for record in run.faults for cause in causes_of(record)]
+        self._direct = run.direct
+        self._windows: dict[tuple[frozenset[Effect], str], Windows] = {}
+        self._interruptions: dict[str, Windows] = {}
+
+    def of(self, effects: Collection[Effect], member: str = ANY) -> Iterator[Cause]:
+        """The causes with one of these effects on the member. Behind a foreign endpoint may be any."""
+        for cause in self.causes:
+            if cause.effect in effects and (cause.hits(member) or not self._direct):
+                yield cause
+
+    def windows(self, effects: Iterable[Effect], member: str = ANY) -> Windows:
+        """From the start of each such cause until the cluster had recovered."""
+        if (key := (frozenset(effects), member)) not in self._windows:
+            self._windows[key] = Windows(Span(each.start, each.served, str(each)) for each in self.of(*key))
+        return self._windows[key]
+
+    def restarts(self, member: str) -> Windows:
+        """An undeclared fault may restart others than its targets."""
+        causes = (each for each in self.of({Effect.RESTART}) if each.hits(member) or not each.declared)
+        return self.windows({Effect.RESTART}, member if all(each.hits(member) for each in causes) else ANY)
+
+    def _of_the_leader(self, effects: Collection[Effect]) -> Iterator[Cause]:
+        leads = self.leadership.may_lead
+        return (cause for cause in self.of(effects) if leads(cause.member, cause.start, cause.end))
+
+    def interruptions(self, member: str) -> Windows:
+        """When a call to the member can be lost or refused, although others are served just before and after.
+
+        That takes an election, or a fault of the member, of its leader or of the link between them."""
+        if member not in self._interruptions:
+            leads, own = self.leadership.may_lead, {*HOLDS, Effect.CLIENTS}
+            links = self.of({Effect.PARTITION}, member)
+            causes = [
+                *self.of(own, member),
+                *self._of_the_leader(HOLDS - {Effect.LAG}),
+                *(link for link in links if leads(link.peer, link.start, link.end)),
+                *self.of({Effect.MEMBERSHIP, Effect.UNDECLARED}),
+            ]
+            spans = [span._replace(end=span.end + RECONNECT) for span in self.leadership.changes.spans]
+            self._interruptions[member] = Windows([*spans, *map(_until_reconnected, causes)])
+        return self._interruptions[member]
+
+    def behind(self, member: str, start: int, end: int) -> str:
+        """Why the member may not have applied what others have."""
+        effects = {*HOLDS, Effect.PARTITION, Effect.MEMBERSHIP, Effect.UNDECLARED}
+        return self.windows(effects, member).cause(start, end)
+
+    def stale_leader(self, member: str, call: int, back: int, settle: int) -> str:
+        """Why the leader from whose memory the member responded may have been deposed, or not yet up to date.
+
+        settle: ns for which that can last after a fault or an election."""
+        since = call - settle
+        if cause := self._undeclared_deposals.cause(since, back):
+            return cause
+        if self.leadership.is_current(member, call, back):
+            return ""
+        return self.leadership.changes.cause(since, back) or self._deposals.cause(since, back)
+
+    @cached_property
+    def _undeclared_deposals(self) -> Windows:
+        causes = self.of({Effect.UNDECLARED})
+        return Windows(Span(each.start, each.served, str(each)) for each in causes if each.deposes)
+
+    @cached_property
+    def _deposals(self) -> Windows:
+        """A leader that restarts knows less without any election. Other faults depose only by one."""
+        leadership, spans = self.leadership, []
+        for cause in (each for each in self.of(DEPOSES) if each.declared):
+            span = Span(cause.start, cause.served, str(cause))
+            elected = not leadership.observed or leadership.changes.touches(span.start, span.end)
+            if elected or (cause.effect is Effect.RESTART and leadership.may_lead(cause.member, *span[:2])):
+                spans.append(span)
+        return Windows(spans)
+
+    @cached_property
+    def leader_delays(self) -> Windows:
+        """When the leader can do its own work late: a fault holds it, or may keep it from committing."""
+        held = self._of_the_leader({*HOLDS, Effect.CLOCK})
+        spans = [Span(cause.start, cause.end, str(cause)) for cause in held]
+        for span in {Span(each.start, each.served, each.fault) for each in self.of(DEPOSES)}:
+            spans += (Span(*gap, span.cause) for gap in self.leadership.without_progress(*span[:2]))
+        return Windows(spans)
+
+
+def _until_reconnected(cause: Cause) -> Span:
+    if cause.effect is Effect.UNDECLARED:
+        return Span(cause.start - SETTLED, cause.served + SETTLED, str(cause))
+    end = cause.served if cause.effect in (Effect.RESTART, Effect.MEMBERSHIP) else cause.end
+    return Span(cause.start, end + RECONNECT, str(cause))
+
+
+def environment(run: Run) -> Environment:
+    """Built once, unless a program changes what it is built from."""
+    source = (list(run.faults), run.leader_changes, run.leaders, run.flags, run.election_ms, run.direct)
+    if run.derived.get(Settings) != source:
+        run.derived[Settings], run.derived[Environment] = source, Environment(run)
+    built: Environment = run.derived[Environment]
+    return built

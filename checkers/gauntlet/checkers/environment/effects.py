@@ -1,0 +1,123 @@
+"""What a fault can do, to which member or link, and when.
+
+A fault's record has `effects`, which apply to its `targets`: members, or links such as `m1>m2` and
+`client>m1`. With `"effects": null` the fault declared nothing, and may have done anything that its traits do
+not rule out. Records of earlier releases lack the field: a fault of links then did what its kind says, and
+any other counts as undeclared.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from enum import StrEnum
+from typing import Any, Final, NamedTuple
+
+NEVER: Final = 1 << 62
+ANY: Final = ""  # as a member: it is not known which
+
+
+class Effect(StrEnum):
+    """What a fault can do to the members or links that it hits."""
+
+    RESTART = "restart"
+    """It is stopped, and starts again from its files."""
+    PAUSE = "pause"
+    """Its process stands still, so it may be deposed without noticing."""
+    STALL = "stall"
+    """Its Raft log or some of its threads wait, so it may be deposed and notice late."""
+    LAG = "lag"
+    """It applies entries or responds late, but takes part in Raft as usual."""
+    PARTITION = "partition"
+    """Messages between members are lost or late."""
+    CLIENTS = "clients"
+    """Messages between a member and its clients are lost or late."""
+    CLOCK = "clock"
+    """Its clock jumps, or runs at the `rate` in the fault's parameters."""
+    DAMAGE = "damage"
+    """Its files change in a way that it may not notice."""
+    MEMBERSHIP = "membership"
+    """Members are added or removed."""
+    REQUESTS = "requests"
+    """Nothing but requests, which are in the history."""
+    UNDECLARED = "undeclared"
+    """Anything."""
+
+
+class Cause(NamedTuple):
+    """One effect of one fault. `peer`: the other end of a link between members. `end`: when the fault was
+    healed; `served`: when every member served again. Times in ns."""
+
+    effect: Effect
+    member: str
+    start: int
+    end: int
+    served: int
+    fault: str
+    peer: str = ANY
+    rate: float = 1.0
+    """Of the member's clock."""
+    exact: bool = True
+    """False where the effect may have ended well before the fault."""
+    deposes: bool = True
+    """Of an undeclared effect: may members have lost sight of each other?"""
+
+    declared: bool = True
+
+    def hits(self, member: str) -> bool:
+        return ANY in (member, self.member) or member == self.member
+
+    def __str__(self) -> str:
+        return f"{self.fault} on {self.member}" if self.member else self.fault
+
+
+_OF_LINKS: Final = {"network": Effect.PARTITION, "client": Effect.CLIENTS}  # by kind
+_OF_MEMBERS: Final = ("network", "process", "recovery", "machine", "admin")
+_BY_NAME: Final = {"clock": Effect.CLOCK, "stalled-disk": Effect.STALL, "stalled-database": Effect.LAG}
+
+
+def causes_of(record: Mapping[str, Any]) -> Iterator[Cause]:
+    """record: a line of faults.jsonl. A fault that was refused did nothing."""
+    if not isinstance(start := record.get("start_ns"), int) or "refused" in (record.get("evidence") or ()):
+        return
+    end = record.get("end_ns") or NEVER
+    whole = Cause(Effect.UNDECLARED, ANY, start, end, record.get("served_ns") or end, _name(record))
+    targets, kind = record.get("targets") or [ANY], record.get("kind")
+    for member in record.get("paused", ()):
+        yield whole._replace(effect=Effect.PAUSE, member=member, exact=kind not in ("recovery", "network"))
+    if (declared := record.get("effects")) is not None:
+        effects = [Effect(name) if name in tuple(Effect) else Effect.UNDECLARED for name in declared]
+    elif "effects" not in record and kind in _OF_LINKS:
+        effects = [_OF_LINKS[kind], *[Effect.RESTART] * bool(record.get("restarts"))]
+    else:
+        whole = whole._replace(declared=False)
+        yield whole._replace(deposes=kind != "client" and not record.get("keeps_leader"))
+        effects = list(_undeclared(record))
+    for effect in effects:
+        rate = record.get("params", {}).get("rate", 1) if effect is Effect.CLOCK else 1
+        for member, peer in {end: None for target in targets for end in _ends(str(target), effect)}:
+            yield whole._replace(effect=effect, member=member, peer=peer, rate=rate)
+
+
+def _name(record: Mapping[str, Any]) -> str:
+    return str(record.get("name") or "a fault")
+
+
+def _ends(target: str, effect: Effect) -> list[tuple[str, str]]:
+    """(member, peer) for a member or a link."""
+    dialer, link, member = target.rpartition(">")
+    if not link or effect is Effect.CLIENTS:
+        return [(member, ANY)]
+    return [(member, dialer), (dialer, member)] if effect is Effect.PARTITION else [(ANY, ANY)]
+
+
+def _undeclared(record: Mapping[str, Any]) -> Iterator[Effect]:
+    """What its traits leave possible, for the rules that only one effect excuses."""
+    kind, holds = record.get("kind"), record.get("only_holds")
+    if record.get("restarts") or not (kind in _OF_LINKS or holds):
+        yield Effect.RESTART
+    if kind not in _OF_MEMBERS:
+        yield Effect.CLIENTS
+    if kind == "machine" and not (holds or record.get("noticeable")):
+        yield Effect.DAMAGE
+    if _name(record) in _BY_NAME:
+        yield _BY_NAME[_name(record)]

@@ -1,0 +1,110 @@
+"""Who led when, by the observer's notes and by the terms in responses.
+
+A write that is acknowledged in some term was accepted by a majority in that term, after it was sent. So no
+leader of a later term had been elected when it was sent.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Iterator
+from functools import cached_property
+from itertools import pairwise
+from typing import Final
+
+from gauntlet.checkers.environment.effects import ANY, NEVER
+from gauntlet.checkers.environment.windows import Span, Windows
+from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.run import Header, Run
+
+NOTICED: Final = 2_000_000_000  # ns for which a new leader may have led before the observer saw it
+PROMPT: Final = 1_000_000_000  # ns in which a cluster that makes progress commits a write
+ELECTION: Final = "an election"
+
+
+class Leadership:
+    def __init__(self, run: Run) -> None:
+        self._run = run
+        self.observed = run.leader_changes is not None
+        """Was every change of the leader written down?"""
+        self._commits = sorted(
+            (each for each in run.history if each.is_ok and _was_committed(each.call, each.response)),
+            key=lambda each: each.call_time_ns,
+        )
+
+    @cached_property
+    def _shown(self) -> dict[str, list[Header]]:
+        """By member: the headers that have a term, in the order of their arrival."""
+        shown = defaultdict(list)
+        for header in sorted(self._run.headers, key=lambda header: header.back):
+            if header.raft_term:
+                shown[header.member].append(header)
+        return shown
+
+    @cached_property
+    def _writes(self) -> list[Header]:
+        """The headers of acknowledged writes, in the order in which those were sent."""
+        headers = {header.id: header for header in self._run.headers if header.raft_term}
+        return [headers[each.id] for each in self._commits if each.id in headers]
+
+    def is_current(self, member: str, call: int, back: int) -> bool:
+        """Do terms prove that the member's leader was the cluster's from `call` to `back`?"""
+        shown = self._shown.get(member, []) if self._run.direct else []
+        before = bisect_left(shown, call, key=lambda header: header.back)
+        after = bisect_left(self._writes, back, key=lambda header: header.call)
+        return (
+            before > 0
+            and after < len(self._writes)
+            and _term(shown[before - 1]) == _term(self._writes[after])
+        )
+
+    @cached_property
+    def elections(self) -> list[Span]:
+        """When each leader may have taken over, beginning with the first that was seen."""
+        seen = [Span(at - NOTICED, at, ELECTION) for at in self._run.leader_changes or ()]
+        noticed = Windows(seen)
+        unseen = (
+            Span(old.call, new.back, ELECTION)
+            for old, new in pairwise(self._writes)
+            if _term(new) != _term(old) and not noticed.touches(old.call, new.back)
+        )
+        return [*seen, *unseen]
+
+    @cached_property
+    def changes(self) -> Windows:
+        """When a leader may have been deposed. The first leader deposed none."""
+        return Windows(self.elections[bool(self._run.leader_changes) :])
+
+    @cached_property
+    def _reigns(self) -> dict[str, Windows]:
+        spans = defaultdict(list)
+        for (start, member), (end, _) in pairwise([(-NEVER, ANY), *self._run.leaders, (NEVER, ANY)]):
+            spans[member].append(Span(start - NOTICED * bool(member), end))
+        return {member: Windows(its) for member, its in spans.items()}
+
+    def may_lead(self, member: str, start: int, end: int) -> bool:
+        """At any moment of that time. While none is seen to lead, any may."""
+        reigns = (self._reigns[name] for name in (member, ANY) if name in self._reigns)
+        return member == ANY or any(reign.touches(start, end) for reign in reigns)
+
+    def without_progress(self, start: int, end: int) -> Iterator[tuple[int, int]]:
+        """The parts of that time in which no write shows that the cluster could commit."""
+        first = bisect_left(self._commits, start, key=lambda each: each.call_time_ns)
+        for each in self._commits[first:]:
+            if (each.return_time_ns or NEVER) - each.call_time_ns <= PROMPT:
+                if each.call_time_ns - start > PROMPT:
+                    yield start, min(end, each.call_time_ns)
+                if (start := each.call_time_ns) >= end:
+                    return
+        yield start, end
+
+
+def _term(header: Header) -> tuple[int, int]:
+    return header.cluster_id, header.raft_term
+
+
+def _was_committed(call: object, response: object) -> bool:
+    if isinstance(response, (c.PutAnswer, c.GrantAnswer)):
+        return True
+    return isinstance(call, c.Txn) and isinstance(response, c.TxnAnswer) and c.effective(response)

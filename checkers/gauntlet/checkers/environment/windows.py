@@ -1,0 +1,59 @@
+"""Stretches of time, each with its cause."""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable
+from typing import NamedTuple
+
+
+class Span(NamedTuple):
+    """From when to when, in ns, and why, in a few words."""
+
+    start: int
+    end: int
+    cause: str = ""
+
+
+class Windows:
+    """The moments that at least one span covers. `starts` and `ends` are those of the merged spans."""
+
+    def __init__(self, spans: Iterable[Span] = ()) -> None:
+        self.spans = sorted(spans)
+        self.starts: list[int] = []
+        self.ends: list[int] = []
+        self._first: list[int] = []  # the place in `spans` at which each window begins
+        for place, (start, end, _) in enumerate(self.spans):
+            if self.ends and start <= self.ends[-1]:
+                self.ends[-1] = max(self.ends[-1], end)
+            else:
+                self.starts.append(start)
+                self.ends.append(end)
+                self._first.append(place)
+
+    def touches(self, start: int, end: int) -> bool:
+        """Does [start, end] meet any?"""
+        return bisect_left(self.ends, start) < bisect_right(self.starts, end)
+
+    def cause(self, start: int, end: int) -> str:
+        """That of the earliest span that [start, end] meets; empty if there is none."""
+        if not self.touches(start, end):
+            return ""
+        place = self._first[bisect_left(self.ends, start)]
+        while self.spans[place].end < start:
+            place += 1
+        return self.spans[place].cause
+
+    def within(self, start: int, end: int) -> int:
+        """How much of [start, end] they cover."""
+        met = range(bisect_left(self.ends, start), bisect_right(self.starts, end))
+        return sum(min(end, self.ends[each]) - max(start, self.starts[each]) for each in met)
+
+    def after(self, start: int, duration: int = 0) -> int:
+        """The moment at which so much time has passed outside of them."""
+        for place in range(bisect_left(self.ends, start), len(self.ends)):
+            if self.starts[place] > start + duration:
+                break
+            duration -= max(0, self.starts[place] - start)
+            start = self.ends[place]
+        return start + duration

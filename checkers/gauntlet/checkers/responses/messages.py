@@ -1,0 +1,79 @@
+"""The errors that say nothing about the request: each is a whole message under its status code.
+
+etcd passes an error that it has no status for on as UNKNOWN, and so do its lock and election services with
+the errors of their own requests.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Final
+
+from gauntlet.checkers.run import WATCH_CANCELLED, WATCH_REFUSED, Failure
+
+_PASSED_ON: Final = re.compile(r"(?:rpc error: code = \w+ desc = )*")
+_PACKAGES: Final = re.compile(r"(?:(?:etcdserver|mvcc|auth|membership): )*")
+_LACKED: Final = (
+    r"[\w ]+ (is|are) (unsupported|not (yet )?(supported|implemented)( by \w+)?)"
+    "|not (yet )?(supported|implemented)|unsupported (operations in txn request|transaction: .*)"
+)
+_OF_A_MEMBER: Final = (
+    "request timed out(, possibly due to (previous leader failure|connection lost)"
+    "|, leader transfer took too long|, waiting for the applied index took too long)?"
+    "|no leader|leader changed|not leader|not capable|too many requests|unhealthy cluster"
+    "|(request|watch) cancell?ed|raft proposal dropped|raft: stopped|not a primary lessor"
+    "|database (table )?is locked( \\(.*\\))?"  # SQLite, behind kine
+)
+_OF_A_CONNECTION: Final = (
+    "context (canceled|deadline exceeded)|(unexpected )?EOF|Internal error from Core"
+    "|(grpc: the client connection|transport) is closing"
+    "|grpc: failed to read decompressed data: unexpected EOF"
+    r"|Stream removed( \(.*\))?|(stream terminated by |Received )?RST_STREAM with error code:? \w+"
+    "|(transport|connection error|error reading from server): .*"
+)
+_OF_RECIPES: Final = re.compile(
+    "election: (no|not) leader|mutex: (session is expired|Locked by another session)"
+    '|lost watcher waiting for delete|"leader" field must be provided'
+)
+_AS_THEY_SAY: Final = frozenset(
+    {"UNAVAILABLE", "DEADLINE_EXCEEDED", "CANCELLED", "RESOURCE_EXHAUSTED", "ABORTED", "UNIMPLEMENTED"}
+)
+"""Statuses that gRPC defines as transient or as a lack, whatever a store's words for them."""
+_WITHOUT_STATUS: Final = re.compile(f"{_OF_A_MEMBER}|{_OF_A_CONNECTION}|{_LACKED}", re.DOTALL)
+_BY_CODE: Final[Mapping[str, re.Pattern[str]]] = {
+    **dict.fromkeys(("UNKNOWN", WATCH_REFUSED, WATCH_CANCELLED), _WITHOUT_STATUS),
+    "INTERNAL": re.compile(_OF_A_CONNECTION),
+    "FAILED_PRECONDITION": re.compile("not leader|not capable"),
+    "INVALID_ARGUMENT": re.compile(_LACKED, re.DOTALL),
+}
+_MEMBER: Final = re.compile(_OF_A_MEMBER)
+_LACK: Final = re.compile(_LACKED, re.DOTALL)
+
+
+def text_of(failure: Failure) -> str:
+    """Its message without the names of the packages that passed it on."""
+    text = failure.message
+    for prefix in (_PASSED_ON, _PACKAGES):
+        text = prefix.sub("", text, count=1)
+    return text
+
+
+def is_transient(failure: Failure) -> bool:
+    """A timeout, a lost connection or leader, overload; or a call that the store does not offer."""
+    pattern = _BY_CODE.get(failure.code)
+    return failure.code in _AS_THEY_SAY or bool(pattern and pattern.fullmatch(text_of(failure)))
+
+
+def is_of_a_member(failure: Failure) -> bool:
+    """Of a transient one: did a member send it? The others are the client's own."""
+    return failure.code in ("RESOURCE_EXHAUSTED", "ABORTED") or bool(_MEMBER.fullmatch(text_of(failure)))
+
+
+def is_a_lack(failure: Failure) -> bool:
+    return failure.code == "UNIMPLEMENTED" or bool(_LACK.fullmatch(text_of(failure)))
+
+
+def is_of_a_recipe(failure: Failure) -> bool:
+    """What the lock and election services say themselves."""
+    return failure.code == "UNKNOWN" and bool(_OF_RECIPES.fullmatch(failure.message))

@@ -1,0 +1,102 @@
+"""What a run must have had before a known bug can explain a finding."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import Final, NamedTuple
+
+from gauntlet.checkers.codes import Code
+from gauntlet.checkers.environment.description import SECOND, environment
+from gauntlet.checkers.environment.effects import NEVER, Effect
+from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.guarantees import Finding
+from gauntlet.checkers.run import Failure, Run
+from porcupine.history import Operation
+
+LAG: Final = 2 * SECOND  # by which a leader that serves may be behind in applying entries
+AFTERMATH: Final = 10 * SECOND  # in which a revocation that a stalled leader proposed arrives
+_WAITING: Final = ("Lock/Lock", "Election/Campaign")
+
+
+class Occasion(NamedTuple):
+    """`cuts`: (member, ns) of each bit flip at which the member cut its write-ahead log."""
+
+    finding: Finding
+    operations: Sequence[Operation]
+    run: Run
+    cuts: Sequence[tuple[str, int]]
+
+
+Trigger = Callable[[Occasion], bool]
+
+
+def cut_log(occasion: Occasion) -> bool:
+    """What has no time of its own has to be about the member that cut its log."""
+    finding = occasion.finding
+    if finding.at_ns:
+        return any(at_ns <= finding.at_ns for _, at_ns in occasion.cuts)
+    if finding.has(Code.MEMBERS_DIFFER):  # they are compared after all faults
+        return bool(occasion.cuts)
+    of_it = any(member == finding.part for member, _ in occasion.cuts)
+    return of_it and finding.has(Code.CRASH_IN_LOG, Code.MEMBER_NOT_RECOVERED)
+
+
+def leader_lagged(occasion: Occasion) -> bool:
+    """The second call came before the leader had had the time to apply the first."""
+    first, second = occasion.operations
+    delays = environment(occasion.run).leader_delays
+    return second.call_time_ns < delays.after(first.return_time_ns or 0, LAG)
+
+
+def leader_stood_still(occasion: Occasion) -> bool:
+    """It was deposed meanwhile, between the first call of the finding and the last."""
+    around, until = environment(occasion.run), occasion.finding.at_ns
+    since = min((each.call_time_ns for each in occasion.operations), default=until) - AFTERMATH
+    return any(
+        cause.start <= until
+        and since <= cause.end
+        and around.leadership.changes.touches(cause.start, cause.served)
+        for cause in around.of({Effect.PAUSE, Effect.STALL})
+    )
+
+
+def denied_watch(occasion: Occasion) -> bool:
+    """Of the member's own client, which a restart replaces."""
+    run, member = occasion.run, occasion.finding.part or ""
+    restarts = environment(run).of({Effect.RESTART}, member)
+    started = max(
+        (each.start for each in restarts if each.declared and each.exact and each.member), default=0
+    )
+    shown = (each.back for each in run.failures if each.member == member and _shows_a_denial(each))
+    return any(at > started for at in (*shown, *_hidden_denials(run, member)))
+
+
+def _shows_a_denial(failure: Failure) -> bool:
+    """The caller was logged in, so the watch had the credentials of an earlier one. An observer is not told
+    why its stream ends."""
+    if not failure.tags.get("user"):
+        return False
+    if failure.rpc == "Election/Observe":
+        return failure.code == "OK"
+    denied = failure.message.endswith(("user name is empty", "permission denied", "waiting for delete"))
+    stale = failure.message.startswith("rpc error") and "auth" in failure.message
+    return failure.rpc in _WAITING and (denied or stale)
+
+
+def _hidden_denials(run: Run, member: str) -> Iterator[int]:
+    """The denial that deadlocks the client reaches no caller. It needs a waiter from before authentication
+    was turned on that leaves while it is on, and a waiter who is logged in."""
+
+    def calls(*rpcs: str) -> list[Operation]:
+        return [each for each in run.history if isinstance(each.call, c.Other) and each.call.rpc in rpcs]
+
+    def back(operation: Operation) -> int:
+        return operation.return_time_ns or NEVER
+
+    waiters = [each for each in calls(*_WAITING) if each.tags.get("member") == member]
+    disables = [each for each in calls("Auth/AuthDisable") if each.is_ok]
+    for on in calls("Auth/AuthEnable"):
+        off = min((back(each) for each in disables if each.call_time_ns > on.call_time_ns), default=NEVER)
+        for left in (back(each) for each in waiters if each.call_time_ns < back(on) < back(each) < off):
+            if any(each.tags.get("user") and each.call_time_ns < left < back(each) for each in waiters):
+                yield left
