@@ -235,7 +235,7 @@ class Plan:
     @property
     def election_ms(self) -> int | None:
         """The longest election time-out that a member may have. None where others decide it: the owner of a
-        cluster, a file, a store that does not take etcd's flags. The simulator draws none above the default."""
+        cluster, a file, a store that does not take etcd's flags. The simulator draws none above etcd's."""
         named = re.findall(r"election[-_]timeout[= ](\S*)", self._settings)
         plain = all(re.fullmatch(r"[1-9][0-9]*", each) for each in named)  # Go takes 0x3e8 and 1_000 too
         if self.configured_elsewhere:

@@ -114,7 +114,7 @@ class Auth(Workload):
         keys = {"key": permission.key, "range_end": permission.range_end}
         await self.administer("RoleRevokePermission", pb.AuthRoleRevokePermissionRequest(role=role, **keys))
 
-    @step(0.5)
+    @step(1.5)
     async def revoke_and_retry(self) -> None:
         """A member may have cached the right, and the next change of any other may clear that."""
         self.only(root=True)

@@ -67,7 +67,7 @@ def judge_leaders(run: Run, election_ms: int, tally: Tally) -> None:
 
 def judge_service(run: Run, tally: Tally) -> None:
     """One lost answer is nothing; all of a kind are, while everything else is answered."""
-    interruptions = environment(run).interruptions
+    interrupted = environment(run).interrupted
     writes: dict[Any, list[Operation]] = {}
     kinds: dict[tuple[Any, str], list[Operation]] = {}
     for operation in run.history:
@@ -85,7 +85,7 @@ def judge_service(run: Run, tally: Tally) -> None:
         nothing against it."""
         begun, back = operation.call_time_ns, returned_at(operation)
         member = str(operation.tags.get("member", ANY))
-        if back - begun < PATIENCE or interruptions(member).touches(begun - SETTLED, back):
+        if back - begun < PATIENCE or interrupted(member, begun - SETTLED, back):
             return 0
         others = writes.get(member, ())
         return sum(begun < each.call_time_ns and returned_at(each) < back for each in others)

@@ -82,25 +82,27 @@ class Environment:
         causes = (each for each in self.of({Effect.RESTART}) if each.hits(member) or not each.declared)
         return self.windows({Effect.RESTART}, member if all(each.hits(member) for each in causes) else ANY)
 
-    def _of_the_leader(self, effects: Collection[Effect]) -> Iterator[Cause]:
-        leads = self.leadership.may_lead
-        return (cause for cause in self.of(effects) if leads(cause.member, cause.start, cause.end))
-
-    def interruptions(self, member: str) -> Windows:
-        """When a call to the member can be lost or refused, although others are served just before and after.
+    def interrupted(self, member: str, start: int, end: int) -> str:
+        """Why a call to the member may have been lost or refused, although others were served around it.
 
         That takes an election, or a fault of the member, of its leader or of the link between them."""
+        if cause := self._interruptions_of(member).cause(start, end):
+            return cause
+        elected = self.leadership.changes.cause(start - RECONNECT, end)
+        return "" if elected and self.leadership.is_current(member, start, end) else elected
+
+    def _interruptions_of(self, member: str) -> Windows:
         if member not in self._interruptions:
-            leads, own = self.leadership.may_lead, {*HOLDS, Effect.CLIENTS}
-            links = self.of({Effect.PARTITION}, member)
-            causes = [
-                *self.of(own, member),
-                *self._of_the_leader(HOLDS - {Effect.LAG}),
-                *(link for link in links if leads(link.peer, link.start, link.end)),
+            own = [
+                *self.of({*HOLDS, Effect.CLIENTS}, member),
                 *self.of({Effect.MEMBERSHIP, Effect.UNDECLARED}),
             ]
-            spans = [span._replace(end=span.end + RECONNECT) for span in self.leadership.changes.spans]
-            self._interruptions[member] = Windows([*spans, *map(_until_reconnected, causes)])
+            spans = list(map(_until_reconnected, own))
+            for cause in self.of(HOLDS - {Effect.LAG}):
+                spans += self.leadership.while_leading(cause.member, _until_reconnected(cause))
+            for link in self.of({Effect.PARTITION}, member):
+                spans += self.leadership.while_leading(link.peer, _until_reconnected(link))
+            self._interruptions[member] = Windows(spans)
         return self._interruptions[member]
 
     def behind(self, member: str, start: int, end: int) -> str:
@@ -131,15 +133,16 @@ class Environment:
         for cause in (each for each in self.of(DEPOSES) if each.declared):
             span = Span(cause.start, cause.served, str(cause))
             elected = not leadership.observed or leadership.changes.touches(span.start, span.end)
-            if elected or (cause.effect is Effect.RESTART and leadership.may_lead(cause.member, *span[:2])):
+            if elected or (cause.effect is Effect.RESTART and leadership.while_leading(cause.member, span)):
                 spans.append(span)
         return Windows(spans)
 
     @cached_property
     def leader_delays(self) -> Windows:
         """When the leader can do its own work late: a fault holds it, or may keep it from committing."""
-        held = self._of_the_leader({*HOLDS, Effect.CLOCK})
-        spans = [Span(cause.start, cause.end, str(cause)) for cause in held]
+        spans: list[Span] = []
+        for cause in self.of({*HOLDS, Effect.CLOCK}):
+            spans += self.leadership.while_leading(cause.member, Span(cause.start, cause.end, str(cause)))
         for span in {Span(each.start, each.served, each.fault) for each in self.of(DEPOSES)}:
             spans += (Span(*gap, span.cause) for gap in self.leadership.without_progress(*span[:2]))
         return Windows(spans)
@@ -148,8 +151,9 @@ class Environment:
 def _until_reconnected(cause: Cause) -> Span:
     if cause.effect is Effect.UNDECLARED:
         return Span(cause.start - SETTLED, cause.served + SETTLED, str(cause))
-    end = cause.served if cause.effect in (Effect.RESTART, Effect.MEMBERSHIP) else cause.end
-    return Span(cause.start, end + RECONNECT, str(cause))
+    if cause.effect in (Effect.RESTART, Effect.MEMBERSHIP):
+        return Span(cause.start, min(cause.served, cause.end + SETTLED) + RECONNECT, str(cause))
+    return Span(cause.start, cause.end + RECONNECT, str(cause))
 
 
 def environment(run: Run) -> Environment:

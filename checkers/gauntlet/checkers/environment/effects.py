@@ -1,9 +1,11 @@
 """What a fault can do, to which member or link, and when.
 
 A fault's record has `effects`, which apply to its `targets`: members, or links such as `m1>m2` and
-`client>m1`. With `"effects": null` the fault declared nothing, and may have done anything that its traits do
-not rule out. Records of earlier releases lack the field: a fault of links then did what its kind says, and
-any other counts as undeclared.
+`client>m1`. Its `spans` narrow the time for single members.
+
+With `"effects": null` the fault declared nothing, and may have done anything that its traits do not rule out.
+Records of earlier releases lack the field: a fault of links then did what its kind says, and any other counts
+as undeclared.
 """
 
 from __future__ import annotations
@@ -95,7 +97,10 @@ def causes_of(record: Mapping[str, Any]) -> Iterator[Cause]:
     for effect in effects:
         rate = record.get("params", {}).get("rate", 1) if effect is Effect.CLOCK else 1
         for member, peer in {end: None for target in targets for end in _ends(str(target), effect)}:
-            yield whole._replace(effect=effect, member=member, peer=peer, rate=rate)
+            cause = whole._replace(effect=effect, member=member, peer=peer, rate=rate)
+            if cause.declared and (span := record.get("spans", {}).get(member)):
+                cause = cause._replace(start=span[0], end=span[1] or end, served=span[1] or cause.served)
+            yield cause
 
 
 def _name(record: Mapping[str, Any]) -> str:

@@ -76,17 +76,14 @@ class Leadership:
         """When a leader may have been deposed. The first leader deposed none."""
         return Windows(self.elections[bool(self._run.leader_changes) :])
 
-    @cached_property
-    def _reigns(self) -> dict[str, Windows]:
-        spans = defaultdict(list)
-        for (start, member), (end, _) in pairwise([(-NEVER, ANY), *self._run.leaders, (NEVER, ANY)]):
-            spans[member].append(Span(start - NOTICED * bool(member), end))
-        return {member: Windows(its) for member, its in spans.items()}
-
-    def may_lead(self, member: str, start: int, end: int) -> bool:
-        """At any moment of that time. While none is seen to lead, any may."""
-        reigns = (self._reigns[name] for name in (member, ANY) if name in self._reigns)
-        return member == ANY or any(reign.touches(start, end) for reign in reigns)
+    def while_leading(self, member: str, span: Span) -> list[Span]:
+        """The parts of the span in which the member may have led. While none is seen to lead, any may."""
+        parts = []
+        for (start, leader), (end, _) in pairwise([(-NEVER, ANY), *self._run.leaders, (NEVER, ANY)]):
+            start, end = max(span.start, start - NOTICED * bool(leader)), min(span.end, end)
+            if start <= end and (ANY in (member, leader) or member == leader):
+                parts.append(Span(start, end, span.cause))
+        return parts
 
     def without_progress(self, start: int, end: int) -> Iterator[tuple[int, int]]:
         """The parts of that time in which no write shows that the cluster could commit."""

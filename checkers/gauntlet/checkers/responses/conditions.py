@@ -63,7 +63,7 @@ class Conditions:
 
     def interrupted(self, member: str, call: int, back: int) -> str:
         """The same, or why it may have lost its leader or a connection."""
-        return self.stopped(member, call, back) or self.environment.interruptions(member).cause(call, back)
+        return self.stopped(member, call, back) or self.environment.interrupted(member, call, back)
 
     # ---- members ----
 

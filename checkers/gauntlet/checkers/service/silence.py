@@ -65,12 +65,12 @@ class Promptness:
 
 def lost_responses(run: Run, clients: Collection[Hashable], prompt: Promptness, tally: Tally) -> None:
     """Of reads of one key, and of writes that took effect: raft may drop a proposal, but not its result."""
-    interruptions, applied = environment(run).interruptions, observed_writes(run)
+    interrupted, applied = environment(run).interrupted, observed_writes(run)
     lost: list[Operation] = []
     for each in (each for each in run.history if each.client in clients):
         member, begun = str(each.tags.get("member", ANY)), each.call_time_ns
         back = each.return_time_ns or begun
-        excuse = interruptions(member).cause(begun, back)
+        excuse = interrupted(member, begun, back)
         if each.is_ok or _reached_a_member(each):
             tally.saw("responds", excuse=excuse)
         if not excuse and error_of(each).get("code") == "DEADLINE_EXCEEDED":
@@ -91,13 +91,13 @@ def _reached_a_member(operation: Operation) -> bool:
 
 def needless_unavailability(run: Run, prompt: Promptness, tally: Tally) -> None:
     """Calls refused at once, and ended streams. To lose its leader takes a member longer than NEARBY."""
-    interruptions = environment(run).interruptions
+    interrupted = environment(run).interrupted
     needless = [
         each
         for each in run.failures
         if each.rpc.startswith(_ALWAYS_SERVED) and _claims_unavailability(each)
         if each.rpc in _STREAMS or each.back - each.called <= TICK
-        if not interruptions(each.member).touches(each.called, each.back + NEARBY)
+        if not interrupted(each.member, each.called - NEARBY, each.back + NEARBY)
         if prompt.between(each.member, each.back - NEARBY, each.back)
         if prompt.between(each.member, each.back, each.back + NEARBY)
     ]

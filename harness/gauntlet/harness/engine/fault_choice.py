@@ -51,7 +51,7 @@ def choose(plan: Plan, target: Target) -> tuple[Plan, FaultPlan]:
 
 
 def _with_a_quiet_stretch(plan: Plan, faults: FaultPlan) -> tuple[Phase, ...]:
-    """Before the last faults, so that it follows others and is under load. No fault excuses anything in it."""
+    """Before the last faults, so that it follows others and is under load."""
     if plan.relayed or plan.duration < LONG_SECONDS or len(faults.phases) < 2:
         return faults.phases
     *earlier, final, rest = faults.phases

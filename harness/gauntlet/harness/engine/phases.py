@@ -515,7 +515,8 @@ class Play:
     async def _until_short_leases_end(self) -> None:
         """Where the store's list is not the run's to read, only a run that is about leases waits."""
         if not self.target.whole or self.plan.confined:
-            return await asyncio.sleep(EXPIRY_SECONDS * (self.plan.workload == "lease"))
+            await asyncio.sleep(EXPIRY_SECONDS * (self.plan.workload == "lease"))
+            return
         member, connection = next(iter((await self._direct_connections()).items()))
         self._load.hidden.append(client := self._clients.of(connection, member))
         self.members.workload = self._load.record()

@@ -179,6 +179,9 @@ class Fault(ABC):
         """The links that it hits, as `m1>m2` or `client>m1`."""
         self.paused: list[str] = []
         """The members that it has made stand still. They may not know what happened meanwhile."""
+        self.spans: dict[str, tuple[float, float | None]] = {}
+        """Where it hits members in turn: from when each had its `causes`, until it served again or (None) the
+        end. In the event loop's time."""
         self.measured: dict[str, float] = {}
         """Numbers for the checks, by name."""
         self.files: list[str] = []

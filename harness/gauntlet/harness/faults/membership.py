@@ -5,6 +5,7 @@ An answer may be lost, so each step begins with the list of members, which says 
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 from gauntlet.harness.faults.administrator import SECONDS, Administrator, NotYet
@@ -14,6 +15,7 @@ from gauntlet.harness.targets.base import Member, NotServing
 from gauntlet.harness.targets.programs import release
 
 JOINS: Final = 20
+AGAIN_SECONDS: Final = 6.0  # for a change that has failed once
 COMPARE_SECONDS: Final = 5.0
 
 
@@ -57,20 +59,29 @@ class Replacement(_Change):
 
     removed = 0  # its ID, once it is no member any more
     _asked = 0  # its ID, once it may be removed
+    _seconds = SECONDS
 
     async def remove(self) -> None:
         """NotServing when the others do not agree to it in time."""
-        await self._admin.until_done(self._remove, f"{self.member.name} cannot be replaced")
+        await self._until_done(self._remove)
 
     async def add(self) -> None:
         """Starts it: as a new member, or with its data if it was not removed. Others may change the members
         meanwhile: then it is turned away, and starts with the new list."""
         for _ in range(JOINS):
-            await self._admin.until_done(self._add, f"{self.member.name} cannot be replaced")
-            await until_it_serves(self.member, SECONDS)
+            await self._until_done(self._add)
+            await until_it_serves(self.member, self._seconds)
             if not self.member.turned_away:
                 return
         raise NotServing(f"{self.member.name} was rejected {JOINS} times")
+
+    async def _until_done(self, step: Callable[[], Awaitable[None]]) -> None:
+        """Healing is tried several times and cannot be cancelled, so only the first failure takes long."""
+        try:
+            await self._admin.until_done(step, f"{self.member.name} cannot be replaced", self._seconds)
+        except NotServing:
+            self._seconds = AGAIN_SECONDS
+            raise
 
     async def _remove(self) -> None:
         if listed := await self._listed():

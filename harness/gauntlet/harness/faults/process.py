@@ -144,12 +144,15 @@ class Restart(ProcessFault):
     async def take_down(self, name: str) -> None:
         """A rolling restart waits for each member."""
         member = self.target.members[name]
+        now = asyncio.get_running_loop().time
+        self.spans[name] = (began := now()), None
         code = await member.terminate(GRACE)
         self.proof.append(f"{name} ended with {code}")
         self.change(member)
         if self.params["rolling"]:
             await self.bring_back(name)
-            await until_it_serves(member)
+            if await until_it_serves(member):
+                self.spans[name] = began, now()
 
     def change(self, member: Member) -> None:
         """While it is down."""

@@ -192,6 +192,10 @@ class Schedule:
 
 
 def _record(fault: Fault, start: int, end: int, evidence: Mapping[str, Any]) -> dict[str, Any]:
+    def ns(moment: float | None) -> int | None:
+        """`end` is now."""
+        return None if moment is None else end - round((asyncio.get_running_loop().time() - moment) * 1e9)
+
     return {
         "id": fault.id,
         "name": fault.name(),
@@ -205,6 +209,7 @@ def _record(fault: Fault, start: int, end: int, evidence: Mapping[str, Any]) -> 
         "files": fault.files,
         "paused": fault.paused,
         "effects": None if (declared := fault.declared()) is None else [str(each) for each in declared],
+        "spans": {member: list(map(ns, span)) for member, span in fault.spans.items()},
         "only_holds": fault.only_holds,
         "keeps_leader": fault.keeps_leader,
         "noticeable": fault.noticeable,
