@@ -177,15 +177,20 @@ class Run:
         """Whether the history has every request that the cluster ever got."""
         return self.private and not self.continued
 
-    def of_workload(self) -> list[Operation]:
-        """The calls of the workload or the application, without Gauntlet's own: probes, administration,
-        faults, trials and final reads. All of them where the history does not say whose they are."""
-        if self.load is None:
-            return list(self.history)
-        own = set(map(str, self.load.clients))
-        return [
-            each for each in self.history if {str(each.client), str(each.client).rpartition("/")[0]} & own
-        ]
+    def of_workload(self) -> Run:
+        """With only the calls and watches of the workload or the application, and not Gauntlet's own: probes,
+        administration, faults, trials and final reads. All, where the history does not say whose they are."""
+        own = None if self.load is None else set(map(str, self.load.clients))
+
+        def is_own(client: Hashable) -> bool:
+            return own is None or str(client) in own or str(client).rpartition("/")[0] in own  # of a stream
+
+        return replace(
+            self,
+            history=[each for each in self.history if is_own(each.client)],
+            watches=[each for each in self.watches if is_own(each.client)],
+            objects=[each for each in self.objects if is_own(each.client)],
+        )
 
     def answered(self, what: type | str) -> Iterator[tuple[Operation, Any, Any]]:
         """(operation, call, answer) of each call of a kind that was answered and not refused. what: a class

@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from functools import cache
 from importlib.metadata import entry_points
+from typing import NamedTuple
 
 from gauntlet.workloads.api import Api
 from gauntlet.workloads.auth import Auth
@@ -91,3 +92,14 @@ def subjects(kinds: Sequence[type[Workload]]) -> frozenset[str]:
     """The checks that a run of them is for, and that must have had something to look at: the first of a
     workload's own, and of several together that of the whole store."""
     return frozenset(kinds[0].checks[:1] if len(set(kinds)) == 1 else ("etcd",))
+
+
+class Judged(NamedTuple):
+    """The `checks` and `subjects` of a run's workloads."""
+
+    checks: tuple[str, ...]
+    subjects: tuple[str, ...]
+
+
+def judged_by(kinds: Sequence[type[Workload]]) -> Judged:
+    return Judged(checks(kinds), tuple(subjects(kinds)))

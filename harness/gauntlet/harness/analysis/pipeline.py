@@ -42,9 +42,8 @@ from gauntlet.harness.records.rundir import (
 )
 from gauntlet.harness.records.schema import FaultRecord, Results, Undecided, faults_of, members_of
 from gauntlet.harness.records.versions import gauntlet_version
-from gauntlet.workloads.registry import checks, subjects
-from gauntlet.workloads.workload import Workload
-from msgspec import to_builtins
+from gauntlet.workloads.registry import Judged, UnknownWorkload, judged_by
+from msgspec import ValidationError, convert, to_builtins
 from porcupine.certificate import FORMAT as CERTIFICATE_FORMAT
 from porcupine.files import read_lines
 from porcupine.gc_paused import gc_paused
@@ -61,23 +60,28 @@ def find_check(name: str) -> Checker:
     return MEMBER_CHECKS.get(name) or find(name)
 
 
-def planned(directory: RunDirectory, stored: Mapping[str, Any]) -> tuple[Plan, list[type[Workload]]]:
-    """The plan as it is stored in the directory, and the workloads of its clients. RunDirectoryError for one
-    that is none."""
+def planned(directory: RunDirectory, stored: Mapping[str, Any]) -> tuple[Plan, Judged]:
+    """The plan as it is stored in the directory, and what judges its workloads. The run's own note of that
+    stands in for a class that cannot be imported. RunDirectoryError for a plan that is none."""
     try:
         plan = Plan.from_json(stored)
-        return plan, plan.client_workloads()
-    except ValueError as error:
+        try:
+            return plan, judged_by(plan.client_workloads())
+        except UnknownWorkload:
+            if "judged_by" not in stored:
+                raise
+            return plan, convert(stored["judged_by"], Judged)
+    except (ValueError, ValidationError) as error:
         raise RunDirectoryError(f"{directory.plan_file}: {error}") from error
 
 
 def planned_checks(directory: RunDirectory) -> tuple[str, ...]:
     """The checks of the history that its workloads and its plan ask for."""
-    plan, kinds = planned(directory, directory.read_plan())
+    plan, judged = planned(directory, directory.read_plan())
     if directory.is_format_1():
         watched = directory.watches_file.exists() and directory.watches_file.stat().st_size
         return (*earlier.CHECKS, "watch") if watched else earlier.CHECKS
-    return (*checks(kinds), *OF_APPLICATIONS * plan.relayed, *plan.checks)
+    return (*judged.checks, *OF_APPLICATIONS * plan.relayed, *plan.checks)
 
 
 Tell = Callable[[str], None]  # is told what begins
@@ -101,7 +105,7 @@ def judge(
     twice.
     """
     stored, begin = directory.read_plan(), time.monotonic()
-    plan, kinds = planned(directory, stored)
+    plan, judged = planned(directory, stored)
     if directory.is_long:
         epochs = directory.epochs()
         checked_epochs = []
@@ -147,7 +151,7 @@ def judge(
         del run  # or the collector's first act is to walk all of it
     # Nobody administers somebody else's cluster, and a fault may have been refused.
     found = [each for each in checked.values() if each.exercised or each.name in (*asked, *always)]
-    required = subjects(kinds) | {*plan.checks, *always} - {"logs", "liveness"}
+    required = {*judged.subjects} | {*plan.checks, *always} - {"logs", "liveness"}
     verdict = overall(found, required | {APPLICATION})
     reasons = [
         each for each in found if not plan.relayed or each.exercised or each.name in (*required, APPLICATION)

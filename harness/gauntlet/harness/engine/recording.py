@@ -24,6 +24,7 @@ from gauntlet.harness.records.rundir import (
 )
 from gauntlet.harness.records.versions import versions
 from gauntlet.harness.redaction import redact, redact_json, redact_logs
+from gauntlet.workloads.registry import judged_by
 
 
 @contextlib.contextmanager
@@ -31,7 +32,13 @@ def recording(prepared: PreparedRun, path: Path) -> Iterator[RunDirectory]:
     """Makes a run's directory, and writes into its plan how the block ended. Stopped is no error."""
     plan, directory = prepared.plan, RunDirectory.create(path)
     stamp = datetime.datetime.now(datetime.UTC).isoformat(timespec="milliseconds")
-    begun = {"state": RUNNING, "started": stamp, "command": plan.command(), "versions": versions()}
+    begun: dict[str, object] = {
+        "state": RUNNING,
+        "started": stamp,
+        "command": plan.command(),
+        "versions": versions(),
+    }
+    begun["judged_by"] = judged_by(prepared.workloads)
     directory.write_plan(
         {**plan.redacted().to_json(), **begun, "schedule": redact_json(prepared.faults.as_json())}
     )
