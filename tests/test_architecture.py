@@ -290,6 +290,16 @@ def test_only_entry_points_import_the_adapters_for_earlier_releases():
     }
 
 
+def test_only_the_environment_reads_faults_and_flags():
+    """A rule passes the faults on only for the words of a finding."""
+    root = TOP / "checkers/gauntlet/checkers"
+    for path in (*root.glob("*/*.py"), TOP / "harness/gauntlet/harness/analysis/liveness.py"):
+        if path.parent.name not in ("environment", "compat"):
+            assert not re.search(
+                r"run\.(flags|limit)\b| in (\w+\.)?(run\.)faults\b|\*run\.faults", path.read_text()
+            ), path
+
+
 def test_no_rule_names_the_circumstances_of_a_known_bug():
     root = TOP / "checkers/gauntlet/checkers"
     bugs = "".join(map(Path.read_text, root.glob("known_bugs/*.py")))

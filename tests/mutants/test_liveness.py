@@ -97,6 +97,15 @@ def test_a_service_that_does_not_come_back(run, break_later, owner, method, inst
     assert f"m1 served no {service} for" in liveness.explanation["headline"]
 
 
+def test_trials_go_on_after_one_that_is_suppressed(run, break_later):
+    break_later(WatchStream, "_cancel", nothing)
+    result, liveness = run("mixed", clients=26, rate=100, nodes=1, known=["service-unavailable"])
+    trials = {each["service"]: each["served"] for each in liveness.details["trials"]}
+    assert result.verdict == "valid"
+    assert not trials["creation and cancellation of watches"]
+    assert trials["lock for the next waiter"]
+
+
 def test_a_slow_machine_is_unknown(run, break_later):
     def late(seconds):
         return lambda real, *given: asyncio.get_running_loop().call_later(seconds, real, *given)

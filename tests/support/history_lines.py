@@ -78,6 +78,12 @@ def kv(key: str, value: str, mod: int, create: int, version: int, lease: int = 0
     )
 
 
+def fault(effect: str, target: str, start: float, end: float) -> Line:
+    """The record of a fault with one declared effect on a member or a link."""
+    times = {"start_ns": round(start * SECOND), "end_ns": round(end * SECOND)}
+    return {"name": effect, "effects": [effect], "targets": [target], **times}
+
+
 def in_order(lines: Iterable[Line | list[Line]]) -> list[str]:
     """The lines as they stand in a file: numbered, in the order in which things ended."""
     flat = [line for each in lines for line in (each if isinstance(each, list) else [each])]

@@ -449,17 +449,22 @@ class Simulation:
         return token
 
     def observe(self, client: object, name: str) -> Process:
-        """To the end: every leader, and every value of it."""
+        """To the end: the leader of the moment, its later values, and then the leader of that moment."""
         about = {"stream": next(self.streams), "client": client, "member": self.rng.choice(self.members)}
         about["rpc"] = "Election/Observe"
         self.write({**about, "at_ns": self.now, "request": {"name": name}})
         shown = None
         while not self.over:
             yield self.pause()
-            leader = next(iter(self.queue(name)), None)
-            if leader is not None and leader["mod_revision"] != shown:
-                shown = leader["mod_revision"]
-                answer = {"header": {"revision": self.etcd.revision}, "kv": leader}
+            news = []
+            for revision, kv in self.etcd.past[shown["key"]] if shown else ():
+                if shown and revision > shown["mod_revision"]:
+                    shown = kv
+                    news += filter(None, [kv])
+            if shown is None and (shown := next(iter(self.queue(name)), None)):
+                news.append(shown)
+            for kv in news:
+                answer = {"header": {"revision": self.etcd.revision}, "kv": kv}
                 self.write({**about, "at_ns": self.now, "response": answer})
             if not self.over:
                 yield CHANGE

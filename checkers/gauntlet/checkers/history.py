@@ -10,7 +10,7 @@ One JSON object a line, in the order in which things ended. A unary call is one 
 - `outcome`: ``ok``; ``failed``, it did not happen and never will; ``unknown``, it may have. Where it is not
   ok, `error` has a `code` and a `message`. Times are ns since the run began. `user`: who was logged in,
   and `token`: a number for the token that was shown. `gateway`: it went through the JSON gateway.
-  `hurried`: its deadline was meant to pass before the answer.
+  `hurried`: its deadline was meant to pass before the answer. `setup`: a workload made it before its steps.
 
 Each message of a stream is a line, with the `stream` it belongs to and the time `at_ns`::
 

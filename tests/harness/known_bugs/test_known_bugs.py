@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +18,7 @@ from gauntlet.harness.known_bugs.matching import affecting, avoided, meets, reco
 from gauntlet.harness.plan import Plan, PlanError
 from gauntlet.workloads.client import delete, get, put, txn
 from porcupine.history import Operation
+from support.history_lines import SECOND, answer, call, fault, run_of
 
 
 def test_a_bug_belongs_to_versions() -> None:
@@ -154,32 +156,71 @@ def test_a_leader_that_is_behind_excuses_only_its_own_answers_and_not_for_long()
     assert new(back, [revoked, much_later]) is old(early, [granted, much_later]) is None
     later = Operation(1, c.KeepAlive(7), 5 * 10**9)
     assert new(back, [revoked, later]) is None
-    assert recognise(affecting(["3.7.4"]), ["stalled-database"])(back, [revoked, later]) == "etcd#14758"
-
-
-def test_a_bug_that_needs_a_fault_excuses_no_run_without_it() -> None:
-    early, bugs = Finding("lives", Code.LEASE_ENDED_EARLY, ""), affecting(["3.5.0"])
-    assert recognise(bugs, ["kill", "stalled-disk"])(early, []) == "etcd#15247"
-    assert recognise(bugs, ["kill"])(early, []) is None
+    for leader, start, bug in (("m1", 0, "etcd#14758"), ("m2", 0, None), ("m1", 20, None)):
+        run = Run(faults=[fault("lag", "m1", start, start + 5)], leaders=[(-SECOND, leader)], direct=True)
+        assert recognise(affecting(["3.7.4"]), run)(back, [revoked, later]) == bug
 
 
 @pytest.mark.parametrize(
-    ("fault", "trial", "known"),
+    ("effect", "start", "elected", "bug"),
+    [("stall", 1, 3, "etcd#15247"), ("restart", 1, 3, None), ("stall", 1, 30, None), ("stall", 40, 42, None)],
+)
+def test_a_bug_that_needs_a_fault_excuses_no_finding_without_it(effect, start, elected, bug):
+    early = Finding("lives", Code.LEASE_ENDED_EARLY, "", at_ns=6 * SECOND)
+    run = Run(faults=[fault(effect, "m1", start, start + 4)], leader_changes=[0, elected * SECOND])
+    assert recognise(affecting(["3.5.0"]), run)(early, []) == bug
+
+
+def waiter(at, took, **more):
+    return call("Lock/Lock", at, {"name": "a"}, took=took, error=more.pop("error", None)) | more
+
+
+ENABLE = call("Auth/AuthEnable", 2, {}, answer(1))
+DENIED = [ENABLE, waiter(3, 0.1, user="root", error="etcdserver: user name is empty")]
+
+
+@pytest.mark.parametrize(
+    ("lines", "restart", "trial", "known"),
     [
-        ("switch-auth", {}, True),
-        ("switch-auth", {"service": "lock for the next waiter"}, True),
-        ("kill", {}, False),
-        ("switch-auth", {"service": "event on a new watch"}, False),
-        ("switch-auth", {"error": "ABORTED: the stream was ended"}, False),
-        ("switch-auth", {"helped": True}, False),
+        (DENIED, 0, {}, True),
+        (DENIED, 0, {"service": "lock for the next waiter"}, True),
+        ([waiter(1, 3), ENABLE, waiter(3, 9, user="root")], 0, {}, True),
+        (
+            [waiter(1, 9), ENABLE, waiter(3, 9, user="root"), call("Auth/AuthDisable", 5, {}, answer(1))],
+            0,
+            {},
+            False,
+        ),
+        ([ENABLE], 0, {}, False),
+        ([ENABLE, DENIED[1] | {"member": "m2"}], 0, {}, False),
+        (DENIED, 9, {}, False),
+        (DENIED, 0, {"service": "event on a new watch"}, False),
+        (DENIED, 0, {"error": "ABORTED: the stream was ended"}, False),
+        (DENIED, 0, {"helped": True}, False),
     ],
 )
-def test_a_denied_watch_explains_only_a_hang_of_locks_and_elections(fault, trial, known):
+def test_a_denied_watch_explains_only_a_hang_of_locks_and_elections(lines, restart, trial, known):
     records = [{"service": "observation of an election", "error": "no response", "helped": False} | trial]
-    finding = Finding("serves", Code.SERVICE_UNAVAILABLE, "", records)
-    assert recognise(affecting(["3.7.4"]), [fault])(finding, []) == (
+    finding = Finding("serves", Code.SERVICE_UNAVAILABLE, "", records, part="m1")
+    run = replace(run_of(*lines), faults=[fault("restart", "m1", restart, restart + 0.5)], direct=True)
+    assert recognise(affecting(["3.7.4"]), run)(finding, []) == (
         "hang after a denied watch" if known else None
     )
+
+
+@pytest.mark.parametrize(
+    ("code", "at", "known"),
+    [
+        (Code.STALE_RESPONSE, 6, True),
+        (Code.STALE_RESPONSE, 4, False),
+        (Code.SNAPSHOT_WRONG_DIGEST, 6, False),
+        (Code.WRITE_UNDER_LOST_LOCK, 6, False),
+        ("a user's own label", 6, False),
+    ],
+)
+def test_a_log_that_was_cut_explains_only_what_lost_entries_can(code, at, known):
+    name = recognise(affecting(["3.7.4"]), cuts=[("m1", 5 * SECOND)])
+    assert bool(name(Finding("", code, "", at_ns=at * SECOND), [])) is known
 
 
 @pytest.mark.parametrize(("version", "bug"), [("3.5.15", "etcd#18089"), ("3.5.16", "etcd#19179")])

@@ -110,7 +110,7 @@ def test_settings_for_one_member(setting: str, expected: tuple[str | None, str])
         ({"flags": ["--election-timeout=1_000"]}, None),
         ({"flags": ["--config-file=etcd.yaml"]}, None),
         ({"target": "endpoints:127.0.0.1:2379"}, None),
-        ({"target": "simulated"}, None),
+        ({"target": "simulated"}, 1000),
     ],
 )
 def test_the_longest_election_time_out(values: dict[str, Any], ms: int | None) -> None:

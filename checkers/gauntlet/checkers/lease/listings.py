@@ -11,6 +11,8 @@ from collections import defaultdict
 from collections.abc import Mapping
 
 from gauntlet.checkers.codes import Code
+from gauntlet.checkers.environment.description import environment
+from gauntlet.checkers.environment.effects import Effect
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.guarantees import Tally
 from gauntlet.checkers.lease.evidence import Bounds, words
@@ -61,18 +63,25 @@ class Listings:
 
     def _leases(self, listing: Operation, answer: c.LeasesAnswer, back: int) -> None:
         listed = set(answer.ids)
+        stood_still = environment(self.run).windows({Effect.PAUSE, Effect.STALL, Effect.UNDECLARED})
         for number, line in self.lines.items():
             if len(line.grants) != 1 or not self._applied(grant := line.grants[0].operation, listing):
                 continue
-            self.tally.saw("listed")
             if number in listed:
+                self.tally.saw("listed")
                 for each in line.lease.revokes:
                     if each.call > line.grants[0].back and self._applied(each.operation, listing):
                         text = (
                             f"Lease {number:x} is listed by {words(listing)} after {words(each.operation)}."
                         )
                         self.tally.accuse("listed", Code.REVOKED_LEASE_LISTED, text, each.operation, listing)
-            elif _lived(line, listing.call_time_ns, back):
+                continue
+            found, due = _found_later(line, back), line.certainly_alive(listing.call_time_ns, back)
+            # A leader that was deposed as it stood still may have revoked it. That is for the rule `lives`.
+            doubtful = due and not (found or line.undisturbed(back))
+            excuse = stood_still.cause(grant.call_time_ns - line.bounds.settle, back) if doubtful else ""
+            self.tally.saw("listed", excuse=excuse)
+            if found or (due and not excuse):
                 text = f"Lease {number:x} of {words(grant)} was alive, and is missing in {words(listing)}."
                 self.tally.accuse("listed", Code.LEASE_NOT_LISTED, text, grant, listing)
 
@@ -99,9 +108,7 @@ class Listings:
                 self.tally.accuse("listed", Code.WRONG_LEASE_KEYS, text, listing)
 
 
-def _lived(line: Timeline, call: int, back: int) -> bool:
-    """By its TTL, or by a later request that went through the log and found it."""
-    if line.undisturbed(back) and line.certainly_alive(call, back):
-        return True
+def _found_later(line: Timeline, back: int) -> bool:
+    """By a request that went through the log."""
     later = (each for each in (*line.lease.alive, *line.lease.revokes) if each.firm and each.call > back)
     return any(isinstance(each.operation.call, (c.Put, c.Txn, c.Revoke)) for each in later)

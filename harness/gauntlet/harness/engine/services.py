@@ -28,6 +28,7 @@ from gauntlet.workloads.workload import together
 MOST_TIMES: Final = 40
 SLOWER: Final = 10  # times its fastest write under load: a member that takes longer is far slower
 SLOW_SECONDS: Final = 0.25  # and longer than this
+VALUES: Final = 10  # that a leader proclaims in a row
 LONG_TTL: Final = 120
 _LOOK_AGAIN: Final = 0.05
 IN_A_ROW: Final = 3  # exchanges on one stream, which may work only at first
@@ -91,7 +92,7 @@ class Services:
         if calls[CANCEL]:
             yield Service("creation and cancellation of watches", self._cancellations)
         if calls["Election/Observe"] and calls["Election/Campaign"]:
-            yield Service(OBSERVED, self._observe)
+            yield Service(OBSERVED, self._observe, takes=VALUES * SLOW_SECONDS / 2)
         if calls["Lock/Lock"]:
             yield Service(NEXT_WAITER, partial(self._hand_over, ByService.lock, ByService.unlock))
         if calls["Election/Campaign"]:
@@ -209,7 +210,7 @@ class Services:
         await candidate.campaign(candidate.key)
 
     async def _observe(self, member: str) -> None:
-        """The leader, its next value, and its successor."""
+        """The leader, its next values, and its successor."""
         name = next(self._keys)
         first, second = [ByService(etcd, name, await etcd.grant(LONG_TTL)) for etcd in self._pairs[member]]
         await self._campaign(first)
@@ -218,9 +219,12 @@ class Services:
             await _next(stream)
             await first.proclaim(name)
             await _next(stream)
+            for number in range(VALUES):  # the check `election` finds those that are missed
+                await first.proclaim(str(number))
             await first.etcd.revoke(first.lease)
             await self._campaign(second)
-            await _next(stream)
+            while (await _next(stream)).kv.key != second.key.encode():
+                pass
         await second.etcd.revoke(second.lease)
 
     async def _abandon(self, member: str) -> None:

@@ -1,0 +1,245 @@
+"""A valid run has evidence, and the checks look where a store can hide a bug. In simulated time."""
+
+import asyncio
+import itertools
+
+import pytest
+from gauntlet.api import errors
+from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.checkers import Check
+from gauntlet.checkers.etcd.calls import Put
+from gauntlet.harness.analysis.pipeline import judge
+from gauntlet.harness.engine.prepare import prepare
+from gauntlet.harness.faults import Effect, known_faults
+from gauntlet.harness.faults.process import Pause
+from gauntlet.harness.testing import Plan, Settings, run_once
+from gauntlet.reference.auth.store import AuthStore
+from gauntlet.reference.lease import Lessor
+from gauntlet.reference.node import Node
+from gauntlet.reference.server.storage import StableStorage
+from gauntlet.reference.services.cluster import ClusterService
+from gauntlet.reference.services.kv import KvService
+from gauntlet.workloads import Workload, step
+from gauntlet.workloads.register import Register
+
+
+@pytest.fixture
+def run(tmp_path):
+    def run(workload, **changes):
+        plan = Plan("simulated", faults="none", duration=2.0, rate=30.0, clients=3, seed=1)
+        return run_once(Settings(plan.changed({"workload": workload, **changes})), tmp_path)
+
+    return run
+
+
+def codes(result):
+    return {finding["code"] for check in result.record.checks for finding in check.findings}
+
+
+def guarantee(result, check, name):
+    return next(each for each in result.record.checks if each.name == check).details["guarantees"][name]
+
+
+class OnlySetsUp(Workload):
+    """Its set-up succeeds, and none of its steps."""
+
+    async def begin(self):
+        await self.etcd.put(self.a_key(), self.fresh())
+
+    @step(1)
+    async def read_the_future(self):
+        await self.etcd.range(self.a_key(), revision=10**6)
+
+
+class Reader(Register):
+    """It takes other steps than the workload that it extends, and so has other needs."""
+
+    write = swap = delete = None
+
+
+class NeedyReader(Reader):
+    """The same, but it says that it needs a write."""
+
+    needs = ("KV/Put",)
+
+
+class SetsUpByPuts(Workload):
+    """It reads what its set-up wrote."""
+
+    begin = OnlySetsUp.begin
+
+    @step(1)
+    async def read(self):
+        await self.etcd.range(self.a_key())
+
+
+class Compacted(Register):
+    """Its members compact by themselves."""
+
+    @classmethod
+    def flags(cls, swarm):
+        return ["--auto-compaction-retention=1s"]
+
+    @step(20)
+    async def read_the_past(self):
+        await self.etcd.range(self.a_key(), revision=2)
+
+
+class OwnPuts(Check):
+    """Every put of the workload is of one of its keys."""
+
+    promises = ("own",)
+
+    def judge(self, run, tally):
+        assert len(run.of_workload().history) < len(run.history)
+        for operation, call, _ in run.of_workload().answered(Put):
+            tally.saw("own")
+            if not call.key.startswith(b"/gauntlet/compacted/"):
+                tally.accuse("own", "another key", "It is not the workload's.", operation)
+
+
+@pytest.mark.parametrize(
+    ("workload", "changes", "missing"),
+    [
+        (OnlySetsUp, {}, "no call succeeded in a step of the workload onlysetsup"),
+        (OnlySetsUp, {"auth": True}, "no call succeeded in a step"),
+        (NeedyReader, {}, "no KV/Put succeeded in a step of the workload needyreader"),
+        (Reader, {}, ""),
+        (SetsUpByPuts, {"calls": "KV/Range"}, ""),
+        ("watch", {"calls": "KV/Put,Watch/Watch"}, ""),
+        (Compacted, {"duration": 5, "unattended": True}, ""),
+    ],
+)
+def test_a_workload_needs_its_own_steps_to_succeed(run, workload, changes, missing):
+    result = run(workload, **changes)
+    assert result.verdict == ("unknown" if missing else "valid"), result.describe()
+    assert missing in result.describe()
+
+
+def test_a_membership_run_that_changed_no_member_is_unknown(run, monkeypatch):
+    monkeypatch.setattr(ClusterService, "member_add", lambda *given: given[3](errors.UNHEALTHY))
+    result = run("membership")
+    assert result.verdict == "unknown"
+    assert "no Cluster/MemberAdd succeeded" in result.describe()
+
+
+def test_a_users_check_can_select_the_workload_and_a_run_is_rechecked_without_its_class(run, monkeypatch):
+    result = run(Compacted, faults="kill", checks=[OwnPuts])
+    result.check()
+    monkeypatch.delitem(globals(), "Compacted")
+    assert judge(result.directory)["verdict"] == "valid"
+
+
+def test_the_default_schedule_has_a_quiet_stretch(tmp_path):
+    *_, last_faults, _ = prepare(Plan("simulated", seed=1), tmp_path).faults.phases
+    assert last_faults.faults
+    assert last_faults.quiet > 5
+
+
+class LongerPause(Pause):
+    """It might do anything."""
+
+
+class Declared(Pause):
+    """It says what it does."""
+
+    causes = (Effect.PAUSE,)
+
+
+@pytest.mark.parametrize(
+    ("fault", "effects"), [("pause", ["pause"]), (LongerPause, None), (Declared, ["pause"])]
+)
+def test_a_fault_records_what_it_has_declared_itself(run, fault, effects):
+    assert run("register", faults=fault).directory.faults()[0]["effects"] == effects
+
+
+def test_every_fault_of_a_group_declares_its_effects():
+    assert {kind.kind for kind in known_faults().values() if kind.causes is None} == {"disaster"}
+
+
+# ---- where a bug can hide ----
+
+
+class Backups(Register):
+    """Backups are taken while keys change."""
+
+    @step(20)
+    async def back_up(self):
+        await self.etcd.collect("Maintenance/Snapshot", pb.SnapshotRequest())
+
+
+def test_a_backup_has_the_keys_of_the_store(run):
+    result = run(Backups, duration=4)
+    result.check()
+    assert guarantee(result, "cluster", "backups")["judged"] > 5
+
+
+@pytest.mark.parametrize(
+    ("pending", "code"),
+    [
+        (lambda changes: {}, "backup-stale"),
+        (
+            lambda changes: {**changes, "key": dict(sorted(changes.get("key", {}).items())[-1:])},
+            "backup-wrong-keys",
+        ),
+    ],
+)
+def test_a_backup_without_the_latest_writes(run, monkeypatch, pending, code):
+    real = StableStorage.copy
+
+    def copy(self, changes, then):
+        real(self, pending(changes), then)
+        self.commit(changes, lambda: None)
+
+    monkeypatch.setattr(StableStorage, "copy", copy)
+    assert code in codes(run(Backups, rate=100))
+
+
+def test_a_revoked_permission_that_stays_cached(run, monkeypatch):
+    real = AuthStore.revoke_permission
+
+    def revoke(self, request):
+        cached = dict(self._rights)
+        real(self, request)
+        self._rights.update(cached)
+
+    monkeypatch.setattr(AuthStore, "revoke_permission", revoke)
+    assert "served-without-permission" in codes(run("auth", duration=4))
+
+
+def test_leases_that_a_restart_forgets(run, monkeypatch):
+    real, by_expiry = Lessor.recover, Lessor.by_expiry
+
+    def recover(self, backend):
+        real(self, backend)
+        self.recovered = set(self.ids())
+
+    def listed(self):
+        return [
+            each for each in (yield from by_expiry(self)) if each.id not in getattr(self, "recovered", ())
+        ]
+
+    monkeypatch.setattr(Lessor, "recover", recover)
+    monkeypatch.setattr(Lessor, "by_expiry", listed)
+    assert "lease-not-listed" in codes(run("lease", faults="restart", duration=4, rate=100))
+
+
+def test_a_member_that_stays_slow(run, monkeypatch):
+    real = KvService.put
+
+    def put(self, context, request, reply):
+        delay = 0.8 * (b"/liveness/" in request.key)
+        asyncio.get_running_loop().call_later(delay, real, self, context, request, reply)
+
+    monkeypatch.setattr(KvService, "put", put)
+    assert codes(run("register", faults="client-latency")) == {"member-stays-slow"}
+
+
+def test_errors_are_not_excused_by_another_members_fault(run, monkeypatch):
+    real, count = Node.read, itertools.count(1)
+    monkeypatch.setattr(
+        Node, "read", lambda self, done: real(self, done) if next(count) % 20 else done(errors.LEADER_CHANGED)
+    )
+    result = run("register", faults="client-latency", duration=12, rate=100)
+    assert "error-without-cause" in codes(result)
+    assert guarantee(result, "liveness", "responds")["excused"]
