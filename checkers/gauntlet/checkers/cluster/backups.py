@@ -6,57 +6,46 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left
-
 from gauntlet.checkers.cluster.report import fail, returned_at, who
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.decoding.backups import digest
+from gauntlet.checkers.environment.description import environment
+from gauntlet.checkers.environment.effects import Effect
 from gauntlet.checkers.guarantees import Tally
-from gauntlet.checkers.run import Run
+from gauntlet.checkers.run import Fields, Run
 from gauntlet.checkers.timeline.known import known_store
 from gauntlet.checkers.timeline.restarts import Restarts
 from gauntlet.checkers.timeline.store import EVERYTHING
 
 
 def judge_backups(run: Run, tally: Tally) -> None:
-    answered = run.answered("Maintenance/Snapshot")
-    backups = [(each, got["messages"][-1].get("contents")) for each, _, got in answered if got["messages"]]
-    if not (run.direct and any(held for _, held in backups)):
+    answered = run.answered("Maintenance/Snapshot") if run.direct else ()
+    ends = ((operation, message) for operation, _, got in answered for message in got["messages"][-1:])
+    backups = [(operation, message["contents"]) for operation, message in ends if "contents" in message]
+    if not backups:
         return
-    known, restarts = known_store(run), Restarts(run)
-    for operation, held in backups:
-        if not held:
-            continue
-        begun, name = operation.call_time_ns, operation.tags.get("member")
-        shown = (
-            each.member_id for each in reversed(run.headers) if each.member == name and each.back < begun
-        )
-        member = next(filter(None, shown), 0)
-        excuse = restarts.between(member, begun, returned_at(operation))
+    restarts = Restarts(run)
+    for operation, contents in backups:
+        begun, back, name = operation.call_time_ns, returned_at(operation), str(operation.tags.get("member"))
+        earlier = (each for each in reversed(run.headers) if each.member == name and each.back < begun)
+        member = next((each.member_id for each in earlier if each.member_id), 0)
+        excuse = restarts.between(member, begun, back)
+        excuse = excuse or environment(run).windows({Effect.DAMAGE}, name).cause(0, back)
         tally.saw("backups", excuse=excuse)
-        if excuse:
-            continue
-        writes = restarts.writes[member]
-        due = max(
-            (each.revision for each in writes[: bisect_left(writes, begun, key=lambda each: each.back)]),
-            default=0,
-        )
-        if held.get("damaged"):
-            fail(
-                tally,
-                "backups",
-                Code.BACKUP_WRONG_KEYS,
-                f"{who(operation)} sent an unreadable backup",
-                operation,
-            )
-        elif (revision := held["revision"]) < due:
-            text = f"{who(operation)} sent a backup of revision {revision}, after it had acknowledged {due}"
-            fail(tally, "backups", Code.BACKUP_STALE, text, operation)
-        elif run.private and not run.omitted and known.tells(revision) and known.store.covers(*EVERYTHING):
-            kvs = known.store.range(*EVERYTHING, revision)
-            if digest(kvs) != held["digest"]:
-                text = (
-                    f"{who(operation)} sent a backup of revision {revision} with {held['keys']} keys that "
-                    f"are not the {len(kvs)} of the store at that revision"
-                )
-                fail(tally, "backups", Code.BACKUP_WRONG_KEYS, text, operation)
+        due = max((each.revision for each in restarts.writes[member] if each.back < begun), default=0)
+        if not excuse and (wrong := _wrong(run, contents, due)):
+            fail(tally, "backups", wrong[0], f"{who(operation)} sent a backup {wrong[1]}", operation)
+
+
+def _wrong(run: Run, contents: Fields, due: int) -> tuple[Code, str] | None:
+    if contents.get("damaged"):
+        return Code.BACKUP_WRONG_KEYS, "that cannot be read"
+    known, revision = known_store(run), contents["revision"]
+    if revision < due:
+        return Code.BACKUP_STALE, f"of revision {revision}, after it had acknowledged {due}"
+    if run.private and not run.omitted and known.tells(revision) and known.store.covers(*EVERYTHING):
+        kvs = known.store.range(*EVERYTHING, revision)
+        if digest(kvs) != contents["digest"]:
+            keys = f"whose {contents['keys']} keys are not the store's {len(kvs)}"
+            return Code.BACKUP_WRONG_KEYS, f"of revision {revision}, {keys} at that revision"
+    return None

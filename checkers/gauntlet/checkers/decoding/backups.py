@@ -54,8 +54,9 @@ def _read(file: bytes) -> dict[str, Any]:
     revision = max(1, int.from_bytes(meta.get(b"scheduledCompactRev", b"")[:8], signed=True))
     newest: dict[bytes, bytes | None] = {}
     for change, value in bucket(b"key"):
-        length, at = _varint(value, 1)  # the key is the first field
-        newest[value[at : at + length]] = None if len(change) == _TOMBSTONE else value
+        if value:  # a restore with --bump-revision leaves a change without any
+            length, at = _varint(value, 1)  # the key is the first field
+            newest[value[at : at + length]] = None if len(change) == _TOMBSTONE else value
         revision = max(revision, int.from_bytes(change[:8]))
     kvs = [_kv(value) for value in newest.values() if value is not None]
     return {"revision": revision, "keys": len(kvs), "digest": digest(kvs)}

@@ -118,7 +118,8 @@ class Services:
     def _notify_interval(self) -> float:
         """Seconds, where they are known and few enough to wait for; else 0."""
         options, name = self._run.target.options, "watch-progress-notify-interval="
-        if self._run.plan.spec.local and not self._run.plan.spec.proxy and not options.member_flags:
+        spec = self._run.plan.spec
+        if (spec.local or spec.simulated) and not spec.proxy and not options.member_flags:
             with suppress(ValueError):
                 longest = max(seconds(flag.partition(name)[2]) for flag in options.flags if name in flag)
                 return longest if longest <= 1 else 0
