@@ -18,7 +18,7 @@ from gauntlet.harness.known_bugs.matching import affecting, avoided, meets, reco
 from gauntlet.harness.plan import Plan, PlanError
 from gauntlet.workloads.client import delete, get, put, txn
 from porcupine.history import Operation
-from support.history_lines import SECOND, answer, call, fault, run_of
+from support.history_lines import SECOND, answer, call, fault, run_of, stream
 
 
 def test_a_bug_belongs_to_versions() -> None:
@@ -175,6 +175,10 @@ def waiter(at, took, **more):
     return call("Lock/Lock", at, {"name": "a"}, took=took, error=more.pop("error", None)) | more
 
 
+def observer(at):
+    return stream("Election/Observe", (0, "request", {"name": "a"}), (at, "response", answer(2)))
+
+
 ENABLE = call("Auth/AuthEnable", 2, {}, answer(1))
 DENIED = [ENABLE, waiter(3, 0.1, user="root", error="etcdserver: user name is empty")]
 
@@ -191,6 +195,8 @@ DENIED = [ENABLE, waiter(3, 0.1, user="root", error="etcdserver: user name is em
             {},
             False,
         ),
+        ([ENABLE, observer(3)], 0, {}, True),
+        ([ENABLE, observer(1)], 0, {}, False),
         ([ENABLE], 0, {}, False),
         ([ENABLE, DENIED[1] | {"member": "m2"}], 0, {}, False),
         (DENIED, 9, {}, False),

@@ -84,8 +84,9 @@ def _shows_a_denial(failure: Failure) -> bool:
 
 
 def _hidden_denials(run: Run, member: str) -> Iterator[int]:
-    """The denial that deadlocks the client reaches no caller. It needs a waiter from before authentication
-    was turned on that leaves while it is on, and a waiter who is logged in."""
+    """The denial that deadlocks the client reaches no caller. It needs the end of a watch from before
+    authentication was turned on, and a new one. An observer's first leader does both. Or a waiter leaves
+    beside one who is logged in."""
 
     def calls(*rpcs: str) -> list[Operation]:
         return [each for each in run.history if isinstance(each.call, c.Other) and each.call.rpc in rpcs]
@@ -94,9 +95,14 @@ def _hidden_denials(run: Run, member: str) -> Iterator[int]:
         return operation.return_time_ns or NEVER
 
     waiters = [each for each in calls(*_WAITING) if each.tags.get("member") == member]
+    observed = [each for each in calls("Election/Observe") if each.tags.get("member") == member]
     disables = [each for each in calls("Auth/AuthDisable") if each.is_ok]
     for on in calls("Auth/AuthEnable"):
         off = min((back(each) for each in disables if each.call_time_ns > on.call_time_ns), default=NEVER)
+        earlier = {each.client for each in observed if back(each) < back(on)}
+        for each in observed:
+            if on.call_time_ns < back(each) < off and (each.client in earlier or not each.tags.get("user")):
+                yield back(each)
         for left in (back(each) for each in waiters if each.call_time_ns < back(on) < back(each) < off):
             if any(each.tags.get("user") and each.call_time_ns < left < back(each) for each in waiters):
                 yield left
