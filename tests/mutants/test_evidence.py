@@ -73,6 +73,22 @@ class SetsUpByPuts(Workload):
         await self.etcd.range(self.a_key())
 
 
+class InTheBackground(Workload):
+    """Its calls are made by a task that its set-up has started."""
+
+    async def begin(self):
+        self.asked = asyncio.Queue()
+        self.worker = asyncio.create_task(self.work())
+
+    async def work(self):
+        await self.etcd.put(await self.asked.get(), self.fresh())
+
+    @step(1)
+    async def ask(self):
+        self.asked.put_nowait(self.a_key())
+        await self.worker
+
+
 class Compacted(Register):
     """Its members compact by themselves."""
 
@@ -105,6 +121,7 @@ class OwnPuts(Check):
         (OnlySetsUp, {"auth": True}, "no call succeeded in a step"),
         (NeedyReader, {}, "no KV/Put succeeded in a step of the workload needyreader"),
         (Reader, {}, ""),
+        (InTheBackground, {}, ""),
         (SetsUpByPuts, {"calls": "KV/Range"}, ""),
         ("watch", {"calls": "KV/Put,Watch/Watch"}, ""),
         (Compacted, {"duration": 5, "unattended": True}, ""),

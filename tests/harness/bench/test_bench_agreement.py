@@ -34,7 +34,7 @@ pytestmark = [pytest.mark.nightly, pytest.mark.alone]
 
 TURNS = 21
 SECONDS = 0.5  # of a turn
-LONGER = 5  # times, behind a slow link: etcd's tool counts the round trips that open its connections
+LONGER = 5  # times, where etcd's tool takes long to connect: behind a slow link, or beside three members
 AGREEMENT = 0.1
 CONNECTIONS = 10
 SIZES = Sizes(keys=1)
@@ -71,9 +71,15 @@ def etcds(_folder: Path) -> Tool:
         pytest.skip(str(error))
 
     def load(address: str, callers: int, total: int) -> float:
+        """The tool's clock runs while it connects, and ours does not. A run of one put for each caller
+        measures that, and is taken off."""
         size = [f"--conns={CONNECTIONS}", f"--clients={callers}", f"--endpoints={address}"]
-        puts = ["put", f"--val-size={SIZES.value_size}", "--key-space-size=1", f"--total={total}"]
-        return said([str(tool), *size, *puts], r"Requests/sec:\s*([\d.]+)")
+        puts = [str(tool), *size, "put", f"--val-size={SIZES.value_size}", "--key-space-size=1"]
+        start, whole = (
+            count / said([*puts, f"--total={count}"], r"Requests/sec:\s*([\d.]+)")
+            for count in (callers, callers + total)
+        )
+        return total / (whole - start)
 
     return load
 
@@ -128,7 +134,8 @@ def test_it_agrees(
                 await target.links.poison("delay", target.links.all(), [slow])
             address = target.members["m1"].endpoint
             job = Job("put", SIZES, (address,), None, CONNECTIONS, callers)
-            turns, seconds = (TURNS // LONGER + 1, SECONDS * LONGER) if delay_ms else (TURNS, SECONDS)
+            turns = TURNS // LONGER + 1 if delay_ms else TURNS
+            seconds = SECONDS * (LONGER if find is etcds else 1)
             for _ in range(turns):
                 ours.append((await generators.measure(job, seconds, ready)).rate)
                 theirs.append(tool(address, callers, int(ours[-1] * seconds)))

@@ -20,8 +20,8 @@ Rules:
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import asynccontextmanager, contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import partial
@@ -48,10 +48,25 @@ READS: Final = frozenset(
 )
 """Calls that change nothing a client could see."""
 
-SETTING_UP: Final = ContextVar("setting up", default=False)
-"""True in a workload's `begin`. Such calls are never left out, and their lines have `setup`."""
-
 Data = str | bytes
+
+_SET_UP: Final[ContextVar[asyncio.Event | None]] = ContextVar("set up", default=None)
+
+
+@contextmanager
+def setting_up() -> Iterator[None]:
+    """Calls within it are never left out, and their lines have `setup`. That ends with it also for the tasks
+    that it has started."""
+    token = _SET_UP.set(done := asyncio.Event())
+    try:
+        yield
+    finally:
+        done.set()
+        _SET_UP.reset(token)
+
+
+def _is_setup() -> bool:
+    return (done := _SET_UP.get()) is not None and not done.is_set()
 
 
 class RawStream(Protocol):
@@ -179,7 +194,7 @@ class Client:
             line["require_leader"] = True
         if timeout is not None and timeout < HURRY:
             line["hurried"] = True
-        if SETTING_UP.get():
+        if _is_setup():
             line["setup"] = True
         self._pending[line["id"]] = line
         try:
@@ -278,7 +293,7 @@ class Client:
                 self._screen(PATHS[rpc], request.SerializeToString())
 
     def _may(self, rpc: str) -> bool:
-        return not self.only or rpc in self.only or rpc == "Auth/Authenticate" or SETTING_UP.get()
+        return not self.only or rpc in self.only or rpc == "Auth/Authenticate" or _is_setup()
 
     async def close(self) -> None:
         """Ends what it keeps open; the connection is the caller's."""
@@ -515,7 +530,6 @@ class Stream:
             "rpc": rpc,
             **({"user": client.user} if client.user else {}),
             **({"require_leader": True} if client.requires_leader else {}),
-            **({"setup": True} if SETTING_UP.get() else {}),
         }
 
     async def start(self, connection: Connection, requests: Sequence[Message], timeout: float | None) -> None:
@@ -579,8 +593,8 @@ class Stream:
         self._write("ended", {"code": error.code.name, "message": error.message})
 
     def _write(self, kind: str, value: object) -> None:
-        history = self._history
-        history.write({"id": history.number(), **self._about, "at_ns": history.now(), kind: value})
+        history, setup = self._history, {"setup": True} if _is_setup() else {}
+        history.write({"id": history.number(), **self._about, **setup, "at_ns": history.now(), kind: value})
 
 
 def reads_only(rpc: str, request: Message) -> bool:

@@ -29,7 +29,7 @@ from functools import cache
 from typing import Any, ClassVar, Final, Protocol, TypeVar, cast
 
 from gauntlet.api.errors import RpcError
-from gauntlet.workloads.client import PATHS, SETTING_UP, Avoided, Client
+from gauntlet.workloads.client import PATHS, Avoided, Client, setting_up
 
 T = TypeVar("T")
 Step = Callable[[Any], Awaitable[object]]
@@ -322,7 +322,9 @@ class Workload:
         around: list[asyncio.Task[None]] = []
         try:
             while await turn():
-                if await _attempt(_if_possible, self._begin_unrestricted):
+                with setting_up():
+                    begun = await _attempt(_if_possible, self.begin)
+                if begun:
                     around += (
                         asyncio.create_task(self._beside(method), name=f"{self.name()} {method.__name__}")
                         for method in _marked(type(self), "beside")
@@ -337,13 +339,6 @@ class Workload:
             for task in around:
                 task.cancel()
             await asyncio.gather(*around, return_exceptions=True)
-
-    async def _begin_unrestricted(self) -> None:
-        setting_up = SETTING_UP.set(True)
-        try:
-            await self.begin()
-        finally:
-            SETTING_UP.reset(setting_up)
 
     async def _step(self) -> None:
         for _ in range(NOTHING):

@@ -10,10 +10,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import zlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping, Sequence, Set
 from typing import Any, Protocol
 
 from gauntlet.api.errors import PERMISSION_DENIED, RpcError
+from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.records.schema import Examined, Hashes
 from gauntlet.harness.targets.base import PATIENCE
@@ -42,6 +43,17 @@ async def final_reads(
 
     for workload in workloads:
         await asyncio.gather(*(ask(workload, client) for client in clients.values()))
+
+
+async def until_leases_end(etcd: Client, leases: Set[int], seconds: float) -> None:
+    """Until the member lists none of them, for so many seconds at the most."""
+    deadline = asyncio.get_running_loop().time() + seconds
+    while asyncio.get_running_loop().time() < deadline:
+        with contextlib.suppress(RpcError):
+            listed = (await etcd.call("Lease/LeaseLeases", pb.LeaseLeasesRequest())).leases
+            if leases.isdisjoint(each.ID for each in listed):
+                return
+        await asyncio.sleep(4 * _ASK_AGAIN)
 
 
 def _equal(members: Mapping[str, Mapping[str, Any]]) -> bool | None:

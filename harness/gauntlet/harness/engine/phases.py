@@ -22,7 +22,6 @@ from typing import Any
 
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.checkers.environment.effects import Effect, causes_of
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.channel import guarded
 from gauntlet.harness.confinement.claim import Claim, claimed
@@ -34,12 +33,13 @@ from gauntlet.harness.engine.aftermath import (
     compare_hashes,
     count_members,
     final_reads,
+    until_leases_end,
 )
 from gauntlet.harness.engine.application import Application
 from gauntlet.harness.engine.carry import Carried, read_store
 from gauntlet.harness.engine.clients import CONNECT_SECONDS, ClientPool
 from gauntlet.harness.engine.compaction_probe import CompactionProbe
-from gauntlet.harness.engine.durable_state import read_state
+from gauntlet.harness.engine.durable_state import DurableState
 from gauntlet.harness.engine.fault_choice import extensions
 from gauntlet.harness.engine.liveness import Liveness
 from gauntlet.harness.engine.load import Load
@@ -107,7 +107,6 @@ class Play:
         self.load_seconds = 0.0
         self._epoch = epoch
         self._started = prepared.as_started
-        self._rereading: list[asyncio.Task[None]] = []
         self._over = asyncio.Event() if epoch else None  # ends the load and the faults before their time
         self._stack = AsyncExitStack()
         self._loading = True
@@ -215,6 +214,7 @@ class Play:
         self._clients = ClientPool(self.plan, target, recorder, guard)
         self._stack.push_async_callback(self._clients.close)
         self._load = Load(self.prepared, self._clients, guard)
+        self._durable = DurableState(self.prepared, self._load, self._clients)
         recorder.listener = self._load.note
         recorder.now_and_then = self._checkpoint
         self._stack.callback(setattr, recorder, "now_and_then", lambda: None)
@@ -374,7 +374,8 @@ class Play:
                 await _first(asked, clients, self.plan.timeout + _LOOK_AGAIN)
         finally:
             self._loading = False
-            await ended(*clients, faults, over, asked, *self._rereading)
+            await ended(*clients, faults, over, asked)
+            await self._durable.stop()
         for task in (*clients, faults):
             if not task.cancelled():
                 task.result()
@@ -388,7 +389,7 @@ class Play:
         schedule = self._schedule = Schedule(self.prepared.faults, context, writer, self._patience)
         if self._ends_quietly():
             schedule.before_last_heal = self._end_load_early
-        schedule.after_phase = self._read_again
+        schedule.after_phase = lambda faults: self._durable.read_after(faults if self._loading else ())
         schedule.over = self._over
         self.view.active = lambda: schedule.active
         try:
@@ -408,21 +409,6 @@ class Play:
     def _end_load_early(self) -> None:
         if not self._load.evidence.missing:
             self._loading = False
-
-    def _read_again(self, records: Sequence[Mapping[str, Any]]) -> None:
-        """At the members that may have restarted, while the load goes on."""
-        causes = [cause for each in records for cause in causes_of(each) if cause.effect is Effect.RESTART]
-        for name in self.target.members if self._loading else ():
-            if any(cause.hits(name) for cause in causes):
-                self._rereading.append(asyncio.create_task(self._read_state(name), name="state"))
-
-    async def _read_state(self, member: str) -> None:
-        """Not where a run is cut down to some calls, or has no administrator."""
-        if self._load.is_administered and not self.plan.calls:
-            self._load.hidden.append(client := self._clients.connect(member))
-            checks = {check for workload in self._load.workloads for check in workload.checks}
-            key, rights = f"{self.prepared.prefix}/liveness/state", "auth" in checks and self._clients.is_root
-            await read_state(client, key, "lease" in checks, rights)
 
     def _ends_quietly(self) -> bool:
         """Does the load end before the last fault heals, so that no traffic helps members to recover? In a
@@ -500,38 +486,25 @@ class Play:
 
     async def _let_leases_expire(self) -> None:
         """Every election extends a lease, so only a quiet time shows one that never ends. A simulated run
-        waits it out, which costs little. A real one that had faults waits while a short lease is left."""
-        if self._found_down or not any(
-            workload.checks[:1] == ("lease",) for workload in self._load.workloads
-        ):
+        waits it out, which costs little. A real one that had faults waits while a short lease is left; where
+        it may not list them, only if it is about leases."""
+        of_leases = any(workload.checks[:1] == ("lease",) for workload in self._load.workloads)
+        simulated, listable = self.plan.spec.simulated, self.target.whole and not self.plan.confined
+        if self._found_down or not of_leases or not (simulated or self.prepared.faults.faults):
             return
-        if self.plan.spec.simulated or self.prepared.faults.faults:
-            self.phase("letting leases run out")
-            wait = (
-                asyncio.sleep(EXPIRY_SECONDS) if self.plan.spec.simulated else self._until_short_leases_end()
-            )
-            await self.stop.unless(wait)
-
-    async def _until_short_leases_end(self) -> None:
-        """Where the store's list is not the run's to read, only a run that is about leases waits."""
-        if not self.target.whole or self.plan.confined:
-            await asyncio.sleep(EXPIRY_SECONDS * (self.plan.workload == "lease"))
-            return
-        member, connection = next(iter((await self._direct_connections()).items()))
-        self._load.hidden.append(client := self._clients.of(connection, member))
-        self.members.workload = self._load.record()
-        began = self.clock.seconds()
-        while self.clock.seconds() - began < EXPIRY_SECONDS:
-            with contextlib.suppress(RpcError):
-                listed = (await client.call("Lease/LeaseLeases", pb.LeaseLeasesRequest())).leases
-                if self._load.usage.short_leases.isdisjoint(each.ID for each in listed):
-                    return
-            await asyncio.sleep(2 * _LOOK_AGAIN)
+        self.phase("letting leases run out")
+        if listable and not simulated:
+            member, connection = next(iter((await self._direct_connections()).items()))
+            self._load.hidden.append(client := self._clients.of(connection, member))
+            self.members.workload = self._load.record()
+            await self.stop.unless(until_leases_end(client, self._load.usage.short_leases, EXPIRY_SECONDS))
+        elif simulated or self.plan.workload == "lease":
+            await self.stop.unless(asyncio.sleep(EXPIRY_SECONDS))
 
     async def _read_everything(self) -> None:
         self.phase("reading every key on every member")
-        for name in self.target.members if self.prepared.faults.faults and not self._found_down else ():
-            await self.stop.unless(self._read_state(name))
+        if self.prepared.faults.faults and not self._found_down:
+            await self.stop.unless(self._durable.read_all())
             self.members.workload = self._load.record()
         there = [name for name, member in self.target.members.items() if member.running]
         through = {name: self._clients.connect(name) for name in there}
