@@ -200,6 +200,35 @@ def test_an_error_matches_a_whole_message_under_its_code(rpc, code, text, passes
     assert (judged("responses", failed(5, code, text, rpc)).verdict != "invalid") is passes
 
 
+@pytest.mark.parametrize(("removed", "verdict"), [(1, "valid"), (2, "invalid")])
+def test_a_removal_excuses_only_the_member_that_was_removed(removed, verdict):
+    removal = call("Cluster/MemberRemove", 1, {"ID": removed}, {"header": {"member_id": 1}})
+    assert judged("responses", removal, failed(500, "INTERNAL", "index out of range")).verdict == verdict
+
+
+def test_a_txn_may_be_too_deep_although_a_wider_one_was_served():
+    deep = {}
+    for _ in range(50):
+        deep = {"success": [{"request_txn": deep}]}
+    wide = {"success": [{"request_range": {"key": "a"}}] * 60}
+    served = call("KV/Txn", 1, wide, answer(1, succeeded=True, responses=[{"response_range": {}}] * 60))
+    refused = call("KV/Txn", 2, deep, error="etcdserver: too many operations in txn request")
+    assert judged("responses", served, refused).verdict == "valid"
+
+
+def test_a_malformed_request_does_not_show_that_a_token_was_taken():
+    user = {"user": "ann", "token": 5}
+    refused = call("KV/Range", 3, {"key": "a"}, error="etcdserver: invalid auth token") | user
+    begun = (
+        call("Auth/AuthEnable", 1, {}, answer(1)),
+        call("KV/Range", 2, {"key": "a"}, error="etcdserver: user name is empty"),
+    )
+    for error, found in (("key is not provided", False), ("permission denied", True)):
+        later = call("KV/Range", 4, {}, error=f"etcdserver: {error}") | user
+        codes = {each["code"] for each in judged("auth", *begun, refused, later).findings}
+        assert ("token-refused-then-accepted" in codes) is found
+
+
 def test_a_word_of_the_lock_service_is_no_cause():
     assert (
         judged("responses", failed(5, "UNKNOWN", "mutex: session is expired", "Lock/Lock")).verdict == "valid"

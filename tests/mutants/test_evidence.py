@@ -10,14 +10,17 @@ from gauntlet.checkers import Check
 from gauntlet.checkers.etcd.calls import Put
 from gauntlet.harness.analysis.pipeline import judge
 from gauntlet.harness.engine.prepare import prepare
+from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults import Effect, known_faults
 from gauntlet.harness.faults.process import Pause
+from gauntlet.harness.records.schema import results_of
 from gauntlet.harness.testing import Plan, Settings, run_once
 from gauntlet.reference.auth.store import AuthStore
 from gauntlet.reference.lease import Lessor
 from gauntlet.reference.node import Node
 from gauntlet.reference.server.storage import StableStorage
 from gauntlet.reference.services.cluster import ClusterService
+from gauntlet.reference.services.election import Observer
 from gauntlet.reference.services.kv import KvService
 from gauntlet.workloads import Workload, step
 from gauntlet.workloads.register import Register
@@ -241,15 +244,66 @@ def test_leases_that_a_restart_forgets(run, monkeypatch):
     assert "lease-not-listed" in codes(run("lease", faults="restart", duration=4, rate=100))
 
 
-def test_a_member_that_stays_slow(run, monkeypatch):
-    real = KvService.put
+@pytest.mark.parametrize("method", ["put", "range", "txn"])
+def test_a_member_that_stays_slow(run, monkeypatch, method):
+    real, count = getattr(KvService, method), itertools.count()
 
-    def put(self, context, request, reply):
-        delay = 0.8 * (b"/liveness/" in request.key)
-        asyncio.get_running_loop().call_later(delay, real, self, context, request, reply)
+    def slow(self, context, request, reply):
+        late = b"/liveness/" in request.SerializeToString() and next(count) % 3
+        asyncio.get_running_loop().call_later(0.8 * bool(late), real, self, context, request, reply)
 
-    monkeypatch.setattr(KvService, "put", put)
+    monkeypatch.setattr(KvService, method, slow)
     assert codes(run("register", faults="client-latency")) == {"member-stays-slow"}
+
+
+def test_an_observer_that_goes_silent(run, monkeypatch):
+    real = Observer._send
+
+    def send(self, header, kv):
+        self.sent = getattr(self, "sent", 0) + 1
+        if self.sent < 15:
+            real(self, header, kv)
+
+    monkeypatch.setattr(Observer, "_send", send)
+    assert codes(run("election,register", duration=20, rate=60, clients=6, keys=1, nodes=1)) == {
+        "observer-stalled"
+    }
+
+
+@pytest.mark.parametrize("code", ["ABORTED", "RESOURCE_EXHAUSTED", "CANCELLED"])
+def test_a_healthy_member_that_keeps_failing_under_a_transient_status(run, monkeypatch, code):
+    real, count = Node.read, itertools.count(1)
+    error = errors.RpcError(errors.Code[code], "nil pointer dereference")
+    monkeypatch.setattr(
+        Node, "read", lambda self, done: real(self, done) if next(count) % 10 else done(error)
+    )
+    assert "error-without-cause" in codes(run("register", duration=8, rate=50, nodes=1))
+
+
+def test_a_long_run_adds_the_counts_of_its_epochs(run):
+    result = run("lease", duration=4, epoch=2, nodes=1)
+    epochs = [results_of(each).checks for each in result.directory.epochs()]
+    judged = [
+        check.details["guarantees"]["ttl"]["judged"]
+        for checks in epochs
+        for check in checks
+        if check.name == "lease"
+    ]
+    assert guarantee(result, "lease", "ttl")["judged"] == sum(judged) > max(judged)
+
+
+@pytest.mark.parametrize("wrong", [Effect.PAUSE, ("paws",), 3, [["pause"]]])
+def test_wrong_causes_are_refused(run, monkeypatch, wrong):
+    monkeypatch.setattr(Declared, "causes", wrong)
+    with pytest.raises(HarnessError, match="causes must be a tuple"):
+        run("register", faults=Declared)
+
+
+@pytest.mark.parametrize("wrong", ["KV/Put", None, ("Put",), [["KV/Put"]], iter(["KV/Put"])])
+def test_wrong_needs_are_refused(run, monkeypatch, wrong):
+    monkeypatch.setattr(NeedyReader, "needs", wrong)
+    with pytest.raises(HarnessError, match=r"needs (must|has)"):
+        run(NeedyReader)
 
 
 def test_errors_are_not_excused_by_another_members_fault(run, monkeypatch):

@@ -1,6 +1,6 @@
-"""The names that packages of `gauntlet.checkers` exported in release 00ec67c, loaded on first use.
+"""The names that packages of `gauntlet.checkers` export, loaded on first use.
 
-New programs use `gauntlet.checkers.__all__`.
+New programs use `gauntlet.checkers.__all__`. The others are those of release 00ec67c.
 """
 
 from __future__ import annotations
@@ -11,7 +11,13 @@ from typing import Any, Final
 
 # package -> module that defines them -> names; all relative to gauntlet.checkers
 _EXPORTS: Final = {
-    "": {".compat.checks": "by_name judge"},
+    "": {
+        ".check": "Check",
+        ".guarantees": "Finding Tally",
+        ".run": "Run",
+        ".verdict": "CheckResult",
+        ".compat.checks": "by_name judge",
+    },
     ".etcd": {
         ".compat.checks": "check_etcd",
         ".compat.decide": "Judgement decide",

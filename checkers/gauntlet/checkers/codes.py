@@ -229,6 +229,7 @@ class Code(StrEnum):
     SERVICE_UNAVAILABLE = "a healed member does not serve"
     MEMBER_STAYS_SLOW = "a healed member stays far slower"
     RESPONSES_LOST = "a healthy member loses responses"
+    OBSERVER_STALLED = "observer went silent"
     WATCH_STALLED = "watch went silent"
     REQUIRE_LEADER_IGNORED = "stream that requires a leader stayed open without one"
 

@@ -138,7 +138,7 @@ class Tally:
     def saw(self, guarantee: str, times: int = 1, *, excuse: str = "") -> None:
         """Counts that the guarantee was tested, whether or not it held. excuse: why it could not be."""
         if times and excuse:
-            self.excused.setdefault(guarantee, Counter())[excuse] += times
+            self.excused.setdefault(guarantee, Counter())[str(excuse)] += times
         elif times:
             self.checked[guarantee] = self.checked.get(guarantee, 0) + times
 
@@ -233,6 +233,7 @@ class Tally:
             result.summary = f"{first.label}; broken: {', '.join(self.broken())} ({subject})"
         elif nothing is not None or not self.checked:
             result.summary, result.exercised = nothing or f"nothing to check ({subject})", False
+            result.summary += self._shares()
         elif self.unproven:
             why = "; ".join(f"{each}: {reason}" for each, reason in self.unproven.items())
             result.summary = f"nothing is wrong, but not proven: {why}"
@@ -244,12 +245,17 @@ class Tally:
         held = [each for each in self.names if self.state(each) == "valid"]
         remarks = self.counts.get("remarks", 0)
         more = f"; {remarks} remark{'s' * (remarks > 1)} on behavior that is not guaranteed" * bool(remarks)
-        if excused := {each: self.excused[each].total() for each in self.names if each in self.excused}:
-            shares = (f"{each} {n:,} of {n + self.checked.get(each, 0):,}" for each, n in excused.items())
-            more += f"; excused: {', '.join(shares)}"
+        more += self._shares()
         if idle := [each for each in self.names if self.state(each) == "not exercised"]:
             more += f"; not exercised: {', '.join(idle)}"
         return f"kept: {', '.join(held) or 'what was looked at'} ({subject}){more}"
+
+    def _shares(self) -> str:
+        excused = {each: self.excused[each].total() for each in self.names if each in self.excused}
+        shares = (
+            f"{each} {times:,} of {times + self.checked.get(each, 0):,}" for each, times in excused.items()
+        )
+        return f"; excused: {', '.join(shares)}" if excused else ""
 
     def _excused(self) -> str:
         broken = [each for each in self.names if self.state(each) == KNOWN]

@@ -213,9 +213,9 @@ class Workload:
             return "it has no method that is marked with @step(WEIGHT)"
         if isinstance(cast(object, cls.checks), str):
             return f'checks is a text; write ("{cls.checks}",)'
-        if isinstance(cast(object, cls.needs), str):
-            return f'needs is a text; write ("{cls.needs}",)'
-        for rpc in (rpc for rpc in cls.needs if rpc not in PATHS):
+        if not isinstance(cast(object, cls.needs), (tuple, list)):
+            return 'needs must be a tuple of RPCs, as in ("KV/Put",)'
+        for rpc in (rpc for rpc in cls.needs if str(rpc) not in PATHS):
             return f"needs has {rpc!r}, which is no RPC such as KV/Put"
         if not inspect.isroutine(cls.name):
             return "name must be a class method; without it, the name is that of the class"

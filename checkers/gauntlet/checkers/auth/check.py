@@ -40,6 +40,7 @@ from gauntlet.checkers.etcd.watches import Watcher, order
 from gauntlet.checkers.explain.story import describe
 from gauntlet.checkers.guarantees import Finding, Tally
 from gauntlet.checkers.run import Run, error_of
+from gauntlet.checkers.timeline.errors import STATE_ERRORS
 from gauntlet.checkers.timeline.known import known_store
 from gauntlet.checkers.timeline.presence import NEVER, Moment, Presence, moment
 from gauntlet.checkers.verdict import CheckResult
@@ -356,6 +357,8 @@ def _tokens(run: Run, rights: Rights, tally: Tally) -> None:
             elif not operation.tags.get("hurried"):
                 refused.setdefault(shown, operation)
         elif isinstance(operation.call, c.REQUESTS) and (operation.is_ok or _was_refused(operation)):
+            if isinstance(operation.response, c.Refused) and operation.response not in STATE_ERRORS:
+                continue  # etcd rejects a malformed request before it looks at the token
             tally.saw("tokens")
             before = refused.get(shown)
             if before is not None and (before.return_time_ns or 0) <= operation.call_time_ns:

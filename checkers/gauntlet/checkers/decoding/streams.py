@@ -112,11 +112,13 @@ class RangeStream(_Asking):
 
 
 class Observed(Stream):
-    """What an observer of an election is told, message by message, as calls of their own."""
+    """What an observer of an election is told, message by message, as calls of their own. The last has the
+    end of the stream as its tag `open_until`."""
 
     def __init__(self, found: Decoded, first: Fields) -> None:
         super().__init__(found, first)
         self.request: Fields = {}
+        self._last: dict[str, Any] = {}  # the tags of its last message
 
     def owes(self) -> bool:
         return True
@@ -127,9 +129,12 @@ class Observed(Stream):
         elif "response" in record:
             at, client = record["at_ns"], f"{record['client']}/{record['stream']}"
             call, answer = c.Other(record["rpc"], self.request), record["response"]
+            self._last = tags_of(record)
             self.found.operations.append(
-                Operation(client, call, at, at, Outcome.OK, answer, record["id"], tags_of(record))
+                Operation(client, call, at, at, Outcome.OK, answer, record["id"], self._last)
             )
+        else:
+            self._last.setdefault("open_until", record["at_ns"])
 
 
 class Snapshot(Stream):

@@ -94,8 +94,8 @@ class Environment:
     def _interruptions_of(self, member: str) -> Windows:
         if member not in self._interruptions:
             own = [
-                *self.of({*HOLDS, Effect.CLIENTS}, member),
-                *self.of({Effect.MEMBERSHIP, Effect.UNDECLARED}),
+                *self.of({*HOLDS, Effect.CLIENTS, Effect.MEMBERSHIP}, member),
+                *self.of({Effect.UNDECLARED}),
             ]
             spans = list(map(_until_reconnected, own))
             for cause in self.of(HOLDS - {Effect.LAG}):

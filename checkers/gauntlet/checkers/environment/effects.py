@@ -112,7 +112,7 @@ def _ends(target: str, effect: Effect) -> list[tuple[str, str]]:
     dialer, link, member = target.rpartition(">")
     if not link or effect is Effect.CLIENTS:
         return [(member, ANY)]
-    return [(member, dialer), (dialer, member)] if effect is Effect.PARTITION else [(ANY, ANY)]
+    return [(member, dialer), (dialer, member)][: 1 if dialer == "client" else 2]
 
 
 def _undeclared(record: Mapping[str, Any]) -> Iterator[Effect]:

@@ -108,16 +108,15 @@ def timelines(
         for each in operations
         if isinstance(each.call, Other) and each.call.rpc in CHANGES
     )
+    observed, more = around.leadership.observed, max(0, bounds.settle - bounds.extension)
+    unseen = around.of({Effect.UNDECLARED, *(() if observed else DEPOSES)})
+    renewing = [Span(each.start, each.served + more, str(each)) for each in unseen]
     # etcd also renews all leases when it drops a change of members.
-    observed = around.leadership.observed
-    renewing = around.of({Effect.UNDECLARED, *([Effect.MEMBERSHIP] if observed else DEPOSES)})
-    more = max(0, bounds.settle - bounds.extension)
-    windows = Windows(
-        [
-            *around.leadership.elections,
-            *(Span(each.start, each.served + more, str(each)) for each in renewing),
-        ]
-    )
+    changing = around.windows({Effect.MEMBERSHIP})
+    for start, end, _ in members.spans:
+        if cause := changing.cause(start, end):
+            renewing.append(Span(start, end + more, cause))
+    windows = Windows([*around.leadership.elections, *renewing])
     lines = {
         number: Timeline(lease, windows, bounds, observed, members, around.leader_delays)
         for number, lease in evidence.leases.items()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterator
 from functools import cached_property
@@ -17,7 +18,7 @@ from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.requests import puts
 from gauntlet.checkers.model.requests import txn_size
 from gauntlet.checkers.run import Failure, Fields, Run
-from gauntlet.checkers.timeline.errors import Errors
+from gauntlet.checkers.timeline.errors import Errors, too_deep
 from gauntlet.checkers.timeline.known import known_store
 from gauntlet.checkers.timeline.presence import NEVER, Presence
 from gauntlet.checkers.timeline.restarts import Restarts
@@ -58,8 +59,25 @@ class Conditions:
         return (
             windows({Effect.RESTART}, member).cause(call, back)
             or windows({Effect.UNDECLARED}).cause(call - SETTLE, back)
-            or "the removal of a member" * self.requested("Cluster/MemberRemove", back)
+            or "the removal of that member" * self._removed(member, back)
         )
+
+    def _removed(self, member: str, before: int) -> bool:
+        """By the ID that it showed last; by any, if it has shown none."""
+        if not self.requested("Cluster/MemberRemove", before):
+            return False
+        shown = self._ids[member]
+        place = bisect_left(shown, (before, 0))
+        return not place or self.requested("Cluster/MemberRemove", before, ID=shown[place - 1][1])
+
+    @cached_property
+    def _ids(self) -> dict[str, list[tuple[int, int]]]:
+        """By the name of a member: when it showed which ID."""
+        ids = defaultdict(list)
+        for each in self.run.headers:
+            if each.member_id:
+                ids[each.member].append((each.back, each.member_id))
+        return ids
 
     def interrupted(self, member: str, call: int, back: int) -> str:
         """The same, or why it may have lost its leader or a connection."""
@@ -110,7 +128,7 @@ class Conditions:
         if error == c.LEASE_NOT_FOUND and failure.rpc in ("Lease/LeaseKeepAlive", "Lease/LeaseTimeToLive"):
             return True  # from one member's memory; the check `lease` has the rules
         if error == c.TOO_MANY_OPS and txn_size(call) <= self._accepted[failure.member][0]:
-            return False
+            return too_deep(call)
         return not isinstance(call, c.Other) and self._errors.possible(
             error, call, failure.called, failure.back
         )

@@ -24,9 +24,9 @@ from gauntlet.checkers.environment.effects import Effect
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.guarantees import Finding, Tally, seconds
 from gauntlet.checkers.model.requests import invalid_watch
-from gauntlet.checkers.responses import messages
 from gauntlet.checkers.responses.conditions import Conditions
 from gauntlet.checkers.run import WATCH_CANCELLED, WATCH_REFUSED, Failure
+from gauntlet.checkers.service import messages
 
 Cause = tuple[str, Callable[[Conditions, Failure], bool], str]
 """A pattern for the RPCs that have the error; whether its cause may have held; the words for when not."""
@@ -172,8 +172,10 @@ def _explain(conditions: Conditions, failure: Failure) -> _Explained:
 
 def _transient(conditions: Conditions, failure: Failure, text: str) -> _Explained:
     """Rule 2."""
-    if messages.is_a_lack(failure) or not messages.is_of_a_member(failure):
-        return _Explained(is_response=messages.is_a_lack(failure))
+    if messages.is_a_lack(failure):
+        return _Explained(excuse="a call that the store does not offer")
+    if not messages.is_of_a_member(failure):
+        return _Explained(is_response=False)
     elected = conditions.environment.leadership.changes.touches(failure.called, failure.back)
     if elected and text in ("leader changed", "no leader", "not leader"):
         return _Explained()

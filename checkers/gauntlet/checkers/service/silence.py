@@ -7,20 +7,21 @@ clients may hold up a single connection.
 
 from __future__ import annotations
 
-import re
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Collection, Hashable, Sequence
-from typing import Final
+from typing import Final, cast
 
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.environment.description import environment
 from gauntlet.checkers.environment.effects import ANY, Effect
 from gauntlet.checkers.environment.windows import Span, Windows
-from gauntlet.checkers.etcd.calls import Other, Range
+from gauntlet.checkers.etcd.calls import Other, Range, data
 from gauntlet.checkers.etcd.watches import Event, Watcher
 from gauntlet.checkers.guarantees import Finding, Tally, seconds
-from gauntlet.checkers.run import Failure, Run, error_of
+from gauntlet.checkers.run import Failure, Fields, Run, error_of
+from gauntlet.checkers.service import messages
+from gauntlet.checkers.timeline.known import Known, watched_store
 from gauntlet.checkers.timeline.writers import observed_writes
 from porcupine.history import Operation
 
@@ -31,11 +32,11 @@ LOSSES: Final = 3  # of responses: fewer may be chance
 APART: Final = 2_000_000_000  # ns between losses that count as several
 NEARBY: Final = 3 * TICK
 _ALWAYS_SERVED: Final = ("KV/", "Watch/", "Lease/", "Lock/", "Election/")
-_STREAMS: Final = ("Watch/Watch", "Lease/LeaseKeepAlive")
-_UNAVAILABLE: Final = ("etcdserver: no leader", "etcdserver: too many requests")
-_NOT_OF_A_MEMBER: Final = re.compile(  # the client library's own, or for a deadline that the client chose
-    "connect|transport|socket|stream|ping|cancel|eof|timed? ?out", re.IGNORECASE
+_WHILE_SERVING: Final = (  # after a deadline that the client chose, during a transfer, or under an alarm
+    *("request timed out", "request cancel", "watch cancel", "raft proposal dropped", "not a primary lessor"),
+    *("database space exceeded", "database is locked", "database table is locked"),
 )
+_STREAMS: Final = ("Watch/Watch", "Lease/LeaseKeepAlive")
 
 
 class Promptness:
@@ -114,8 +115,10 @@ def needless_unavailability(run: Run, prompt: Promptness, tally: Tally) -> None:
 
 
 def _claims_unavailability(failure: Failure) -> bool:
-    claimed = failure.code == "UNAVAILABLE" or failure.message.endswith(_UNAVAILABLE)
-    return claimed and not (failure.tags.get("gateway") or _NOT_OF_A_MEMBER.search(failure.message))
+    if failure.tags.get("gateway") or failure.tags.get("hurried") or messages.is_a_lack(failure):
+        return False
+    claimed = messages.is_transient(failure) and messages.is_of_a_member(failure)
+    return claimed and not messages.text_of(failure).startswith(_WHILE_SERVING)
 
 
 def stalled_watches(run: Run, clients: Collection[Hashable], prompt: Promptness, tally: Tally) -> None:
@@ -151,6 +154,46 @@ def stalled_watches(run: Run, clients: Collection[Hashable], prompt: Promptness,
                 f" that event to another watcher at {seconds(sent[member][owed])}, and kept responding."
             )
             tally.fail(Finding("delivers", Code.WATCH_STALLED, text, at_ns=until, part=watcher.name))
+
+
+def stalled_observers(run: Run, clients: Collection[Hashable], prompt: Promptness, tally: Tally) -> None:
+    """After the last value that an observer of an election was shown."""
+    own = set(map(str, clients))
+    for last in (each for each in run.history if "open_until" in each.tags):
+        member, since = str(last.tags.get("member")), last.call_time_ns
+        until = cast(int, last.tags["open_until"])
+        if str(last.client).partition("/")[0] not in own or (known := watched_store(run)) is None:
+            continue
+        excuse = environment(run).windows({Effect.RESTART}, member).cause(since, until)
+        tally.saw("delivers", excuse=excuse or prompt.held[member].cause(since, until))
+        middle = (since + until) // 2
+        if excuse or not (news := _news(last, known, middle)):
+            continue
+        if min(prompt.between(member, news, middle), prompt.between(member, middle, until)) >= WATCH_TICKS:
+            text = (
+                f"An observer on {member} stayed open until {seconds(until)}, and was shown nothing after"
+                f" {seconds(since)}, although the leader had changed by {seconds(news)} and {member} kept"
+                " responding."
+            )
+            tally.fail(Finding("delivers", Code.OBSERVER_STALLED, text, (), [last.id], middle, member))
+
+
+def _news(last: Operation, known: Known, moment: int) -> int:
+    """When the key that it was shown had changed, if the election had a leader at that later moment; or 0."""
+    call, response = cast(Other, last.call), cast(Fields, last.response)
+    key, made = data(response.get("kv", {}).get("key", "")), response.get("kv", {}).get("mod_revision", 0)
+    name, revision = data(call.request.get("name", "")), known.shown.reached(moment)
+    if not (
+        known.tells(made, key)
+        and known.tells(revision, key)
+        and known.store.range(name + b"/", name + b"0", revision)
+    ):
+        return 0
+    first = 0
+    while (revision := known.store.changed(key, revision) or 0) > made:
+        first, revision = revision, revision - 1
+    shown = known.shown.first(first) if first else None
+    return max(shown[0], last.call_time_ns) if shown else 0
 
 
 def _revision(event: Event) -> int:

@@ -131,12 +131,10 @@ def check_stats(run: Run, tally: Tally) -> CheckResult:
     verdict, summary = _judge(clear, faulty, bool(run.faults))
     if verdict is Verdict.VALID and (load := run.load):
         why = (
-            _unserved(load, outside, seen)
-            or _no_write(load, history, seen)
-            or _missing(load, history, seen)
-            or _never(outside, inside, seen)
+            _unserved(load, outside, seen) or _no_write(load, history, seen) or _never(outside, inside, seen)
         )
-        verdict, summary = (Verdict.UNKNOWN, why + _usual_error(load, history)) if why else (verdict, summary)
+        why = why + _usual_error(load, history) if why else _missing(load, run, seen)
+        verdict, summary = (Verdict.UNKNOWN, why) if why else (verdict, summary)
     return CheckResult("stats", verdict, summary, details)
 
 
@@ -168,9 +166,9 @@ def _no_write(load: Load, history: Sequence[Operation], seen: Collection[int]) -
     return f"none of the workload's {len(writes)} writes succeeded" if writes and not any(done) else None
 
 
-def _missing(load: Load, history: Sequence[Operation], seen: Collection[int]) -> str | None:
+def _missing(load: Load, run: Run, seen: Collection[int]) -> str | None:
     """What the workloads declare that they need. A put that timed out counts if it took effect."""
-    late = any(each.id in seen and each.client in load.clients and _puts(each.call) for each in history)
+    late = any(each.id in seen and each.client in load.clients and _puts(each.call) for each in run.history)
     needs: dict[str, list[str]] = defaultdict(list)
     for workload, rpc in load.missing:
         if not (late and rpc == "KV/Put"):
@@ -178,7 +176,9 @@ def _missing(load: Load, history: Sequence[Operation], seen: Collection[int]) ->
     said = (
         f"no {' or '.join(rpcs)} succeeded in a step of the workload {name}" for name, rpcs in needs.items()
     )
-    return "; ".join(said) or None
+    lacking = {rpc for rpcs in needs.values() for rpc in rpcs}
+    errors = Counter(each.message for each in run.failures if each.rpc in lacking and each.message)
+    return "; ".join(said) + "".join(f" (most often: {text})" for text, _ in errors.most_common(1)) or None
 
 
 def _never(outside: Sequence[Operation], inside: Sequence[Operation], seen: Collection[int]) -> str | None:

@@ -88,7 +88,7 @@ class Errors:
         if error in self._strictest.request_errors(call):
             return True
         if error not in STATE_ERRORS:
-            return error == c.TOO_MANY_OPS and _too_deep(call)
+            return error == c.TOO_MANY_OPS and too_deep(call)
         return any(error in state_errors(*pair) for pair in self._states(call, called, returned, guesses))
 
     def _states(
@@ -154,7 +154,7 @@ class Errors:
         return services or self._run.own_prefix is not None or self._known.jump is not None
 
 
-def _too_deep(call: c.Call, levels: int = 45) -> bool:
+def too_deep(call: c.Call, levels: int = 45) -> bool:
     """Protobuf libraries other than Go's parse 100 levels of messages, and a txn takes two."""
     inner = (*call.success, *call.failure) if isinstance(call, c.Txn) else ()
-    return not levels or any(_too_deep(operation, levels - 1) for operation in inner)
+    return not levels or any(too_deep(operation, levels - 1) for operation in inner)

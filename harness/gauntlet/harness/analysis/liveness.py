@@ -11,11 +11,12 @@ from gauntlet.checkers.service.silence import (
     Promptness,
     lost_responses,
     needless_unavailability,
+    stalled_observers,
     stalled_watches,
 )
 from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.analysis.cluster import Cluster
-from gauntlet.harness.records.schema import PROMPT_WRITE, FaultRecord, Trial
+from gauntlet.harness.records.schema import EARLIER_SPEED, FaultRecord, Trial
 from msgspec import to_builtins
 
 LEADERLESS = 6  # election time-outs; etcd ends streams after three or four
@@ -25,9 +26,10 @@ LEADERLESS = 6  # election time-outs; etcd ends streams after three or four
     "liveness",
     "After the faults every member provides every service that the workload used; nothing goes silent.",
     serves="a healed, quiet cluster provides each service at each member, without help from other requests",
-    speed="after the faults no member takes ten times as long for every write as it did under load",
+    speed="after the faults no member keeps taking ten times as long for a request as for a write under load",
     responds="a healthy member does not keep losing responses, or claiming to be unavailable",
-    delivers="an open watch catches up with the events that its member has sent to others",
+    delivers="an open watch catches up with the events that its member has sent to others, and an "
+    "observer with its election",
     require_leader="a member without a leader ends the streams that require one (fault: leaderless)",
 )
 def check_liveness(run: Run, tally: Tally, cluster: Cluster) -> CheckResult:
@@ -41,6 +43,7 @@ def check_liveness(run: Run, tally: Tally, cluster: Cluster) -> CheckResult:
             lost_responses(run, clients, prompt, tally)
             needless_unavailability(run, prompt, tally)
             stalled_watches(run, frozenset(members.workload.prompt_readers), prompt, tally)
+            stalled_observers(run, frozenset(members.workload.prompt_readers), prompt, tally)
     for fault in cluster.faults:
         _check_leaderless(fault, run.election_ms, tally)
     recovery = recovery_seconds(cluster.faults)
@@ -68,7 +71,7 @@ def recovery_seconds(faults: list[FaultRecord]) -> dict[str, float]:
 
 
 def _check_trial(trial: Trial, tally: Tally) -> None:
-    of_speed = trial.service == PROMPT_WRITE
+    of_speed = trial.service == EARLIER_SPEED
     guarantee, code = ("speed", Code.MEMBER_STAYS_SLOW) if of_speed else ("serves", Code.SERVICE_UNAVAILABLE)
     undecided = not (trial.served or trial.control_healthy)
     tally.saw(guarantee, excuse="a slow machine" * undecided)

@@ -7,6 +7,7 @@ from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
 
+from gauntlet.checkers.guarantees import KNOWN
 from gauntlet.checkers.registry import UnknownCheck
 from gauntlet.checkers.verdict import EXIT_CODES, CheckResult
 from gauntlet.harness.errors import counted
@@ -23,6 +24,9 @@ from gauntlet.harness.records.schema import EpochSummary, Results, Undecided, me
 from msgspec.structs import replace as replace_fields
 from porcupine.checking import worst
 from porcupine.search import Verdict
+
+_STATES = ("invalid", KNOWN, "not proven", "valid", "not exercised")  # of a guarantee, the gravest first
+_COUNTS = ("checked", "judged", "excused", "suppressed", "violations")
 
 
 class Checked(NamedTuple):
@@ -165,10 +169,22 @@ def _check(results: Sequence[tuple[int, CheckResult]], settled: bool) -> CheckRe
         for bug, met in each.details.get("known_bugs", {}).items():
             before = bugs.get(bug, {**met, "times": 0})
             bugs[bug] = {**before, "times": before["times"] + met["times"]}
-    details = {"known_bugs": bugs} if bugs else {}
+    details: dict[str, Any] = {"known_bugs": bugs} if bugs else {}
+    counted_in = [each.details["guarantees"] for _, each in results if "guarantees" in each.details]
+    if names := dict.fromkeys(name for each in counted_in for name in each):
+        details["guarantees"] = {
+            name: _guarantee([each[name] for each in counted_in if name in each]) for name in names
+        }
     if verdict is Verdict.VALID:
         return CheckResult(check.name, verdict, f"in {counted(len(counting), 'epoch')}", details)
     return replace(check, summary=f"epoch {number}: {check.summary}", details=check.details | details)
+
+
+def _guarantee(epochs: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
+    """The gravest state, with the counts of all."""
+    gravest = min(epochs, key=lambda each: _STATES.index(each["state"]))
+    counts = {name: sum(each.get(name, 0) for each in epochs) for name in _COUNTS}
+    return {**gravest, **counts, "excuses": _added(each.get("excuses", {}) for each in epochs)}
 
 
 def _added(counts: Iterable[Mapping[str, int]]) -> dict[str, int]:

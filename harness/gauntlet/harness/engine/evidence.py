@@ -9,6 +9,7 @@ from gauntlet.workloads.recipes import RECIPE
 
 ANY_CALL: Final = "call"
 _OF_RECIPES: Final = {"lock": "Lock/Lock", "campaign": "Election/Campaign"}
+_SHOWN_BY: Final = {"Watch/Watch": "events", "Lease/LeaseKeepAlive": "TTL"}  # the field of a success
 _IN_TXNS: Final = {
     "response_put": "KV/Put",
     "response_range": "KV/Range",
@@ -36,7 +37,8 @@ class Evidence:
         if (lacking := self._lacking.get(self._workload_of.get(line["client"], ""))) and "setup" not in line:
             for rpc in _succeeded(line):
                 lacking.pop(rpc, None)
-                lacking.pop(ANY_CALL, None)
+                if rpc != "Auth/Authenticate":  # which the client does by itself
+                    lacking.pop(ANY_CALL, None)
 
     @property
     def missing(self) -> list[tuple[str, str]]:
@@ -52,8 +54,9 @@ def _succeeded(line: Mapping[str, Any]) -> Iterator[str]:
     if "rpc" not in line:
         if line["outcome"] == "ok" and line["object"] == RECIPE and line["call"][0] in _OF_RECIPES:
             yield _OF_RECIPES[line["call"][0]]
-    elif (response := line.get("response")) is not None and line["rpc"] != "Auth/Authenticate":
-        yield line["rpc"] if line["rpc"] != "Watch/Watch" or "events" in response else ANY_CALL
+    elif (response := line.get("response")) is not None:
+        shown_by = _SHOWN_BY.get(line["rpc"])
+        yield line["rpc"] if shown_by is None or shown_by in response else ANY_CALL
         yield from _inside(response)
 
 

@@ -29,7 +29,7 @@ from gauntlet.harness.engine.recorder import RunClock
 from gauntlet.harness.engine.services import Service, Services
 from gauntlet.harness.known_bugs.matching import affecting
 from gauntlet.harness.known_bugs.shows import NO_RESPONSE
-from gauntlet.harness.records.schema import PROMPT_WRITE, Trial
+from gauntlet.harness.records.schema import EARLIER_SPEED, Trial
 from gauntlet.harness.targets.foreign import not_offered
 from gauntlet.harness.tasks import ended
 from gauntlet.workloads.client import Avoided
@@ -96,7 +96,7 @@ class Liveness:
     def _may_be_suppressed(self, trial: Trial) -> bool:
         """As a known bug; whether the history has its trigger is decided later. Or as a slow machine's."""
         plan, lost = self._run.plan, trial.lost >= LOSSES
-        if trial.service == PROMPT_WRITE:
+        if trial.service == EARLIER_SPEED:
             return not trial.control_healthy or Violation.MEMBER_STAYS_SLOW.id in plan.known
         code = Violation.RESPONSES_LOST if lost else Violation.SERVICE_UNAVAILABLE
         finding = Finding("", code, "", [to_builtins(trial)])

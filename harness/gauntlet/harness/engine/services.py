@@ -19,7 +19,7 @@ from gauntlet.harness.engine.store_watch import StoreWatch
 from gauntlet.harness.engine.usage import CANCEL, NOTIFY, PROGRESS, Usage
 from gauntlet.harness.known_bugs.shows import ABANDONED, NEXT_CANDIDATE, NEXT_WAITER, OBSERVED
 from gauntlet.harness.known_bugs.table import KEEPS_ABANDONED_KEY
-from gauntlet.harness.records.schema import PROMPT_WRITE
+from gauntlet.harness.records.schema import EARLIER_SPEED
 from gauntlet.harness.tasks import ended
 from gauntlet.workloads.client import Avoided, Client, Stream, compare, put
 from gauntlet.workloads.recipes import ByService
@@ -63,7 +63,7 @@ class Services:
         expires = calls["Lease/LeaseGrant"] and self._run.faults.faults
         writes = any(calls[rpc] for rpc in ("KV/Put", "KV/Txn", "Lock/Lock", "Election/Campaign"))
         unary: dict[str, tuple[str, Callable[[str], Awaitable[object]]]] = {
-            "KV/Range": ("read", lambda member: self._at[member].range(next(self._keys))),
+            "KV/Range": ("read", self._read),
             "KV/Put": ("put", self.write),
             "KV/Txn": ("transaction", self._create),
             "KV/DeleteRange": ("delete", lambda member: self._at[member].delete(next(self._keys))),
@@ -75,7 +75,7 @@ class Services:
         # On an external cluster, other clients' load may be the reason.
         for member in self._at if self._run.faults.faults and not plan.spec.external else ():
             if member in self.usage.fastest_at:
-                yield Service(PROMPT_WRITE, self._prompt_write, member=member)
+                yield Service(EARLIER_SPEED, self._keep_up, takes=2 * SLOW_SECONDS, member=member)
         if expires and writes:
             yield Service("short lease", self._short_lease, once=True)
         for member in self._at:
@@ -131,12 +131,24 @@ class Services:
             return await self._create(member, key, lease)
         return (await self._at[member].put(key or next(self._keys), "1", lease=lease)).header.revision
 
-    async def _prompt_write(self, member: str) -> None:
+    async def _keep_up(self, member: str) -> None:
+        """Each kind that the workload used, some times in a row."""
         now, fastest = asyncio.get_running_loop().time, self.usage.fastest_at[member]
-        began = now()
-        await self.write(member)
-        if (took := now() - began) > max(SLOW_SECONDS, SLOWER * fastest):
-            raise RpcError(Code.ABORTED, f"a write took {took:.2f} s, and {fastest:.3f} s under load")
+        kinds: dict[str, Callable[[str], Awaitable[object]]] = {
+            "KV/Range": self._read,
+            "KV/Put": self.write,
+            "KV/Txn": self._create,
+        }
+        for rpc in [rpc for rpc in kinds if self.usage.calls[rpc]] * IN_A_ROW:
+            began = now()
+            await kinds[rpc](member)
+            if (took := now() - began) > max(SLOW_SECONDS, SLOWER * fastest):
+                raise RpcError(
+                    Code.ABORTED, f"{rpc} took {took:.2f} s, and a write under load {fastest:.3f} s"
+                )
+
+    async def _read(self, member: str) -> None:
+        await self._at[member].range(next(self._keys))
 
     async def _create(self, member: str, key: str = "", lease: int = 0) -> int:
         key = key or next(self._keys)

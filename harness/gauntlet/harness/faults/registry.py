@@ -6,6 +6,7 @@ from __future__ import annotations
 from functools import cache
 from importlib.metadata import entry_points
 
+from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.errors import unknown
 from gauntlet.harness.faults import (
     admin,
@@ -108,4 +109,8 @@ def _imported(name: str) -> type[Fault]:
         raise FaultSpecError(str(error)) from error
     if found.__abstractmethods__:
         raise FaultSpecError(f"the fault {name} must define {', '.join(sorted(found.__abstractmethods__))}")
+    causes: object = found.causes
+    if causes is not None and not (isinstance(causes, (tuple, list)) and all(map([*Effect].count, causes))):
+        names = ", ".join(each.name for each in Effect)
+        raise FaultSpecError(f"the fault {name}: causes must be a tuple of Effect ({names}), not {causes!r}")
     return found

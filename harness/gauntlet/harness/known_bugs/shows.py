@@ -147,6 +147,8 @@ NO_RESPONSE: Final = "no response"
 
 def inner_watch_hangs(finding: Finding, _operations: Sequence[Operation]) -> bool:
     """Ordinary watches are tried before these, so they worked. No write gets the member going again."""
+    if finding.has(Code.OBSERVER_STALLED):
+        return True
     return finding.has(Code.SERVICE_UNAVAILABLE) and any(
         each.get("service") in (OBSERVED, NEXT_WAITER, NEXT_CANDIDATE)
         and each.get("error") == NO_RESPONSE

@@ -63,12 +63,13 @@ def leader_stood_still(occasion: Occasion) -> bool:
 def denied_watch(occasion: Occasion) -> bool:
     """Of the member's own client, which a restart replaces."""
     run, member = occasion.run, occasion.finding.part or ""
-    restarts = environment(run).of({Effect.RESTART}, member)
+    until = occasion.finding.at_ns or NEVER
+    restarts = (each for each in environment(run).of({Effect.RESTART}, member) if each.start < until)
     started = max(
         (each.start for each in restarts if each.declared and each.exact and each.member), default=0
     )
     shown = (each.back for each in run.failures if each.member == member and _shows_a_denial(each))
-    return any(at > started for at in (*shown, *_hidden_denials(run, member)))
+    return any(started < at < until for at in (*shown, *_hidden_denials(run, member)))
 
 
 def _shows_a_denial(failure: Failure) -> bool:

@@ -98,7 +98,7 @@ class Clients(Struct):
     missing: list[tuple[str, str]] = []  # (workload, RPC) that had to succeed in its steps, and did not
 
 
-PROMPT_WRITE = "write at its earlier speed"  # the service of a trial
+EARLIER_SPEED = "requests at its earlier speed"  # the service of a trial
 
 
 class Trial(Struct):

@@ -47,6 +47,10 @@ _BY_CODE: Final[Mapping[str, re.Pattern[str]]] = {
     "FAILED_PRECONDITION": re.compile("not leader|not capable"),
     "INVALID_ARGUMENT": re.compile(_LACKED, re.DOTALL),
 }
+_OF_A_CLIENT: Final = re.compile(  # client libraries have many texts, under those statuses
+    r"connect|transport|socket|stream|ping|cancel|\beof\b|timed? ?out|larger than max|the run was stopped",
+    re.IGNORECASE,
+)
 _MEMBER: Final = re.compile(_OF_A_MEMBER)
 _LACK: Final = re.compile(_LACKED, re.DOTALL)
 
@@ -67,7 +71,9 @@ def is_transient(failure: Failure) -> bool:
 
 def is_of_a_member(failure: Failure) -> bool:
     """Of a transient one: did a member send it? The others are the client's own."""
-    return failure.code in ("RESOURCE_EXHAUSTED", "ABORTED") or bool(_MEMBER.fullmatch(text_of(failure)))
+    text = text_of(failure)
+    in_own_words = failure.code in _AS_THEY_SAY and not _OF_A_CLIENT.search(text)
+    return bool(_MEMBER.fullmatch(text)) or (in_own_words and failure.code != "DEADLINE_EXCEEDED")
 
 
 def is_a_lack(failure: Failure) -> bool:
