@@ -171,6 +171,20 @@ def test_a_bug_that_needs_a_fault_excuses_no_finding_without_it(effect, start, e
     assert recognise(affecting(["3.5.0"]), run)(early, []) == bug
 
 
+@pytest.mark.parametrize(
+    ("rpc", "prefix", "known"),
+    [
+        ("Lock/Lock", "rpc error: code = Unauthenticated desc = ", True),
+        ("Lock/Lock", "", False),
+        ("Lock/Unlock", "rpc error: ", False),
+    ],
+)
+def test_only_a_waiters_watch_can_have_another_token(rpc, prefix, known):
+    refused = run_of(call(rpc, 1, {"name": "a"}, error=f"{prefix}etcdserver: invalid auth token")).history
+    finding = Finding("tokens", Code.TOKEN_REFUSED_THEN_ACCEPTED, "")
+    assert bool(recognise(affecting(["3.7.4"]))(finding, refused)) is known
+
+
 def waiter(at, took, **more):
     return call("Lock/Lock", at, {"name": "a"}, took=took, error=more.pop("error", None)) | more
 

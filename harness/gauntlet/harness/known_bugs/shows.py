@@ -157,6 +157,14 @@ def inner_watch_hangs(finding: Finding, _operations: Sequence[Operation]) -> boo
     )
 
 
+def inner_watch_refused(finding: Finding, operations: Sequence[Operation]) -> bool:
+    """Only the reason for a cancelled watch has the status inside the message."""
+    if not (finding.has(Code.TOKEN_REFUSED_THEN_ACCEPTED) and operations):
+        return False
+    waits = getattr(operations[0].call, "rpc", "") in ("Lock/Lock", "Election/Campaign")
+    return waits and str(error_of(operations[0]).get("message")).startswith("rpc error: ")
+
+
 def waiter_of_a_user_stayed(finding: Finding, _operations: Sequence[Operation]) -> bool:
     return finding.has(Code.SERVICE_UNAVAILABLE) and any(
         each.get("service") == ABANDONED and each.get("logged_in") for each in finding.records

@@ -473,6 +473,12 @@ KNOWN_BUGS: Final = (
         lasts=True,
     ),
     KnownBug(
+        "etcd#17502",
+        "Lock and Campaign fail with `invalid auth token` for the outdated token of an earlier caller",
+        "3.4-",
+        shows.inner_watch_refused,
+    ),
+    KnownBug(
         "etcd#20426",
         "with ETCD_VERIFY, a leader panics when it sends a snapshot of a database that is ahead of it",
         "3.6-",
