@@ -29,6 +29,7 @@ def standard() -> Iterator[dict[str, Any]]:
         yield {"workload": kind.name(), "faults": "all", "duration": 15}
     yield from _in_no_group(5)
     yield {"workload": "lease", "faults": "none", "duration": 15}  # every election restarts the TTLs
+    yield {"workload": "lease", "faults": "isolate", "duration": 30}  # leases end while a member is cut off
 
 
 def _in_no_group(duration: int) -> Iterator[dict[str, Any]]:
