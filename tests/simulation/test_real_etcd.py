@@ -69,6 +69,22 @@ def test_a_seed_replays_and_a_dump_does_not_change_it(tmp_path, capsys):
 
 
 @pytest.mark.integration
+def test_a_member_that_starts_while_its_log_is_held_goes_on_afterwards(tmp_path):
+    async def main():
+        async with create_target(TARGET, TargetOptions(tmp_path, nodes=1, seed=1)) as cluster:
+            member = cluster.members["m1"]
+            await member.kill()
+            await member.hold_log(True)
+            await member.restart()
+            await asyncio.sleep(0.5)
+            assert not await member.is_healthy()
+            await member.hold_log(False)
+            await cluster.wait_healthy(5)
+
+    asyncio.run(main())
+
+
+@pytest.mark.integration
 def test_the_simulated_disk_sees_every_write(tmp_path):
     def content(folder):
         return {path.relative_to(folder): path.is_file() and path.read_bytes() for path in folder.rglob("*")}

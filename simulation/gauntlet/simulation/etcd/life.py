@@ -127,7 +127,8 @@ class EtcdLife(Life):
         if due != self._next:
             if self._timer is not None:
                 self._timer.cancel()
-            self._next = min(due, now + 60 * SECOND)
+            # One that waits to log its first line has no timer yet, and nothing tells it when it may.
+            self._next = min(due, now + (1 if process.stalls.log else 60) * SECOND)
             self._timer = loop.call_at(self._next / SECOND, self._wake)
 
     def _logged(self, _id: int, _number: int, data: bytes) -> None:
