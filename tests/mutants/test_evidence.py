@@ -290,6 +290,7 @@ def test_a_long_run_adds_the_counts_of_its_epochs(run):
         if check.name == "lease"
     ]
     assert guarantee(result, "lease", "ttl")["judged"] == sum(judged) > max(judged)
+    assert "By guarantee" in result.report.read_text()
 
 
 @pytest.mark.parametrize("wrong", [Effect.PAUSE, ("paws",), 3, [["pause"]]])

@@ -7,6 +7,7 @@ from gauntlet.harness.records.schema import EpochSummary, Results
 from gauntlet.harness.report.data import Log, RunFiles
 from gauntlet.harness.report.html import chip, numbers, table, text
 from gauntlet.harness.report.index import link
+from gauntlet.harness.report.tables import by_guarantee
 from gauntlet.harness.report.trends import Point, trends
 from gauntlet.harness.report.words import clock, epoch_words, lead
 
@@ -35,7 +36,7 @@ def body(run: RunFiles) -> str:
         f"{_banner(run, links)}{drawn}<section><h2>Epochs</h2>"
         '<p class="lead">Those that are not valid come first, and have a report. For any other, run'
         f" <code>gauntlet report {text(run.path / EPOCHS)}/NUMBER</code>.</p>"
-        f"{table(_HEADS, rows, range(4, len(_HEADS)))}</section>"
+        f"{table(_HEADS, rows, range(4, len(_HEADS)))}{by_guarantee(run.results.checks)}</section>"
     )
 
 

@@ -59,11 +59,11 @@ def _checks(run: RunFiles) -> str:
     folded = fold("Evidence and cost", table(["Check", "What stands behind it", "Cost"], behind))
     return (
         f'<section id="checks"><h2>Checks</h2>{table(["Check", "Verdict", "In one sentence"], rows)}'
-        f"{_promises(checks)}{folded if behind else ''}</section>"
+        f"{by_guarantee(checks)}{folded if behind else ''}</section>"
     )
 
 
-def _promises(checks: Sequence[CheckResult]) -> str:
+def by_guarantee(checks: Sequence[CheckResult]) -> str:
     rows = []
     for check in checks:
         name, declared = check.name, (CHECKERS | MEMBER_CHECKS).get(check.name)
@@ -72,13 +72,13 @@ def _promises(checks: Sequence[CheckResult]) -> str:
             said = declared.guarantee(promise).text if declared else ""
             counts = (f"{found.get(kind, 0):,}" for kind in ("checked", "excused", "suppressed"))
             causes = listed((f"{cause} ({times:,})" for cause, times in found.get("excuses", {}).items()), 4)
-            rows.append([*map(text, (f"{name}: {promise}", state, *counts, causes, said))])
-    heads = ["Guarantee", "State", "Judged", "Excused", "Suppressed", "Excused by", "Meaning"]
+            rows.append([*map(text, (f"{name}: {promise}", state, said, causes, *counts))])
+    heads = ["Guarantee", "State", "Meaning", "Excused by", "Judged", "Excused", "Suppressed"]
     key = (
         "<p>An observation is judged if the rule applied to it in full, and excused if a fault or an election"
         " may explain whatever it shows. A violation that a known bug explains is suppressed.</p>"
     )
-    return fold("By guarantee", key + table(heads, rows, (2, 3, 4))) if rows else ""
+    return fold("By guarantee", key + table(heads, rows, (4, 5, 6))) if rows else ""
 
 
 def _counts(run: RunFiles) -> str:
