@@ -45,6 +45,7 @@ class Checker:
     body: Judge
     quote: str = ""
     module: str = ""
+    by_epochs: bool = False
 
     def __call__(self, run: Run, *options: object, **named: object) -> CheckResult:
         """Every check gets a tally that knows the bugs of the run's cluster."""
@@ -75,6 +76,9 @@ class Check(ABC):
 
     promises: ClassVar[tuple[str, ...]]
     """Their names; each is reported by itself."""
+    by_epochs: ClassVar[bool] = False
+    """Can it judge each epoch of a long run by itself? Else the run is checked as a whole, as far as memory
+    allows."""
 
     @abstractmethod
     def judge(self, run: Run, tally: Tally) -> None:
@@ -101,4 +105,4 @@ def of_class(name: str, kind: type[Check]) -> Checker:
             result.explanation["headline"] = result.explanation["text"].removesuffix(".")
         return result
 
-    return Checker(name, kind.about(), {}, body, module=kind.__module__)
+    return Checker(name, kind.about(), {}, body, module=kind.__module__, by_epochs=kind.by_epochs)

@@ -17,7 +17,7 @@ from gauntlet.harness.analysis.apart import judge_apart, names_a_class
 from gauntlet.harness.analysis.pipeline import judge
 from gauntlet.harness.confinement.claim import Claim, claimed
 from gauntlet.harness.engine.carry import Carried
-from gauntlet.harness.engine.epochs import needs_new_clusters
+from gauntlet.harness.engine.epochs import needing_the_whole_run, needs_new_clusters
 from gauntlet.harness.engine.observer import Observer, Stop, Stopped, View
 from gauntlet.harness.engine.phases import Epoch, Play
 from gauntlet.harness.engine.prepare import PreparedRun
@@ -67,7 +67,7 @@ class Soak:
         self._logs, self._new_target = logs or NewLogs(self.target), new_target
         self._members = Members()
         self._carried: Carried | None = None
-        directory.update_plan(**{EPOCHS: 0})
+        directory.update_plan(**{EPOCHS: 0}, saw_epochs=needing_the_whole_run(prepared.plan))
         observer.begin(self.view)
 
     def phase(self, phase: str) -> None:

@@ -2,7 +2,9 @@
 
 import errno
 import json
+import os
 import shutil
+import signal
 import subprocess
 import sys
 from dataclasses import replace
@@ -22,10 +24,12 @@ from gauntlet.harness.plan import SIMULATED, Plan, PlanError
 from gauntlet.harness.records.lines import LineWriter
 from gauntlet.harness.records.rundir import RunDirectory, RunDirectoryError
 from gauntlet.harness.records.runs import find_runs
+from gauntlet.harness.report.words import epoch_words
 from gauntlet.harness.run import conclude
 from gauntlet.harness.testing import ClusterUnderTest, Settings, run_once
 from gauntlet.reference.apply import StateMachine
 from gauntlet.reference.mvcc import keyindex
+from gauntlet.workloads.register import Register
 from support.bystander import Bystander
 
 SLOW = replace(SIMULATED, workload="register", faults="none", rate=2.0, clients=3, unattended=True)
@@ -104,6 +108,65 @@ def test_a_users_check_sees_only_its_epoch_and_needs_only_one(tmp_path, monkeypa
     with pytest.raises(RunDirectoryError, match="no check"):
         conclude(result.directory)
     assert result.directory.read_results()["verdict"] == "valid"
+
+
+class Mine(Register):
+    """It has not said that it can start again in each epoch."""
+
+
+class ByEpochs(Register):
+    """It has."""
+
+    by_epochs = True
+
+
+@pytest.mark.parametrize(
+    ("changes", "epochs"),
+    [
+        ({"workload": Mine}, 1),
+        ({"checks": [Written]}, 1),
+        ({"workload": ByEpochs}, 3),
+        ({"workload": ByEpochs, "checks": [Written]}, 1),
+        ({"workload": Mine, "epoch": 60}, 3),
+        ({"workload": Mine, "duration": "8h"}, 480),
+    ],
+)
+def test_a_users_classes_get_the_whole_run_unless_they_or_memory_say_otherwise(changes, epochs, tmp_path):
+    assert prepare(Plan().changed({"duration": 121, **changes}), tmp_path).epochs == epochs
+
+
+def test_the_readers_of_a_short_run_take_a_long_one(tmp_path, capsys):
+    result = run(tmp_path, workload=Mine, faults="pause", duration=8, epoch=4)
+    assert epoch_words(result.record).endswith("mine saw one epoch at a time")
+    faults, changes = result.directory.faults(), result.directory.leader_changes()
+    assert len(faults) == result.results["faults"]["total"]
+    assert (
+        {each["epoch"] for each in faults} == {each["epoch"] for each in result.directory.leaders()} == {1, 2}
+    )
+    assert faults[-1]["start_ns"] > max(4e9, faults[0]["served_ns"])
+    assert changes == sorted(changes)
+    for model in ([], ["--model", "etcd"]):
+        assert cli.call(["check", str(result.directory.path), "--json", *model]) == 0
+        checked = json.loads(capsys.readouterr().out)
+        assert (checked["epochs"], checked["operations"]) == (
+            2,
+            result.results["stats"]["operations"] + result.results["stats"]["probes"],
+        )
+
+
+@pytest.mark.integration
+def test_a_member_that_ends_while_an_epoch_is_checked_is_a_finding(tmp_path, monkeypatch):
+    check = soak.Soak._check
+
+    async def crash(self, directory, number):
+        if number == 1:
+            os.kill(self.target.members["m1"].pid, signal.SIGKILL)
+        return await check(self, directory, number)
+
+    monkeypatch.setattr(soak.Soak, "_check", crash)
+    result = run(tmp_path, target="reference", nodes=1, rate=30, duration=2, epoch=1)
+    assert (result.verdict, result.record.deciding) == ("invalid", 2)
+    assert "member-crashed" in {each["code"] for check in result.record.checks for each in check.findings}
 
 
 def test_a_write_that_vanishes_minutes_later_ends_the_run(tmp_path, monkeypatch):

@@ -167,6 +167,9 @@ class Workload:
 
     epoch_seconds: ClassVar[float] = 60.0
     """A long run is checked in parts of this length. Memory grows with what one part records."""
+    by_epochs: ClassVar[bool] = False
+    """Can it start again in each epoch, below another `prefix`? Else a long run is played as a whole, as far
+    as memory allows. An `epoch_seconds` of its own says so too."""
 
     spares: ClassVar[int] = 0
     """Members to stand by: so many, or enough for a cluster of five. None where it is somebody else's."""

@@ -92,6 +92,7 @@ def summed_up(directory: RunDirectory, plan: Plan, epochs: Sequence[Checked]) ->
         judged_in_seconds=round(sum(each.judged_in_seconds for each in every), 3),
         epochs=[_summary(*each) for each in enumerate(epochs, 1)],
         deciding=number,
+        saw_epochs=list(map(str, stored.get("saw_epochs", ()))),
     )
 
 

@@ -5,9 +5,14 @@ from __future__ import annotations
 import math
 from dataclasses import replace
 from random import Random
+from typing import Final
 
+from gauntlet.checkers.registry import find as find_check
 from gauntlet.harness.plan import Plan
-from gauntlet.workloads.workload import Swarm
+from gauntlet.workloads.registry import BUILT_IN, checks
+from gauntlet.workloads.workload import Swarm, Workload
+
+MOST_STEPS: Final = 2_000_000  # of a run that is checked as a whole for a user's sake: some GB of memory
 
 
 def needs_new_clusters(plan: Plan) -> bool:
@@ -15,9 +20,22 @@ def needs_new_clusters(plan: Plan) -> bool:
     return any(not kind.mixes or kind.makes_users or kind.spares for kind in plan.workloads())
 
 
+def needing_the_whole_run(plan: Plan) -> list[str]:
+    """The names of the user's workloads and checks that have not declared that they work by epochs."""
+    kinds = plan.workloads()
+    own = (kind for kind in kinds if kind not in BUILT_IN and kind.epoch_seconds == Workload.epoch_seconds)
+    judging = (find_check(name) for name in (*checks(kinds), *plan.checks))
+    return [
+        *(kind.name() for kind in own if not kind.by_epochs),
+        *(check.name for check in judging if check.module and not check.by_epochs),
+    ]
+
+
 def count_epochs(plan: Plan, replaceable: bool) -> int:
     """1 for a run that is checked as a whole. replaceable: whether the run may start further clusters."""
     if plan.relayed or plan.only or plan.until or (needs_new_clusters(plan) and not replaceable):
+        return 1
+    if not plan.epoch and needing_the_whole_run(plan) and plan.rate * plan.duration <= MOST_STEPS:
         return 1
     seconds = plan.epoch or min(kind.epoch_seconds for kind in plan.workloads()) * max(1, plan.fault_scale)
     return math.ceil(plan.duration / seconds) if plan.epoch or plan.duration > 2 * seconds else 1

@@ -127,7 +127,8 @@ class Play:
                 claiming = claimed(self.plan, self.target, self.observer.announce)
                 self._claim = await self._stack.enter_async_context(claiming)
             await self._stack.enter_async_context(self._counting_resources())
-            await self._connect()
+            if not await self._connect():
+                return
             await self._watch_store()
             last_look = await self._probe_compactions()
             await self._start_application()
@@ -181,7 +182,8 @@ class Play:
     def _flags(self) -> list[str]:
         return sorted({flag for name in self.target.members for flag in self.target.options.flags_of(name)})
 
-    async def _connect(self) -> None:
+    async def _connect(self) -> bool:
+        """False if a member has ended while the epoch before was checked."""
         target, guard = self.target, self._claim.guard if self._claim else None
         self.members.versions = dict(target.versions)
         programs = {**versions(), "members": target.versions}
@@ -218,7 +220,16 @@ class Play:
         recorder.listener = self._load.note
         recorder.now_and_then = self._checkpoint
         self._stack.callback(setattr, recorder, "now_and_then", lambda: None)
-        await self.stop.unless(self._clients.ready(CONNECT_SECONDS))
+        continued = bool(self._epoch and self._epoch.carried)
+        try:
+            if not (continued and self._note_deaths()):
+                await self.stop.unless(self._clients.ready(CONNECT_SECONDS))
+        except TargetError:
+            if not (continued and self._note_deaths()):
+                raise
+        if self.members.died:
+            self.directory.faults_file.touch()
+        return not self.members.died
 
     async def _direct_connections(self, endpoints: Mapping[str, str] | None = None) -> dict[str, EtcdClient]:
         dial = guarded(self.target.wire, self._claim.guard if self._claim else None)

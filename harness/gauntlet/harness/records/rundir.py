@@ -35,6 +35,7 @@ import zlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from datetime import datetime, timedelta
 from itertools import groupby
 from pathlib import Path
 from stat import S_ISDIR
@@ -237,6 +238,22 @@ class RunDirectory:
         with reading(path):
             return [dict(record) for _, record in read_records(self.text_of(path))]
 
+    def _whole(self, path: Path) -> list[dict[str, Any]]:
+        """The records of a file. Of a long run, those of all epochs: each with its `epoch`, and with times
+        that count from the beginning of the first."""
+        if not (self.epoch(1).plan_file.exists() and self.is_long):
+            return self._records(path)
+        records, begin = [], None
+        for number, epoch in enumerate(self.epochs(), 1):
+            at = epoch.read_members().get("machine", {}).get("begin", {}).get("at")
+            if at is not None:
+                begin = begin or datetime.fromisoformat(at)
+                shift = (datetime.fromisoformat(at) - begin) // timedelta(microseconds=1) * 1000
+                records += [
+                    _later(each, shift) | {"epoch": number} for each in epoch._records(epoch.path / path.name)
+                ]
+        return records
+
     def read_plan(self) -> dict[str, Any]:
         stored = _read(self.plan_file)
         return earlier.plan(stored) if earlier.is_plan(stored) else stored
@@ -315,11 +332,11 @@ class RunDirectory:
 
     def faults(self) -> list[dict[str, Any]]:
         """Each with its ``words`` for people."""
-        return list(map(earlier.fault, self._records(self.faults_file)))
+        return list(map(earlier.fault, self._whole(self.faults_file)))
 
     def leaders(self, type: str = "leader") -> list[dict[str, Any]]:
         """The records of one type, `leader` or `rivals`; none where nobody looked."""
-        return [each for each in self._records(self.leaders_file) if each.get("type", "leader") == type]
+        return [each for each in self._whole(self.leaders_file) if each.get("type", "leader") == type]
 
     def rivals(self) -> list[dict[str, Any]]:
         """Each time that several members said they lead."""
@@ -333,12 +350,21 @@ class RunDirectory:
 
     def leader_changes(self) -> list[int] | None:
         """When a leader was first seen, in ns; None where nobody looked."""
-        if not self.leaders_file.exists():
+        if not (self.leaders_file.exists() or self.epoch(1).leaders_file.exists()):
             return None
         led = [each for each in self.leaders() if each.get("member") and isinstance(each.get("at_ns"), int)]
         return [
             next(same)["at_ns"] for _, same in groupby(led, lambda each: (each["member"], each.get("term")))
         ]
+
+
+def _later(record: Mapping[str, Any], ns: int) -> dict[str, Any]:
+    moved: dict[str, Any] = {
+        name: at + ns for name, at in record.items() if name.endswith("_ns") and type(at) is int
+    }
+    if spans := record.get("spans"):
+        moved["spans"] = {member: [at and at + ns for at in span] for member, span in spans.items()}
+    return {**record, **moved}
 
 
 def read_lines(path: Path) -> Iterator[dict[str, Any]]:

@@ -251,6 +251,9 @@ class Results(Struct):
     parts: Parts | None = None
     epochs: list[EpochSummary] = []
     deciding: int = 0  # the number of the epoch that makes a long run invalid or unknown
+    saw_epochs: list[
+        str
+    ] = []  # the user's workloads and checks that got epochs without having asked for them
 
     @property
     def deciding_epoch(self) -> EpochSummary | None:

@@ -162,7 +162,8 @@ def _within_memory(file: Path, asked: _Request) -> Output:
     from porcupine.search import Verdict
 
     with suppress(MemoryError):  # leaving the block frees the history
-        return _check_one(file, asked)
+        epochs = _epochs(file)
+        return _check_epochs(file, epochs, asked) if epochs else _check_one(file, asked)
     return _verdict_only(Verdict.UNKNOWN, OUT_OF_MEMORY)
 
 
@@ -171,6 +172,36 @@ def _verdict_only(verdict: Verdict, reason: str, *details: str) -> Output:
 
     result = {"verdict": verdict.value, "exit_code": EXIT_CODES[verdict], "reason": reason}
     return result, _Words(f"{verdict.value.upper()}: {reason}", details=details)
+
+
+def _epochs(file: Path) -> list[Path]:
+    """Those of a long run; none for anything else."""
+    from gauntlet.harness.records.rundir import RunDirectory
+
+    if not os.path.isfile(RunDirectory(file).epoch(1).plan_file):  # which hides every error
+        return []
+    return [epoch.path for epoch in RunDirectory.open(file).epochs()]
+
+
+def _check_epochs(file: Path, epochs: Sequence[Path], asked: _Request) -> Output:
+    """The result of the gravest epoch, with the totals of all. One that a check found nothing to judge in
+    counts only if all are so."""
+    if asked.html or asked.certificate or asked.verify_certificate:
+        raise HarnessError(f"pages and certificates are of one epoch of a long run: name one, as {epochs[0]}")
+
+    def gravity(output: Output) -> int:
+        undecided = [each for each in output[0]["checks"] if each["verdict"] != "valid"]
+        idle = bool(undecided) and not any(each["exercised"] for each in undecided)
+        return len(WORST_FIRST) if idle else WORST_FIRST.index(output[0]["exit_code"])
+
+    outputs = [_check_one(epoch, asked) for epoch in epochs]
+    result, words = gravest = min(outputs, key=gravity)
+    number = outputs.index(gravest) + 1
+    added = ("operations", "watchers", "read_in_seconds", "judged_in_seconds")
+    totals = {name: round(sum(each[name] for each, _ in outputs), 3) for name in added}
+    row = f"epochs       {len(epochs)}, with {totals['operations']:,} operations; this is epoch {number}"
+    whole = result | totals | {"file": str(file), "epochs": len(epochs), "epoch": number}
+    return whole, words and words._replace(details=[row, *words.details])
 
 
 def _check_one(file: Path, asked: _Request) -> Output:
