@@ -148,6 +148,7 @@ def judge(
         unused = plan.relayed and not (run.processes or run.undecoded)
         if lend:
             lend(run)
+        run.known, run.derived = None, {}  # which refer to it
         del run  # or the collector's first act is to walk all of it
     # Nobody administers somebody else's cluster, and a fault may have been refused.
     found = [each for each in checked.values() if each.exercised or each.name in (*asked, *always)]
