@@ -3,7 +3,9 @@
 It wants a machine that does nothing else; the tool `h2load` is in Debian's package nghttp2-client, and etcd's
 own is built by Go. That one takes about as much CPU as a single member, and on two cores would measure
 itself. So it is compared behind a slow link, where nobody waits for a core, and on a core of its own against
-three members of etcd that share the other one.
+three members of etcd that share the other one. There the members' core is the limit, and what a put costs them
+depends on how its client writes frames. So each rate is multiplied by the members' CPU time for one put: both
+tools must report a rate that keeps them equally busy.
 """
 
 from __future__ import annotations
@@ -120,6 +122,18 @@ def test_it_agrees(
     async def ready() -> None:
         """There is nothing to prepare."""
 
+    async def spent(target):
+        """The members' CPU seconds, and their puts."""
+        member = target.members["m1"]
+        async with member.connect(member.direct, 5.0) as client:
+            revision = (await client.status()).header.revision
+        return sum(
+            sum(psutil.Process(each.pid).cpu_times()[:2]) for each in target.members.values()
+        ), revision
+
+    def cost(before, after):
+        return (after[0] - before[0]) / (after[1] - before[1]) if nodes > 1 else 1
+
     async def run() -> None:
         options = TargetOptions(tmp_path / "members", nodes=nodes, proxied=bool(delay_ms))
         async with AsyncExitStack() as stack:
@@ -134,13 +148,16 @@ def test_it_agrees(
                 await target.links.poison("delay", target.links.all(), [slow])
             address = target.members["m1"].endpoint
             job = Job("put", SIZES, (address,), None, CONNECTIONS, callers)
-            turns = TURNS // LONGER + 1 if delay_ms else TURNS
-            seconds = SECONDS * (LONGER if find is etcds else 1)
+            turns, seconds = (TURNS // LONGER + 1, SECONDS * LONGER) if find is etcds else (TURNS, SECONDS)
             for _ in range(turns):
-                ours.append((await generators.measure(job, seconds, ready)).rate)
-                theirs.append(tool(address, callers, int(ours[-1] * seconds)))
+                before = await spent(target)
+                rate = (await generators.measure(job, seconds, ready)).rate
+                between = await spent(target)
+                other = tool(address, callers, int(rate * seconds))
+                ours.append(rate * cost(before, between))
+                theirs.append(other * cost(between, await spent(target)))
 
     asyncio.run(run())
     ratio = median(one / other for one, other in zip(ours, theirs, strict=True))
-    print(f"{ratio:.2f}: puts a second, {callers} in flight: ours {ours}, theirs {theirs}")
+    print(f"{ratio:.2f}: {callers} in flight: ours {ours}, theirs {theirs}")
     assert ratio == pytest.approx(1, abs=AGREEMENT)
