@@ -3,9 +3,9 @@
 It wants a machine that does nothing else; the tool `h2load` is in Debian's package nghttp2-client, and etcd's
 own is built by Go. That one takes about as much CPU as a single member, and on two cores would measure
 itself. So it is compared behind a slow link, where nobody waits for a core, and on a core of its own against
-three members of etcd that share the other one. There the members' core is the limit, and what a put costs them
-depends on how its client writes frames. So each rate is multiplied by the members' CPU time for one put: both
-tools must report a rate that keeps them equally busy.
+three members of etcd that share the other one. There the members' core is the limit, and what a put costs
+them depends on its client. So each rate is multiplied by the members' CPU time for one put: both tools must
+report a rate that keeps them equally busy.
 """
 
 from __future__ import annotations
