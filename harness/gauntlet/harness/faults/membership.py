@@ -77,8 +77,9 @@ class Replacement(_Change):
 
     async def _until_done(self, step: Callable[[], Awaitable[None]]) -> None:
         """Healing is tried several times and cannot be cancelled, so only the first failure takes long."""
+        otherwise = f"{self.member.name} cannot be replaced, because the cluster does not serve the change"
         try:
-            await self._admin.until_done(step, f"{self.member.name} cannot be replaced", self._seconds)
+            await self._admin.until_done(step, otherwise, self._seconds)
         except NotServing:
             self._seconds = AGAIN_SECONDS
             raise
