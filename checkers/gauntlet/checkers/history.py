@@ -31,6 +31,10 @@ The first line also has ``"format_version": 2``. Format 1 is recognised by its f
 Format 3 adds `long_values`. An application's lines have its `process` and `life`. Traffic that was not
 decoded is a line with those, `member`, `at_ns` and ``"undecoded": why``.
 
+An epoch of a long run begins with a read of the whole store. That line has ``"carried": true``, like every
+line that is another epoch's own and is here for what it tells of this one: its error and header are not
+checked again. ``"opened": true`` repeats the first line of a stream that is still open, and is no message.
+
 All of it is decoded once, for every check: calls on keys and leases as `etcd.calls`, the answers of
 keep-alive and range streams as calls of their own, watches as `etcd.watches`, and the rest as `calls.Other`.
 """
@@ -53,7 +57,7 @@ from gauntlet.checkers.decoding.long_values import FORMAT, Unpacker
 from gauntlet.checkers.decoding.messages import decoded_pairs
 from gauntlet.checkers.decoding.streams import KeepAlives, Observed, RangeStream, Snapshot, Stream
 from gauntlet.checkers.decoding.watches import Watches
-from gauntlet.checkers.run import Fields, Header, Process, Undecoded
+from gauntlet.checkers.run import CARRIED, Fields, Header, Process, Undecoded
 from gauntlet.checkers.run import Run as Run
 from porcupine.gc_paused import gc_paused
 from porcupine.history import HistoryError
@@ -115,6 +119,9 @@ def decoded(records: Iterable[tuple[int, Fields]]) -> Run:
                     found.add_process(record)
                 response = record.get("response")
                 header = None if response is None else response.get("range_response", response).get("header")
+                if carried := CARRIED in record:
+                    header, failures = None, len(found.failures)
+                    record = {name: value for name, value in record.items() if name != "error"}
                 if "stream" in record:
                     stream = streams.get(record["stream"])
                     if stream is None:
@@ -122,7 +129,8 @@ def decoded(records: Iterable[tuple[int, Fields]]) -> Run:
                         stream = streams[record["stream"]] = kind(found, record)
                     if record.get("ended"):
                         stream.note_end(record)
-                    stream.take(record, number)
+                    if "opened" not in record:
+                        stream.take(record, number)
                     if header:
                         headers.append(header_of(record, header, stream.first["at_ns"], record["at_ns"]))
                 else:
@@ -133,6 +141,8 @@ def decoded(records: Iterable[tuple[int, Fields]]) -> Run:
                         raise ValueError(f"it repeats the call of line {first_at}")
                     if record.get("error"):
                         found.failures.append(failure_of(record, record, record["error"], record["request"]))
+                if carried:
+                    del found.failures[failures:]
             except KeyError as error:
                 raise HistoryError(f"the field {error.args[0]!r} is missing", number) from error
             except (AttributeError, TypeError, ValueError) as error:
@@ -147,6 +157,9 @@ def decoded(records: Iterable[tuple[int, Fields]]) -> Run:
         found.undecoded.append(Undecoded(str(ordered.tags.get("member")), who, ordered.call_time_ns, why))
     run = Run(found.operations, found.watchers, found.objects, headers, failures=found.failures)
     run.processes, run.undecoded, run.omitted = found.processes, found.undecoded, values.omitted
+    for _, first in head:
+        if CARRIED in first and isinstance(begin := first.get("call_ns"), int):
+            run.continued, run.begin_ns = True, begin
     return run
 
 

@@ -17,6 +17,7 @@ from porcupine.history import Operation
 T = TypeVar("T")
 Fields = Mapping[str, Any]
 UNLIMITED: Final = 1 << 62
+CARRIED: Final = "carried"  # the tag of an operation that is another epoch's own
 PROCESS: Final = "process"  # the object of an operation that starts a member; its key is the peer URL
 REBUILD: Final = "rebuild"  # its key for a disaster recovery; the response is the ID of the member kept, or 0
 
@@ -147,6 +148,10 @@ class Run:
     """Gives a finding the code that names its circumstances (`known_bugs`)."""
     leaders: Sequence[tuple[int, str]] = ()
     """From when each member was seen to lead; an empty name while none was."""
+    begin_ns: int = 0
+    """Of an epoch: from when on its history has every line."""
+    end_ns: int | None = None
+    """The border at which it is cut off, if the run went on."""
     derived: dict[object, Any] = field(default_factory=dict, init=False, repr=False, compare=False)
     """The results of the functions with `once`."""
 

@@ -23,7 +23,6 @@ from gauntlet.checkers.explain.story import in_words
 from gauntlet.harness.analysis.pipeline import Tell, judge, quietly
 from gauntlet.harness.application.output import last_lines, log_of
 from gauntlet.harness.engine.observer import Observer, Stop
-from gauntlet.harness.engine.phases import Play
 from gauntlet.harness.engine.prepare import prepare
 from gauntlet.harness.engine.recording import discard as discard
 from gauntlet.harness.engine.recording import recording as recording
@@ -172,12 +171,8 @@ async def record(
     members = path.resolve() / "members"
     prepared = prepare(plan, members, observer)
     with recording(prepared, path) as directory:
-        play: Play | Soak
-        if prepared.epochs > 1:
-            another = None if plan.foreign else lambda: prepare(prepared.plan, members, observer).target
-            play = Soak(prepared, directory, observer, stop, new_target=another)
-        else:
-            play = Play(prepared, directory, observer, stop)
+        another = None if plan.foreign else lambda: prepare(prepared.plan, members, observer).target
+        play = Soak(prepared, directory, observer, stop, new_target=another)
         try:
             play.phase(f"starting {plan.redacted().target}")
             await stop.unless(play.target.start())

@@ -1,56 +1,36 @@
-"""A long run: epoch after epoch is played and then checked, so memory does not grow with its length.
+"""A run from its first epoch to its last. Each is checked while the next one runs, so memory stays level.
 
-The cluster stands throughout, and idles while an epoch is checked. It is replaced only where the checks of a
-workload need a new one, or a known bug has spoiled it. The first violation ends the run.
+The cluster stands throughout. It is replaced only where the checks of a workload need a new one, or a known
+bug has spoiled it. The first violation ends the run, unless it serves an application.
 """
 
 from __future__ import annotations
 
 import asyncio
 import gc
-import itertools
 from collections.abc import Callable
-from pathlib import Path
 
 from gauntlet.api.memory import return_free_memory
 from gauntlet.harness.analysis.apart import judge_apart, names_a_class
 from gauntlet.harness.analysis.pipeline import judge
-from gauntlet.harness.confinement.claim import Claim, claimed
-from gauntlet.harness.engine.carry import Carried
-from gauntlet.harness.engine.epochs import needing_the_whole_run, needs_new_clusters
+from gauntlet.harness.engine.epoch import Epoch, Epochs
+from gauntlet.harness.engine.epoch import NewLogs as NewLogs
+from gauntlet.harness.engine.epochs import needs_new_clusters
 from gauntlet.harness.engine.observer import Observer, Stop, Stopped, View
-from gauntlet.harness.engine.phases import Epoch, Play
+from gauntlet.harness.engine.phases import Play
 from gauntlet.harness.engine.prepare import PreparedRun
-from gauntlet.harness.engine.recording import recording
-from gauntlet.harness.instrumented.settings import delayed_sites
 from gauntlet.harness.known_bugs.table import LASTING
-from gauntlet.harness.records.rundir import EPOCH_OF, EPOCHS, INTERRUPTED, RunDirectory
-from gauntlet.harness.records.schema import Members, Results, results_of
+from gauntlet.harness.records.rundir import INTERRUPTED, SPOILED_BY, RunDirectory
+from gauntlet.harness.records.schema import members_of, results_of
 from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.data import remove_data
-from gauntlet.harness.tasks import shielded
+from gauntlet.harness.tasks import ended, shielded
 from porcupine.search import Verdict
 
 
-class NewLogs:
-    """Gives each run on a standing cluster what the members have logged since the one before."""
-
-    def __init__(self, target: Target) -> None:
-        self._target = target
-        self._read: dict[str, int] = {}  # bytes of each log
-
-    def copy_to(self, members: Path) -> None:
-        self._target.write_logs()
-        for log in self._target.options.directory.glob("*.log"):
-            with log.open("rb") as file:
-                file.seek(self._read.get(log.name, 0))
-                (members / log.name).write_bytes(file.read())
-                self._read[log.name] = file.tell()
-
-
 class Soak:
-    """Like `Play`. `target` is the cluster that stands now. new_target: makes another, where that is
-    allowed."""
+    """`target` is the cluster that stands now. logs: of one that stands for more than this run. new_target:
+    makes another, where that is allowed."""
 
     def __init__(
         self,
@@ -64,10 +44,12 @@ class Soak:
         self.target = prepared.target
         self.view = View(prepared.plan, directory.path, waiting=lambda: sorted(self.target.waiting))
         self._prepared, self._directory, self._observer, self._stop = prepared, directory, observer, stop
-        self._logs, self._new_target = logs or NewLogs(self.target), new_target
-        self._members = Members()
-        self._carried: Carried | None = None
-        directory.update_plan(**{EPOCHS: 0}, saw_epochs=needing_the_whole_run(prepared.plan))
+        self._new_target = None if prepared.plan.relayed else new_target
+        self._epochs = Epochs(prepared, directory, logs)
+        self._enough = asyncio.Event()  # ends the load on this cluster
+        self._first = 1  # the number of its first epoch
+        self._spoiled_by = ""  # known bugs
+        self._violated = False
         observer.begin(self.view)
 
     def phase(self, phase: str) -> None:
@@ -75,55 +57,84 @@ class Soak:
         self._observer.phase(self.view)
 
     async def run(self) -> None:
-        claim = None
+        checking = asyncio.create_task(self._check_in_turn(), name="checks of epochs")
+        checking.add_done_callback(lambda _: self._enough.set())
         try:
-            async with claimed(self._prepared.plan, self.target, self._observer.announce) as claim:
-                for number in itertools.count(1):
-                    play = await self._play(number, claim)
-                    results = await self._check(play.directory, number)
-                    if play.is_last:
-                        self._directory.update_plan(finished=True)
-                    if play.is_last or not await self._can_go_on(results):
-                        return
-                    self.view.clock, self.view.earlier = None, self.view.earlier + play.load_seconds
+            while not self._violated and await self._play(checking):
+                await self._replace_cluster()
         finally:
-            self._members.guard = claim.account if claim else None
-            self._directory.write_members(self._members.to_json())
+            await ended(checking)
 
-    async def _play(self, number: int, claim: Claim | None) -> Play:
-        prepared = self._prepared.of_epoch(number, self.target)
-        epoch = Epoch(self.view, claim, self._carried)
-        self._directory.update_plan(**{EPOCHS: number})
-        with recording(prepared, self._directory.epoch(number).path) as directory:
-            whole = self._directory.read_plan()  # only all of it repeats an epoch, which inherits a store
-            belongs = {EPOCH_OF: [whole["started"], number], "command": whole["command"]}
-            directory.update_plan(continued=epoch.carried is not None, **belongs)
-            play = Play(prepared, directory, self._observer, self._stop, epoch)
-            try:
-                await play.run()
-                directory.update_plan(load_seconds=round(play.load_seconds, 3))
-            finally:
-                self._members, self._carried = play.members, play.carried
-                self._logs.copy_to(directory.members)
-                if prepared.plan.delays_locks:
-                    directory.update_plan(delayed_at=delayed_sites(self.target.options.directory))
-        if not directory.has_begun or directory.read_plan()["state"] == INTERRUPTED:
-            raise Stopped
-        return play
+    async def _play(self, checking: asyncio.Task[None]) -> bool:
+        """On one cluster. Does the run go on with another?"""
+        epochs, view = self._epochs, self.view
+        prepared = self._prepared.on_cluster(self.target, self._first, view.earlier)
+        play = Play(prepared, epochs, view, self._observer, self._stop, self._enough)
+        try:
+            await play.run()
+        finally:
+            if epochs.count:
+                self._directory.write_members(play.members.to_json())
+        if not epochs.count:
+            return False
+        view.clock, view.earlier = None, view.earlier + play.load_seconds
+        finished = view.plan.relayed or view.earlier >= view.plan.duration - 0.2
+        self._directory.update_plan(finished=finished)
+        members = play.members
+        down = members.died or members.unhealthy or members.faults_broke_off
+        planned = needs_new_clusters(view.plan) and not down
+        if finished or not planned or epochs.sealed.qsize() > 1 or view.plan.spec.simulated:
+            await self._wait_for_checks(checking)
+        if finished or self._violated:
+            return False
+        if self._new_target and (planned or self._spoiled_by):
+            return True
+        why = (
+            f"a known bug ({self._spoiled_by}) spoiled the cluster"
+            if self._spoiled_by
+            else "the cluster failed"
+        )
+        self._directory.update_plan(ended_early=why)
+        return False
 
-    async def _check(self, directory: RunDirectory, number: int) -> Results:
-        self.phase(f"checking epoch {number}")
+    async def _wait_for_checks(self, checking: asyncio.Task[None]) -> None:
+        self.phase(f"checking epoch {self._epochs.count}")
+        done = asyncio.create_task(self._stop.unless(self._epochs.sealed.join()))
+        try:
+            for task in (await asyncio.wait((done, checking), return_when=asyncio.FIRST_COMPLETED))[0]:
+                task.result()
+        finally:
+            await ended(done)
+
+    async def _check_in_turn(self) -> None:
+        while True:
+            epoch = await self._epochs.sealed.get()
+            if epoch.directory.read_plan()["state"] != INTERRUPTED:
+                await self._check(epoch)
+            self._epochs.sealed.task_done()
+
+    async def _check(self, epoch: Epoch) -> None:
+        directory, standing = epoch.directory, epoch.number >= self._first
+        if standing and self._spoiled_by:
+            directory.update_plan(**{SPOILED_BY: self._spoiled_by})
         gc.collect()
         return_free_memory()
         if self._prepared.plan.spec.simulated:  # where no time passes meanwhile
             judge(directory)
         else:
-            await shielded(self._judge(directory, number))
-        results = results_of(directory)
+            await shielded(self._judge(directory, epoch.number))
+        results, members = results_of(directory), members_of(directory)
         assert results is not None
-        if results.verdict is Verdict.UNKNOWN and results.undecided:
-            self._observer.say(f"epoch {number} is inconclusive: {results.undecided.reason}")
-        return results
+        if results.verdict is Verdict.INVALID:
+            self._observer.say(f"epoch {epoch.number} is invalid")
+            self._violated = not self._prepared.plan.relayed
+        bugs = [bug for check in results.checks for bug in check.known_bugs]
+        healthy = members.until_ns or (members.hashes and members.hashes.equal)
+        down = members.died or members.unhealthy or members.faults_broke_off
+        if standing and bugs and (down or not healthy or not LASTING.isdisjoint(bugs)):
+            self._spoiled_by = self._spoiled_by or ", ".join(dict.fromkeys(bugs))
+        if self._violated or (self._spoiled_by and not self._prepared.plan.relayed):
+            self._enough.set()
 
     async def _judge(self, directory: RunDirectory, number: int) -> None:
         """What another process fails at is repeated in this one, which then raises the error."""
@@ -133,31 +144,17 @@ class Soak:
             self._observer.say(f"the check of epoch {number} ended with exit code {code}; checking again")
         await asyncio.to_thread(judge, directory)
 
-    async def _can_go_on(self, results: Results) -> bool:
-        """With a new cluster, if need be. Where not, the run says why, unless the epoch does."""
-        if results.verdict is Verdict.INVALID:
-            return False
+    async def _replace_cluster(self) -> None:
+        assert self._new_target is not None
         if self._stop.asked:
             raise Stopped
-        bugs = [bug for check in results.checks for bug in check.known_bugs]
-        hashes, members = self._members.hashes, self._members
-        down = members.died or members.unhealthy or members.faults_broke_off
-        spoiled = bugs and (down or not (hashes and hashes.equal) or not LASTING.isdisjoint(bugs))
-        if self._new_target and (spoiled or (needs_new_clusters(self._prepared.plan) and not down)):
-            await self._replace_cluster(self._new_target)
-        elif spoiled or down or self._carried is None:
-            why = f"a known bug ({', '.join(bugs)}) spoiled the cluster" if spoiled else "the cluster failed"
-            self._directory.update_plan(ended_early=why)
-            return False
-        return True
-
-    async def _replace_cluster(self, new_target: Callable[[], Target]) -> None:
-        self.view.endpoints = ()
+        self._first, self._spoiled_by, self.view.endpoints = self._epochs.count + 1, "", ()
+        self._enough.clear()
         self.phase("starting a new cluster")
         await self.target.stop()
         remove_data(folder := self.target.options.directory)
         for log in folder.glob("*.log"):  # the epochs have them
             log.unlink()
-        self.target, self._carried = new_target(), None
-        self._logs = NewLogs(self.target)
+        self.target = self._new_target()
+        self._epochs.logs = NewLogs(self.target)
         await self._stop.unless(self.target.start())

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterable
 from functools import cache
 from multiprocessing.connection import Connection
 from typing import Any, TypeVar
@@ -39,6 +39,13 @@ async def ended(*tasks: asyncio.Future[Any]) -> None:
     dropped = asyncio.gather(*tasks, return_exceptions=True)
     if running:  # else Python 3.11 would wait and later ones not, and simulated runs would differ
         await dropped
+
+
+def raise_errors(tasks: Iterable[asyncio.Future[Any]]) -> None:
+    """That of the first of them that has failed."""
+    for task in tasks:
+        if task.done() and not task.cancelled():
+            task.result()
 
 
 def run_until_interrupted(

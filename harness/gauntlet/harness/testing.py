@@ -27,7 +27,6 @@ from typing import Any, Self, TypeVar
 
 from gauntlet.harness.application.process import ENDPOINTS
 from gauntlet.harness.engine.observer import Observer, Stop
-from gauntlet.harness.engine.phases import Play
 from gauntlet.harness.engine.prepare import PreparedRun, prepare, standing_target
 from gauntlet.harness.errors import HarnessError, RunFailed
 from gauntlet.harness.plan import FOR_APPLICATIONS, NotPossible, Plan, PlanError
@@ -220,11 +219,7 @@ class ClusterUnderTest:
 
     async def _record(self, prepared: PreparedRun, observer: Observer, stop: Stop) -> RunDirectory:
         with recording(prepared, default_directory(prepared.plan, self.runs)) as directory:
-            if prepared.epochs > 1:
-                await Soak(prepared, directory, observer, stop, self._logs).run()
-            else:
-                await Play(prepared, directory, observer, stop).run()
-                self._logs.copy_to(directory.members)
+            await Soak(prepared, directory, observer, stop, self._logs).run()
         return directory
 
     def assert_valid(self) -> None:

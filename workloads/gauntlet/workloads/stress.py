@@ -26,19 +26,22 @@ class _Progress:
     started: int = 0
     completed: int = 0
     late: int = 0
+    round: int = 0
     running: bool = False
     not_before: float = 0.0
 
 
 def limited(times: int) -> Callable[[Step], Step]:
-    """Below `@step`: one client at a time takes the step, until it has completed so many times in the run.
-    After a failure, the next client whose member serves tries again."""
+    """Below `@step`: one client at a time takes the step, until it has completed so many times in a round
+    (`Swarm.round`). After a failure, the next client whose member serves tries again."""
 
     def limit(method: Step) -> Step:
         @wraps(method)
         async def take(self: Workload) -> None:
             now = asyncio.get_running_loop().time
             progress: _Progress = self.place.shared.setdefault(method.__qualname__, _Progress())
+            if progress.round < self.swarm.round:
+                progress.round, progress.started, progress.completed = self.swarm.round, 0, 0
 
             def is_due() -> bool:
                 left = progress.completed < times and progress.started < times + RETRIES

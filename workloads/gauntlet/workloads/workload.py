@@ -36,6 +36,7 @@ Step = Callable[[Any], Awaitable[object]]
 
 REST: Final = 0.1  # seconds that a client rests after a call that failed
 NOTHING: Final = 100  # draws in a row that found nothing to do; then the client rests
+ROUND: Final = 120.0  # seconds
 
 
 class NothingToDo(Exception):
@@ -144,6 +145,13 @@ class Swarm:
     def __init__(self, seed: int) -> None:
         self._seed = seed
         self._shares: dict[str, float] = {}
+        self._begun: float | None = None
+        self.round = 0
+        """Counts periods of `ROUND` seconds. In each, `Workload.often` has other shares."""
+
+    def advance(self, now: float) -> None:
+        self._begun = now if self._begun is None else self._begun
+        self.round = int((now - self._begun) // ROUND)
 
     def share(self, name: str, among: Sequence[float] = (0.0, 0.05, 0.3, 0.3, 0.8)) -> float:
         if name not in self._shares:
@@ -306,7 +314,7 @@ class Workload:
 
     def often(self, what: str) -> bool:
         """True as often as this run does `what`: in one run never, in another mostly."""
-        return self.random.random() < self.swarm.share(f"{self.name()}.{what}")
+        return self.random.random() < self.swarm.share(f"{self.name()}.{what}{self.swarm.round or ''}")
 
     # ---- what subclasses may add ----
 
@@ -344,6 +352,7 @@ class Workload:
             await asyncio.gather(*around, return_exceptions=True)
 
     async def _step(self) -> None:
+        self.swarm.advance(asyncio.get_running_loop().time())
         for _ in range(NOTHING):
             (method,) = self.random.choices(self._steps, self._weights)
             try:

@@ -53,9 +53,8 @@ class Lock:
         self.claims: list[Claim] = []
         self.holders: list[Claim] = []
         store = traffic.store
-        self._single = any(
-            key == name and kv and kv.lease for changes in store.changes.values() for key, kv in changes
-        )
+        held = (kv for changes in store.changes.values() for key, kv in changes if key == name)
+        self._single = any(kv and kv.lease for kv in (store.get(name, store.first), *held))
         self._replay(traffic)
         self._attribute(traffic)
         self.keys = {claim.key for claim in self.claims}

@@ -111,6 +111,8 @@ class _Write:
             return f"The store had taken the lock away before its lease was due. {FIX}"
         if self.holder is None and (self.own is None or self._released(self.own)):
             return "That is harmless for setup and cleanup. Otherwise take the lock first."
+        if self.holder is not None and self.traffic.run.continued and not self.holder.owners:
+            return "The lock was taken in an earlier epoch, so it may be the holder."
         written = self.traffic.store.get(self.key, self.revision)
         if self.holder is not None and written is not None and written.lease == self.holder.lease:
             return "It wrote with the holder's lease, so it may act for the holder."

@@ -87,7 +87,7 @@ class _Observer:
             old = furthest.setdefault(_subject(new.watcher), new)
             if new.reached >= old.reached:
                 furthest[_subject(new.watcher)] = new
-            if old is new or _ended_ns(old.watcher) > new.watcher.call_ns:
+            if old is new or _ended_ns(old.watcher) > new.watcher.call_ns or self._at_a_border(new):
                 continue
             tally.saw(GUARANTEE)
             if not (missed := self._missed(old, new)):
@@ -98,6 +98,11 @@ class _Observer:
                 yield self._finding(old, new, missed, FIX)
             else:
                 tally.doubt(GUARANTEE, f"a watch skipped revision {missed[0].revision}, which is not known")
+
+    def _at_a_border(self, new: _Watch) -> bool:
+        """Is its start, or the list that may follow it, in another epoch?"""
+        run = self.traffic.run
+        return new.watcher.call_ns < run.begin_ns or new.created_ns + LIST_NS > (run.end_ns or NEVER)
 
     @cached_property
     def _delivered(self) -> set[_Change]:

@@ -11,7 +11,7 @@ from gauntlet.checkers.decoding.line_types import check_types
 from gauntlet.checkers.decoding.messages import DECODERS
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.watches import Watcher
-from gauntlet.checkers.run import Failure, Fields, Header, Process, Undecoded
+from gauntlet.checkers.run import CARRIED, Failure, Fields, Header, Process, Undecoded
 from porcupine.history import Operation, Outcome
 from porcupine.jsonl import (
     operation_of,
@@ -91,7 +91,7 @@ def call_of(record: Fields) -> Operation:
     )
 
 
-_TAGS: Final = ("member", "user", "token", "error", "gateway", "hurried")
+_TAGS: Final = ("member", "user", "token", "error", "gateway", "hurried", CARRIED)
 
 
 def tags_of(record: Fields) -> dict[str, Any]:

@@ -76,7 +76,7 @@ def judge_leases(
 
 def bounds_of(run: Run) -> Bounds:
     """By the members' election timeout. etcd's own timeout of a request is 5 s and two of those."""
-    usual, election_ms = Bounds(), environment(run).settings.election_ms
+    usual, election_ms = Bounds(begin=run.begin_ns), environment(run).settings.election_ms
     if election_ms is None:
         unknown = LONGEST_ELECTION_MS * MS - usual.extension
         return replace(

@@ -40,6 +40,7 @@ class Bounds:
     least_ttl: in seconds, the most to which servers raise a shorter TTL: one and a half election time-outs.
     extension: what a new leader adds to every lease: an election timeout.
     unknown_extension: how much more it may add, where that timeout is unknown.
+    begin: from when on the history has every call.
     """
 
     late: int = 5_000_000_000
@@ -52,6 +53,7 @@ class Bounds:
     stalled: tuple[tuple[str, int, int], ...] = ()
     extension: int = 5_000_000_000
     unknown_extension: int = 0
+    begin: int = 0
 
 
 @dataclass(slots=True)

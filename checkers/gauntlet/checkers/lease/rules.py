@@ -198,7 +198,9 @@ class Timeline:
 
     def is_ours(self, call: int) -> bool:
         """Until a grant is answered, its id may be that of a lease from before the history began."""
-        return any(grant.sure and grant.back <= call for grant in self.grants)
+        return any(
+            grant.sure and self.bounds.begin <= grant.call and grant.back <= call for grant in self.grants
+        )
 
 
 class EndedEarly(NamedTuple):

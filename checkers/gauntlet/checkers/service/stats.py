@@ -20,7 +20,7 @@ from gauntlet.checkers.environment.effects import Effect
 from gauntlet.checkers.environment.windows import Span, Windows
 from gauntlet.checkers.etcd.calls import Other, Put, Refused, Txn
 from gauntlet.checkers.guarantees import Tally
-from gauntlet.checkers.run import Load, Run, error_of
+from gauntlet.checkers.run import CARRIED, Load, Run, error_of
 from gauntlet.checkers.timeline.writers import observed_writes
 from gauntlet.checkers.verdict import CheckResult
 from porcupine.history import Operation, Outcome
@@ -42,7 +42,7 @@ def quantiles(latencies_ns: Sequence[int]) -> dict[str, float]:
     return {f"p{100 * q:g}": ordered[min(last, int(q * len(ordered)))] / 1e6 for q in QUANTILES}
 
 
-def _service(operations: Sequence[Operation]) -> dict[str, float]:
+def _service(operations: Sequence[Operation], begin: int = 0) -> dict[str, float]:
     """What clients got of the whole run: successes a second, the latency that 99 % kept to, and the seconds
     of all outages together. While nobody asks there is none."""
     succeeded = [each for each in operations if each.is_ok]
@@ -50,14 +50,14 @@ def _service(operations: Sequence[Operation]) -> dict[str, float]:
     if not ends:
         return {}
     latencies = [(each.return_time_ns or each.call_time_ns) - each.call_time_ns for each in succeeded]
-    silences = [gap for gap in pairwise([0, *ends]) if gap[1] - gap[0] >= OUTAGE_NS]
+    silences = [gap for gap in pairwise([begin, *ends]) if gap[1] - gap[0] >= OUTAGE_NS]
     asked = Windows(
         Span(each.call_time_ns, (each.return_time_ns or each.call_time_ns) + REST_NS)
         for each in (operations if silences else ())
     )
     gaps = [asked.within(*gap) for gap in silences]
     return {
-        "ok_per_second": round(len(ends) / max(ends[-1] / 1e9, 1e-9), 1),
+        "ok_per_second": round(len(ends) / max((ends[-1] - begin) / 1e9, 1e-9), 1),
         "p99_ms": round(quantiles(latencies)["p99"], 3),
         "outage_seconds": round(sum(gap for gap in gaps if gap >= OUTAGE_NS) / 1e9, 3),
     }
@@ -98,7 +98,8 @@ def check_stats(run: Run, tally: Tally) -> CheckResult:
     latencies: dict[str, list[int]] = defaultdict(list)
     errors: dict[str, int] = {}
     probes = run.load.probes if run.load else ()
-    history = [each for each in run.history if each.client not in probes]
+    own = [each for each in run.history if CARRIED not in each.tags]
+    history = [each for each in own if each.client not in probes]
     for operation in history:
         end = operation.return_time_ns if operation.return_time_ns is not None else operation.call_time_ns
         if operation.is_ok or not operation.tags.get("hurried"):
@@ -115,17 +116,17 @@ def check_stats(run: Run, tally: Tally) -> CheckResult:
     clear["seen"] = sum(operation.id in seen for operation in outside)
     details = {
         "operations": len(history),
-        "probes": len(run.history) - len(history),
+        "probes": len(own) - len(history),
         "counts": {
             name: {outcome.value: count for outcome, count in by_outcome.items()}
             for name, by_outcome in sorted(counts.items())
         },
         "latency_ms": {name: quantiles(values) for name, values in sorted(latencies.items())},
-        "service": _service(history),
-        "elections": max(0, len(run.leader_changes) - 1) if run.leader_changes is not None else None,
+        "service": _service(history, run.begin_ns),
+        "elections": _elections(run),
         "outside_faults": clear,
         "inside_faults": faulty,
-        "faults": len(run.faults),
+        "faults": sum(CARRIED not in each for each in run.faults),
         "errors": dict(sorted(errors.items(), key=lambda item: -item[1])[:20]),
     }
     verdict, summary = _judge(clear, faulty, bool(run.faults))
@@ -135,7 +136,17 @@ def check_stats(run: Run, tally: Tally) -> CheckResult:
         )
         why = why + _usual_error(load, history) if why else _missing(load, run, seen)
         verdict, summary = (Verdict.UNKNOWN, why) if why else (verdict, summary)
-    return CheckResult("stats", verdict, summary, details)
+    lacking = run.load and run.load.missing
+    chances = sum(not run.load or each.client in run.load.clients for each in outside)
+    idle = verdict is Verdict.UNKNOWN and (run.continued or run.end_ns) and chances < ENOUGH and not lacking
+    return CheckResult("stats", verdict, summary, details, exercised=not idle)
+
+
+def _elections(run: Run) -> int | None:
+    """After the first leader."""
+    if run.leader_changes is None:
+        return None
+    return sum(run.begin_ns <= at <= (run.end_ns or at) for at in run.leader_changes[1:])
 
 
 def _usual_error(load: Load, history: Sequence[Operation]) -> str:

@@ -116,7 +116,8 @@ class Audit:
         first = self.known.acknowledged.get(revision, operation)
         if first is not operation and c.effective(response):
             self._one_revision(first, operation, revision)
-        known = self.store.first <= revision <= self.store.last
+        inherited = self.run.continued and c.writes(call)  # it may have made the first revision itself
+        known = self.store.first + inherited <= revision <= self.store.last
         if known and covered(self.store, call):
             wrote = self._place(operation, call, response)
         else:

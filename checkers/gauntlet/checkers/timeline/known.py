@@ -46,7 +46,7 @@ class Known:
         operations, watchers, own_prefix = run.history, run.watches, run.own_prefix
         self.model = run.models()[1]
         # An application's watches may start before the history does.
-        begun = _beginning(operations, [each for each in watchers if each.client not in run.processes])
+        begun = _beginning(run, [each for each in watchers if each.client not in run.processes])
         self.watched = begun is not None
         scope, self.store = begun or (EVERYTHING, start or _first_shown(operations))
         # Earlier clients may have compacted up to there. That takes no revision, so also in a store at 1.
@@ -76,7 +76,7 @@ class Known:
             if operation.is_ok and c.effective(answer):
                 answered.setdefault(answer.revision or 0, operation)
         self.acknowledged = answered
-        last = max((*told, *answered), default=self.store.last)
+        last = max((self.store.last, *told, *answered))
         newest = self.shown.before(NEVER)
         if newest is not None and not self.watched:
             last = max(last, newest[1])
@@ -186,7 +186,7 @@ def _scope(watcher: Watcher) -> Scope | None:
     return order(request.key), order(request.range_end)
 
 
-def _beginning(operations: Sequence[Operation], watchers: Sequence[Watcher]) -> tuple[Scope, Store] | None:
+def _beginning(run: Run, watchers: Sequence[Watcher]) -> tuple[Scope, Store] | None:
     """The widest range that is watched as a whole, with all others in it, and what was there when that began:
     nothing, where it was watched from the first revision on; else what the first read of all of it showed.
     None: nobody did."""
@@ -198,9 +198,9 @@ def _beginning(operations: Sequence[Operation], watchers: Sequence[Watcher]) -> 
     for scope in sorted(scopes, key=lambda each: (each[1] != c.FROM_KEY, each)):
         if scope != EVERYTHING and not _holds_all(scope, watchers):
             continue
-        if scopes[scope] <= 2:
+        if scopes[scope] <= 2 and not run.continued:
             return scope, Store(1, (), scope)
-        for operation in operations:
+        for operation in (each for each in run.history if each.call_time_ns >= run.begin_ns):
             answer: Any = operation.response
             if operation.is_ok and operation.call == c.Range(*scope) and isinstance(answer, c.RangeAnswer):
                 return scope, Store(answer.revision or 1, answer.kvs or (), scope)

@@ -37,16 +37,17 @@ def check_liveness(run: Run, tally: Tally, cluster: Cluster) -> CheckResult:
     trials = [each for each in members.trials if not each.not_owed]
     for trial in trials:
         _check_trial(trial, tally)
-    if members.trials and members.workload:
+    if (members.trials or members.until_ns) and members.workload:
         prompt, clients = Promptness(run), frozenset(members.workload.clients)
         if run.direct:  # elsewhere one endpoint may lead to several members
             lost_responses(run, clients, prompt, tally)
             needless_unavailability(run, prompt, tally)
             stalled_watches(run, frozenset(members.workload.prompt_readers), prompt, tally)
             stalled_observers(run, frozenset(members.workload.prompt_readers), prompt, tally)
-    for fault in cluster.faults:
+    faults = [each for each in cluster.faults if not each.carried]
+    for fault in faults:
         _check_leaderless(fault, run.election_ms, tally)
-    recovery = recovery_seconds(cluster.faults)
+    recovery = recovery_seconds(faults)
     details = {"trials": members.trials, "recovery_seconds": recovery, "leftovers": members.leftovers}
     subject = f"{len({each.service for each in trials})} services"
     subject += f"; slowest recovery {max(recovery.values()):.1f} s" if recovery else ""

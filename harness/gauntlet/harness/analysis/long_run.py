@@ -2,31 +2,36 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
 
-from gauntlet.checkers.guarantees import KNOWN
 from gauntlet.checkers.registry import UnknownCheck
 from gauntlet.checkers.verdict import EXIT_CODES, CheckResult
+from gauntlet.harness.analysis.totals import added_up
 from gauntlet.harness.errors import counted
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import (
     COMPLETE,
     EPOCH_OF,
     INTERRUPTED,
+    SPOILED_BY,
     RunDirectory,
     RunDirectoryError,
     RunFormatError,
 )
-from gauntlet.harness.records.schema import EpochSummary, Results, Undecided, members_of, results_of
+from gauntlet.harness.records.schema import (
+    EpochSummary,
+    Part,
+    Parts,
+    Results,
+    Undecided,
+    members_of,
+    results_of,
+)
 from msgspec.structs import replace as replace_fields
 from porcupine.checking import worst
 from porcupine.search import Verdict
-
-_STATES = ("invalid", KNOWN, "not proven", "valid", "not exercised")  # of a guarantee, the gravest first
-_COUNTS = ("checked", "judged", "excused", "suppressed", "violations")
 
 
 class Checked(NamedTuple):
@@ -63,10 +68,11 @@ def summed_up(directory: RunDirectory, plan: Plan, epochs: Sequence[Checked]) ->
     if not epochs:
         raise RunDirectoryError(f"{directory.path} has no epoch that can be checked")
     every = [each.results for each in epochs]
-    settled = _settled(every)
-    counting = [
-        (number, each.results) for number, each in enumerate(epochs, 1) if not _is_idle(each, settled)
-    ]
+    sound = [(number, each) for number, each in enumerate(epochs, 1) if SPOILED_BY not in each.plan]
+    settled = _settled([each.results for _, each in sound])
+    counting = [(number, each.results) for number, each in sound if not _is_idle(each, settled)]
+    checks = _checks([(number, each.results) for number, each in sound], settled)
+    details = {check.name: check.details for check in checks}
     verdict = worst([Verdict.VALID, *(each.verdict for _, each in counting)])
     number, deciding = next((each for each in counting if each[1].verdict is verdict), (0, Results()))
     stored = directory.read_plan()
@@ -79,17 +85,18 @@ def summed_up(directory: RunDirectory, plan: Plan, epochs: Sequence[Checked]) ->
         verdict, number = (Verdict.UNKNOWN if undecided else verdict), 0
     return Results(
         verdict,
-        EXIT_CODES[verdict],
+        deciding.exit_code if verdict is Verdict.INVALID else EXIT_CODES[verdict],
         undecided,
         deciding.explanation,
-        _checks(every, settled),
-        stats=_stats([each.stats for each in every]),
-        faults=_faults([each.faults for each in every]),
+        checks,
+        stats=details.get("stats", {}),
+        faults=details.get("faults", {}),
         state=state,
         command=plan.command(),
         run_dir=str(directory.path),
         versions=every[0].versions,
         judged_in_seconds=round(sum(each.judged_in_seconds for each in every), 3),
+        parts=_parts([each.parts for _, each in counting if each.parts]),
         epochs=[_summary(*each) for each in enumerate(epochs, 1)],
         deciding=number,
         saw_epochs=list(map(str, stored.get("saw_epochs", ()))),
@@ -152,69 +159,35 @@ def _summary(number: int, epoch: Checked) -> EpochSummary:
     )
 
 
-def _checks(epochs: Sequence[Results], settled: Container[str]) -> list[CheckResult]:
-    by_name: dict[str, list[tuple[int, CheckResult]]] = {}
-    for number, epoch in enumerate(epochs, 1):
+def _parts(epochs: Sequence[Parts]) -> Parts | None:
+    """Of each, the first with the gravest verdict. The command ends in the last epoch."""
+
+    def gravest(parts: Sequence[Part]) -> Part:
+        return next(each for each in parts if each.verdict is worst(part.verdict for part in parts))
+
+    if not epochs:
+        return None
+    store, use = gravest([each.store for each in epochs]), gravest([each.application for each in epochs])
+    return Parts(store, use, next((each.command for each in reversed(epochs) if each.command), None))
+
+
+def _checks(epochs: Sequence[tuple[int, Results]], settled: Container[str]) -> list[CheckResult]:
+    """In the order of the last epoch, which has them all."""
+    by_name: dict[str, list[tuple[int, CheckResult]]] = {each.name: [] for each in epochs[-1][1].checks}
+    for number, epoch in epochs:
         for check in epoch.checks:
             by_name.setdefault(check.name, []).append((number, check))
     return [_check(each, name in settled) for name, each in by_name.items()]
 
 
 def _check(results: Sequence[tuple[int, CheckResult]], settled: bool) -> CheckResult:
-    """The gravest result, with the known bugs of all."""
+    """The gravest result, with the details of all."""
     counting = [each for each in results if not (settled and _saw_nothing(each[1]))] or results
     verdict = worst(check.verdict for _, check in counting)
     number, check = next(each for each in counting if each[1].verdict is verdict)
-    bugs: dict[str, Any] = {}
-    for _, each in results:
-        for bug, met in each.details.get("known_bugs", {}).items():
-            before = bugs.get(bug, {**met, "times": 0})
-            bugs[bug] = {**before, "times": before["times"] + met["times"]}
-    details: dict[str, Any] = {"known_bugs": bugs} if bugs else {}
-    counted_in = [each.details["guarantees"] for _, each in results if "guarantees" in each.details]
-    if names := dict.fromkeys(name for each in counted_in for name in each):
-        details["guarantees"] = {
-            name: _guarantee([each[name] for each in counted_in if name in each]) for name in names
-        }
-    if verdict is Verdict.VALID:
-        return CheckResult(check.name, verdict, f"in {counted(len(counting), 'epoch')}", details)
-    return replace(check, summary=f"epoch {number}: {check.summary}", details=check.details | details)
-
-
-def _guarantee(epochs: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
-    """The gravest state, with the counts of all."""
-    gravest = min(epochs, key=lambda each: _STATES.index(each["state"]))
-    counts = {name: sum(each.get(name, 0) for each in epochs) for name in _COUNTS}
-    return {**gravest, **counts, "excuses": _added(each.get("excuses", {}) for each in epochs)}
-
-
-def _added(counts: Iterable[Mapping[str, int]]) -> dict[str, int]:
-    total: Counter[str] = Counter()
-    for each in counts:
-        total.update(each)
-    return dict(total)
-
-
-def _stats(epochs: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
-    """Throughput is the mean of the epochs, and the p99 latency that of the slowest."""
-    totals = {
-        name: sum(each.get(name) or 0 for each in epochs) for name in ("operations", "probes", "elections")
-    }
-    calls = sorted({call for each in epochs for call in each.get("counts", ())})
-    counts = {call: _added(each.get("counts", {}).get(call, {}) for each in epochs) for call in calls}
-    served = [each["service"] for each in epochs if each.get("service")]
-    service = served and {
-        "ok_per_second": round(sum(each["ok_per_second"] for each in served) / len(served), 1),
-        "p99_ms": max(each["p99_ms"] for each in served),
-        "outage_seconds": round(sum(each["outage_seconds"] for each in served), 3),
-    }
-    return {**totals, "counts": counts, "service": service or {}}
-
-
-def _faults(epochs: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
-    return {
-        **{name: sum(each.get(name, 0) for each in epochs) for name in ("total", "took_effect")},
-        "by_name": _added(each.get("by_name", {}) for each in epochs),
-        "refused": [fault for each in epochs for fault in each.get("refused", ())],
-        "left_out": epochs[0].get("left_out", {}),
-    }
+    details = added_up([each.details for _, each in results])
+    if verdict is not Verdict.VALID:
+        own = {name: check.details[name] for name in ("findings", "certificate") if name in check.details}
+        return replace(check, summary=f"epoch {number}: {check.summary}", details=details | own)
+    summary = check.summary if len(results) == 1 else f"in {counted(len(counting), 'epoch')}"
+    return CheckResult(check.name, verdict, summary, details)

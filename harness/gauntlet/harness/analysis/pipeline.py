@@ -13,10 +13,11 @@ from typing import Any
 from gauntlet.checkers import certificates
 from gauntlet.checkers.check import Checker
 from gauntlet.checkers.etcd.calls import Range
+from gauntlet.checkers.etcd.watches import Delivery
 from gauntlet.checkers.guarantees import Known
 from gauntlet.checkers.history import Run, read
 from gauntlet.checkers.registry import BESIDE, UnknownCheck, apply, find
-from gauntlet.checkers.run import Load
+from gauntlet.checkers.run import CARRIED, Load
 from gauntlet.checkers.timeline.known import known_store
 from gauntlet.checkers.verdict import EXIT_CODES, CheckResult, first_explanation, overall
 from gauntlet.harness.analysis import long_run
@@ -33,9 +34,9 @@ from gauntlet.harness.plan import Plan
 from gauntlet.harness.records import earlier
 from gauntlet.harness.records.formats import RUN_FORMAT, Format
 from gauntlet.harness.records.rundir import (
-    COMPLETE,
     EPOCH_OF,
     INTERRUPTED,
+    SPOILED_BY,
     RunDirectory,
     RunDirectoryError,
     reading,
@@ -77,11 +78,11 @@ def planned(directory: RunDirectory, stored: Mapping[str, Any]) -> tuple[Plan, J
 
 def planned_checks(directory: RunDirectory) -> tuple[str, ...]:
     """The checks of the history that its workloads and its plan ask for."""
-    plan, judged = planned(directory, directory.read_plan())
+    plan, judged = planned(directory, stored := directory.read_plan())
     if directory.is_format_1():
         watched = directory.watches_file.exists() and directory.watches_file.stat().st_size
         return (*earlier.CHECKS, "watch") if watched else earlier.CHECKS
-    return (*judged.checks, *OF_APPLICATIONS * plan.relayed, *plan.checks)
+    return (*judged.checks, *OF_APPLICATIONS * plan.relayed, *plan.checks, *stored.get("also_checked", ()))
 
 
 Tell = Callable[[str], None]  # is told what begins
@@ -129,7 +130,9 @@ def judge(
     absent = {
         "logs": plan.foreign,
         "guard": cluster.members.guard is None,
-        "liveness": not cluster.members.trials,
+        "liveness": not (cluster.members.trials or cluster.members.until_ns),
+        "members": cluster.members.until_ns,
+        "hashes": cluster.members.until_ns,
     }
     always = ("stats", *(name for name in MEMBER_CHECKS if not absent.get(name)))
     of_members = {
@@ -165,6 +168,8 @@ def judge(
             Verdict.UNKNOWN,
             Undecided(reason, ["another seed", "--strict, to see its findings"]),
         )
+    if bug := stored.get(SPOILED_BY):
+        verdict, undecided = Verdict.UNKNOWN, Undecided(f"a known bug ({bug}) had spoiled the cluster")
     if missing := directory.missing_lines():  # which can hide a violation, or look like one
         verdict, undecided = Verdict.UNKNOWN, Undecided(missing, ["a whole copy of the run directory"])
     results = Results(
@@ -197,7 +202,7 @@ def judge(
 
 
 def _judge_epoch(epoch: RunDirectory, strict: bool | None, keep: bool) -> None:
-    if not (keep and epoch.read_plan()["state"] == COMPLETE):
+    if not (keep and epoch.results_file.exists()):
         judge(RunDirectory.open(epoch.path), strict=strict)
         gc.collect()  # or this history may still be there when the next one is read
 
@@ -223,7 +228,8 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
     if isinstance(election_ms := stored.get("election_ms", plan.election_ms), int):  # by the slowest clock
         rates = (each.params.get("rate", 1) for each in faults if each.name == "clock")
         run.election_ms = round(election_ms / min([1, *rates]))
-    run.direct, run.continued = not plan.foreign, stored.get("continued") is True
+    run.direct, run.end_ns = not plan.foreign, members.until_ns or None
+    run.continued = stored.get("continued") is True
     run.others_compact = plan.others_compact or stored.get("others_compact") is True
     run.own_prefix = f"{plan.prefix}/".encode() if plan.others_write else None
     if plan.foreign and (not run.leader_changes or (members.examined and members.examined.partly)):
@@ -259,10 +265,17 @@ def applied(check: Checker, run: Run, refusal: type[Exception] = HistoryError) -
     def hidden(operation: Operation) -> bool:
         wide = isinstance(operation.call, Range) and operation.call.key == b"\0"
         inherited = run.continued and wide and operation.client not in load.clients
-        return inherited or str(operation.client).partition("/")[0] in triers
+        return inherited or CARRIED in operation.tags or str(operation.client).partition("/")[0] in triers
+
+    def is_earlier(delivery: Delivery) -> bool:
+        return delivery.kind != "created" and delivery.at_ns < run.begin_ns
 
     history = [operation for operation in run.history if not hidden(operation)]
-    watches = [watcher for watcher in run.watches if str(watcher.client) not in triers]
+    watches = [
+        replace(watcher, deliveries=[each for each in watcher.deliveries if not is_earlier(each)])
+        for watcher in run.watches
+        if str(watcher.client) not in triers
+    ]
     shown = replace(run, history=history, watches=watches)
     if run.continued:
         known_store(run)

@@ -1,112 +1,138 @@
-"""What one epoch of a long run hands on to the next: the whole store, at one revision.
+"""What the checks of an epoch need to know of the history before it, beside the store.
 
-An epoch ends with a read of all keys at every member, which its checks hold against its history. The next
-history begins with that response, and its store watch with the revision after it. So no revision lies between
-two epochs, and a key that goes without an event is noticed however long ago it was written.
+- Calls that may still take effect, and revocations, which a late response can overtake.
+- Of each lease, the renewal that keeps it longest, and the last call that may have renewed it.
+- The streams that are open, with the position of each watcher.
 
-Each epoch writes below a prefix of its own. Old keys stay while they fit a budget; beyond that, a sample
-does.
+Each is given as lines of the history. To leave a lease out is always safe: the checks then take it for one
+that is older than the history.
 """
 
 from __future__ import annotations
 
-import asyncio
-import re
-import zlib
-from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
-from dataclasses import dataclass
-from itertools import groupby
-from typing import Any, Final
+from collections.abc import Callable, Iterator
+from typing import Final, NamedTuple
 
-from gauntlet.api.errors import RpcError
-from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.api.messages.plain import plain
-from gauntlet.harness.engine.aftermath import READ_ATTEMPTS
-from gauntlet.harness.engine.recorder import Recorder
-from gauntlet.workloads.client import Avoided, Client
+from gauntlet.checkers.lease.check import CHANGES
+from gauntlet.checkers.run import PROCESS
+from gauntlet.harness.engine.open_streams import Line, OpenStream, Renewals, open_stream, without_message
 
-KEPT_KEYS: Final = 2000
-KEPT_BYTES: Final = 500_000
-READ_SECONDS: Final = 15.0
-_EPOCH: Final = "e"  # before its number, in keys
-_NEIGHBOURS: Final = 8  # keys of one directory that are kept together, so that few deletes remove the rest
+SECOND: Final = 1_000_000_000
+LINGER: Final = 60 * SECOND  # for which a call that was given up may take effect, once no fault holds it
+OVERDUE: Final = 120 * SECOND  # for which a lease is followed after its deadline
+LONGEST_TTL: Final = 3600  # seconds; the elections since a renewal have to be carried too
+_GRANT, _REVOKE, _KEEP_ALIVE = "Lease/LeaseGrant", "Lease/LeaseRevoke", "Lease/LeaseKeepAlive"
+_CALLER: Final = ("client", "member", "user", "process", "life")
 
 
-def epoch_prefix(prefix: str, number: int) -> str:
-    return f"{prefix}/{_EPOCH}{number}"
+class _Renewal(NamedTuple):
+    called: int
+    deadline: int
+    lines: tuple[Line, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class Carried:
-    """The response of `member` to `request`. `as_root`: whether clients have to log in. `later`: a write that
-    followed it in its epoch."""
-
-    member: str
-    request: pb.RangeRequest
-    response: pb.RangeResponse
-    as_root: bool
-    later: pb.TxnRequest | None = None
-
-    @property
-    def revision(self) -> int:
-        return int(self.response.header.revision)
-
-    def record(self, recorder: Recorder, client: int) -> None:
-        """As the first lines of a history."""
-        about = {"client": client, "member": self.member, "call_ns": 0, "return_ns": 0, "carried": True}
-        read = {"rpc": "KV/Range", "request": plain(self.request), "response": plain(self.response)}
-        recorder.write({"id": recorder.number(), **about, **read, "outcome": "ok"})
-        if self.later is not None:
-            write = {"rpc": "KV/Txn", "request": plain(self.later), "outcome": "unknown"}
-            recorder.write({"id": recorder.number(), **about, **write})
-
-    async def make_room(self, client: Client, prefix: str, compact: bool) -> None:
-        """Deletes the keys that earlier epochs left beyond the budget. What fails now, the next epoch
-        does."""
-        with suppress(RpcError, Avoided):
-            for begin, end in surplus(self.response.kvs, prefix):
-                await client.delete(begin, end)
-            if compact:
-                await client.compact(self.revision)
+class _Attempt(NamedTuple):
+    called: int
+    back: int
+    line: Line
 
 
-async def read_store(
-    clients: Mapping[str, Client], scope: tuple[bytes, bytes], as_root: bool
-) -> Carried | None:
-    """Asks every member. None if none responds."""
-    request = pb.RangeRequest(key=scope[0], range_end=scope[1])
+class Carry:
+    """new_id: gives an unused ID of a line."""
 
-    async def ask(member: str) -> Carried | None:
-        for _ in range(READ_ATTEMPTS):
-            with suppress(RpcError, Avoided):
-                response = await clients[member].call("KV/Range", request, timeout=READ_SECONDS)
-                return Carried(member, request, response, as_root)
-        return None
+    def __init__(self, new_id: Callable[[], int]) -> None:
+        self._new_id = new_id
+        self._calls: list[Line] = []
+        self._renewals: dict[int, _Renewal] = {}  # by lease
+        self._attempts: dict[int, _Attempt] = {}
+        self._streams: dict[int, OpenStream] = {}
+        self._members_changed = -LINGER  # when; that may renew all leases, or bring back old ones
 
-    read = filter(None, await asyncio.gather(*map(ask, clients)))
-    return max(read, key=lambda each: each.revision, default=None)
+    def note(self, line: Line) -> None:
+        """Gets every line of the history."""
+        if "stream" in line:
+            self._message(line)
+        elif "rpc" in line:
+            self._call(line, line["rpc"])
+        elif line.get("object") == PROCESS:
+            self._members_changed = line["return_ns"]
+
+    def _call(self, line: Line, rpc: str) -> None:
+        outcome = line["outcome"]
+        if outcome == "unknown" or (outcome == "ok" and rpc == _REVOKE):
+            self._calls.append(line)
+        if rpc == _GRANT and outcome == "ok":
+            self._renew(line["response"], line["call_ns"], line["return_ns"], line)
+        elif rpc in CHANGES:
+            self._members_changed = _back(line)
+        elif rpc.startswith(("Lock/", "Election/")):
+            request = line["request"]
+            if lease := request.get("leader", request).get("lease"):
+                self._attempts[lease] = _Attempt(line["call_ns"], _back(line), line)
+
+    def _message(self, line: Line) -> None:
+        number = line["stream"]
+        if "ended" in line or "closed" in line:
+            stream = self._streams.pop(number, None)
+            for asked in stream.kept if isinstance(stream, Renewals) else ():
+                self._attempts[asked["request"].get("ID", 0)] = _Attempt(asked["at_ns"], line["at_ns"], asked)
+            return
+        if (stream := self._streams.get(number)) is None:
+            stream = self._streams[number] = open_stream(line)
+        stream.take(line)
+        if isinstance(stream, Renewals) and "response" in line and stream.kept:
+            asked = stream.kept.popleft()
+            self._renew(line["response"], asked["at_ns"], line["at_ns"], asked, line)
+
+    def _renew(self, response: Line, called: int, back: int, *lines: Line) -> None:
+        lease, ttl = response.get("ID", 0), response.get("TTL", 0)
+        if ttl > LONGEST_TTL:
+            self._renewals.pop(lease, None)
+        elif ttl > 0:
+            renewal = _Renewal(called, back + ttl * SECOND, lines)
+            if renewal.deadline >= self._renewals.get(lease, renewal).deadline:
+                self._renewals[lease] = renewal
+
+    def forget(self, now: int, calm: int, leases: bool) -> int:
+        """Lets go of what is too old to matter, and gives the time of the oldest that is left. calm: since
+        when faults have been in force lately, or now. leases: are elections known, which extend them?"""
+        for line in self._calls:
+            if line["rpc"] in (_GRANT, _REVOKE):
+                self._renewals.pop(line["request"].get("ID", 0), None)
+        horizon = calm - LINGER
+        self._calls = [line for line in self._calls if _back(line) >= horizon]
+        self._renewals = {
+            lease: each
+            for lease, each in self._renewals.items()
+            if leases and each.deadline + OVERDUE > now and each.called > self._members_changed + LINGER // 6
+        }
+        self._attempts = {
+            lease: each
+            for lease, each in self._attempts.items()
+            if each.back + LINGER > (self._renewals[lease].called if lease in self._renewals else now)
+        }
+        for stream in self._streams.values():
+            stream.forget(horizon)
+        return min([horizon, *(each.called - LINGER for each in self._renewals.values())])
+
+    def lines(self) -> Iterator[Line]:
+        yield from self._calls
+        for renewal in self._renewals.values():  # a keep-alive gets a stream of its own
+            own = {"stream": self._new_id()} if len(renewal.lines) > 1 else {}
+            yield from ({**line, **own} for line in renewal.lines)
+        for lease, (called, back, line) in self._attempts.items():
+            about = {name: line[name] for name in _CALLER if name in line}
+            about |= {"rpc": _KEEP_ALIVE, "stream": self._new_id()}
+            yield {"id": self._new_id(), **about, "at_ns": called, "request": {"ID": lease}}
+            yield {"id": self._new_id(), **about, "at_ns": back, "closed": True}
+        for stream in self._streams.values():
+            yield from stream.lines()
+
+    def closings(self, now: int) -> Iterator[Line]:
+        """The lines that the open streams would get if their clients closed them now."""
+        for stream in self._streams.values():
+            yield {**without_message(stream.first), "id": self._new_id(), "at_ns": now, "closed": True}
 
 
-def surplus(kvs: Sequence[Any], prefix: str) -> Iterator[tuple[bytes, bytes]]:
-    """Ranges of the keys to delete, among all pairs in the order of their keys. Which stay does not depend on
-    their age, and every directory has a few before any has many."""
-    ours = re.compile(re.escape(f"{prefix}/{_EPOCH}".encode()) + rb"\d+/").match
-    before: Counter[bytes] = Counter()
-
-    def rank(kv: Any) -> tuple[int, int]:
-        directory = kv.key.rpartition(b"/")[0]
-        before[directory] += 1
-        return (before[directory] - 1) // _NEIGHBOURS, zlib.crc32(directory)
-
-    doomed, keys, size = set(), 0, 0
-    for kv in sorted((kv for kv in kvs if ours(kv.key)), key=rank):
-        if keys < KEPT_KEYS and size + kv.ByteSize() <= KEPT_BYTES:
-            keys, size = keys + 1, size + kv.ByteSize()
-        else:
-            doomed.add(kv.key)
-    for goes, run in groupby((kv.key for kv in kvs), doomed.__contains__):
-        if goes:
-            together = list(run)
-            yield together[0], together[-1] + b"\0"
+def _back(line: Line) -> int:
+    return int(line["return_ns"] or line["call_ns"])

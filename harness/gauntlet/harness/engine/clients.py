@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+from collections.abc import Iterable
 from functools import partial
 
 from gauntlet.api.errors import RpcError
@@ -41,10 +42,34 @@ class ClientPool:
         self._logins = Logins()
         self.numbers = itertools.count()
         self._open: list[tuple[Client, EtcdClient | None]] = []
+        self.lent_in_phase: list[Client] = []
+        self._lent_before: list[Client] = []
 
     def connect(self, member: str) -> Client:
         there = self._target.spares.get(member) or self._target.members[member]
         return self._on(there.endpoint, self._target.dial, member)
+
+    def lend(self, member: str) -> Client:
+        """To a fault, which has it until the first border after its phase."""
+        self.lent_in_phase.append(client := self.connect(member))
+        return client
+
+    def end_phase(self) -> None:
+        self._lent_before += self.lent_in_phase
+        self.lent_in_phase = []
+
+    async def release_lent(self) -> None:
+        lent, self._lent_before = self._lent_before, []
+        await self.release(lent)
+
+    async def release(self, clients: Iterable[Client]) -> None:
+        """Closes these, and forgets them."""
+        gone = set(clients)
+        for client, connection in [each for each in self._open if each[0] in gone]:
+            await client.close()
+            if connection is not None:
+                await connection.close()
+        self._open = [each for each in self._open if each[0] not in gone]
 
     def by_gateway(self, member: str) -> Client:
         assert self._target.gateway is not None
@@ -133,7 +158,4 @@ class ClientPool:
     async def close(self) -> None:
         for login in list(self._logins.values()):
             await login.close()
-        for client, connection in self._open:
-            await client.close()
-            if connection is not None:
-                await connection.close()
+        await self.release(client for client, _ in self._open)

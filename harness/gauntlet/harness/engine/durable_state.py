@@ -52,6 +52,8 @@ class DurableState:
             if "lease" in judged:  # a write shows that it has replayed its log, so its list must be exact
                 await etcd.put(f"{self._run.prefix}/liveness/state", member)
                 await etcd.call("Lease/LeaseLeases", pb.LeaseLeasesRequest())
+        if self._run.epochs > 1:
+            await self._clients.release([etcd])
 
 
 async def _read_rights(etcd: Client) -> None:

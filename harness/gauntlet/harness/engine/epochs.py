@@ -1,4 +1,4 @@
-"""How a long run is divided into epochs, each of which is played and checked like a short run."""
+"""How a long run is divided into epochs, each of which is stored and checked like a short run."""
 
 from __future__ import annotations
 
@@ -13,11 +13,25 @@ from gauntlet.workloads.registry import BUILT_IN, checks
 from gauntlet.workloads.workload import Swarm, Workload
 
 MOST_STEPS: Final = 2_000_000  # of a run that is checked as a whole for a user's sake: some GB of memory
+_OF_OBJECTS: Final = frozenset({"set", "counter", "queue", "txn"})
 
 
 def needs_new_clusters(plan: Plan) -> bool:
     """Do its workloads change users, members or others' keys? Their checks need a cluster's whole past."""
     return any(not kind.mixes or kind.makes_users or kind.spares for kind in plan.workloads())
+
+
+def has_own_classes(plan: Plan) -> bool:
+    """Does it have a workload or a check of the user's?"""
+    kinds = plan.workloads()
+    judging = (find_check(name) for name in (*checks(kinds), *plan.checks))
+    return any(kind not in BUILT_IN for kind in kinds) or any(check.module for check in judging)
+
+
+def starts_again(kind: type[Workload], plan: Plan) -> bool:
+    """In each epoch, below another prefix? Some checks need all that ever happened to a key, and a user's
+    may."""
+    return not _OF_OBJECTS.isdisjoint(kind.checks) or has_own_classes(plan)
 
 
 def needing_the_whole_run(plan: Plan) -> list[str]:
@@ -32,8 +46,11 @@ def needing_the_whole_run(plan: Plan) -> list[str]:
 
 
 def count_epochs(plan: Plan, replaceable: bool) -> int:
-    """1 for a run that is checked as a whole. replaceable: whether the run may start further clusters."""
-    if plan.relayed or plan.only or plan.until or (needs_new_clusters(plan) and not replaceable):
+    """As planned: 1 for a run that is checked as a whole, which that of an application is until it grows too
+    large. replaceable: whether the run may start further clusters."""
+    if plan.relayed:
+        return math.ceil(plan.duration / plan.epoch) if plan.epoch else 1
+    if plan.only or plan.until or (needs_new_clusters(plan) and not replaceable):
         return 1
     if not plan.epoch and needing_the_whole_run(plan) and plan.rate * plan.duration <= MOST_STEPS:
         return 1
@@ -41,9 +58,9 @@ def count_epochs(plan: Plan, replaceable: bool) -> int:
     return math.ceil(plan.duration / seconds) if plan.epoch or plan.duration > 2 * seconds else 1
 
 
-def plan_of(plan: Plan, number: int, count: int) -> Plan:
-    """Of one epoch, from 1 on. A file of faults is carried out once, in the first."""
-    own = replace(plan, duration=plan.duration / count, epoch=0.0)
+def plan_of(plan: Plan, number: int, duration: float) -> Plan:
+    """For the cluster that begins with that epoch. A file of faults is carried out once, on the first."""
+    own = replace(plan, duration=duration)
     if number == 1:
         return own
     own = replace(own, seed=_seed(plan, number))

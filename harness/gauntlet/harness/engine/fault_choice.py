@@ -14,6 +14,7 @@ from typing import Final
 
 from gauntlet.harness.faults import FaultPlan, Phase, make_plan, parse_faults
 from gauntlet.harness.faults.fault import APPLICATION, USERS, Fault
+from gauntlet.harness.faults.plan import LONG
 from gauntlet.harness.faults.plan_file import read_plan
 from gauntlet.harness.faults.registry import GROUPS
 from gauntlet.harness.plan import FaultUnavailable, NotPossible, Plan
@@ -21,6 +22,7 @@ from gauntlet.harness.targets.base import CLOCK, DISK, PACKETS, PEER_PACKETS, PO
 
 LONG_SECONDS: Final = 15.0  # of a run that has a quiet stretch
 QUIET_SECONDS: Final = 5.0
+QUIET_EVERY: Final = 15  # phases
 EXTENSIONS: Final = 3  # phases that are added while no fault has taken effect
 ROUND_SECONDS: Final = 120.0  # of faults that are drawn at a time for a run without a time limit
 _OF_THE_MACHINE: Final = (CLOCK, DISK, PACKETS, PEER_PACKETS, POWER, TRACED)
@@ -51,11 +53,15 @@ def choose(plan: Plan, target: Target) -> tuple[Plan, FaultPlan]:
 
 
 def _with_a_quiet_stretch(plan: Plan, faults: FaultPlan) -> tuple[Phase, ...]:
-    """Before the last faults, so that it follows others and is under load."""
+    """Before the last faults, so that it follows others and is under load; in a long run now and then."""
     if plan.relayed or plan.duration < LONG_SECONDS or len(faults.phases) < 2:
         return faults.phases
-    *earlier, final, rest = faults.phases
-    return (*earlier, replace(final, quiet=round(final.quiet + QUIET_SECONDS, 3)), rest)
+    final = len(faults.phases) - 2
+    chosen = range(final, 0, -QUIET_EVERY) if plan.duration > LONG else (final,)
+    return tuple(
+        replace(phase, quiet=round(phase.quiet + QUIET_SECONDS, 3)) if number in chosen else phase
+        for number, phase in enumerate(faults.phases)
+    )
 
 
 def extensions(plan: Plan, target: Target, count: int) -> Iterator[FaultPlan]:

@@ -2,20 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from typing import Any
 
 from gauntlet.harness.confinement.guard import Guard
 from gauntlet.harness.engine.clients import ClientPool
+from gauntlet.harness.engine.epochs import starts_again
 from gauntlet.harness.engine.evidence import Evidence
+from gauntlet.harness.engine.old_keys import epoch_prefix
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import Pace
 from gauntlet.harness.engine.usage import Usage
 from gauntlet.harness.faults.fault import MEMBERS, USERS
 from gauntlet.harness.records.schema import Clients
 from gauntlet.harness.targets import PROCESS
+from gauntlet.harness.tasks import ended, raise_errors
 from gauntlet.workloads.client import Client
+from gauntlet.workloads.long_lived import LongLived
 from gauntlet.workloads.maintenance import Maintenance
 from gauntlet.workloads.probe import Probe
 from gauntlet.workloads.registry import BUILT_IN, MIXED, checks
@@ -23,51 +28,105 @@ from gauntlet.workloads.workload import Place, Settings, Workload
 
 
 class Load:
-    """Client i has its home at member i modulo their number."""
+    """Client i has its home at member i modulo their number. `tasks`: of the clients, once they are started.
+
+    Most workloads go on across the borders of epochs. The others have a *generation* of clients in each.
+    """
 
     def __init__(self, run: PreparedRun, clients: ClientPool, guard: Guard | None) -> None:
-        plan, target = run.plan, run.target
-        self.workloads: list[Workload] = []
+        plan = run.plan
+        self._run, self._clients, self._guard = run, clients, guard
         self.probes: list[Client] = []
         self.hidden: list[Client] = []  # the harness's own, whose calls users' checks do not see
+        self.tasks: list[asyncio.Task[None]] = []
         self.usage = Usage()
-        only = frozenset(filter(None, plan.calls.split(",")))
-        self.evidence = Evidence(only)
+        self._only = frozenset(filter(None, plan.calls.split(",")))
+        self.evidence = Evidence(self._only)
         self._mixed = plan.workload == MIXED  # which is one workload, whose clients need not all get a turn
         self._prompt: list[int] = []
         self._own: list[Client] = []  # not the harness's, nor the administrator's
-        kinds, members = [*run.workloads, *_beside(run)], list(target.members)
-        settings = Settings(seed=plan.seed, clients=plan.clients, keys=plan.keys, prefix=run.prefix)
-        shared: dict[type[Workload], dict[str, Any]] = {kind: {} for kind in kinds}
-        pace = Pace(plan.rate)
+        self._kinds = [*run.workloads, *_beside(run)]
+        self._again = {kind for kind in dict.fromkeys(self._kinds) if starts_again(kind, plan)}
+        self._places = [number for number, kind in enumerate(self._kinds) if kind in self._again]
+        self._generation: list[Client] = []
+        self._resting = False  # between two generations
+        self._shared: dict[type[Workload], dict[str, Any]] = {kind: {} for kind in self._kinds}
+        self._pace = Pace(plan.rate)
         for kind in dict.fromkeys(run.workloads):
             self.evidence.require(self._name(kind), _needs(kind))
-        for number, kind in enumerate(kinds):
-            connect = partial(self._noted, clients.connect, kind)
-            etcd = connect(members[number % len(members)])
-            etcd.only = only
-            place = Place(
-                *(etcd.number, members, connect, shared[kind], list(target.spares.values())),
-                gateway=None if target.gateway is None else partial(self._noted, clients.by_gateway, kind),
-                ours=target.can(PROCESS),
-                whole=target.whole,
-                new_lease=None if guard is None else guard.new_lease,
-                addresses=target.reserved_addresses,
-                connect_probe=partial(self._noted, clients.connect, Probe),
-                connect_lanes=partial(self._lanes, clients, kind),
-                pace=None if kind in (Probe, Maintenance) else pace.wait,
-            )
-            self.workloads.append(kind(etcd, settings, place))
+        self.workloads = [self._new(number, run.epoch) for number in range(len(self._kinds))]
 
-    def _noted(self, connect: Callable[[str], Client], kind: type[Workload], member: str) -> Client:
-        return self._note(connect(member), kind)
+    def _new(self, number: int, epoch: int) -> Workload:
+        plan, target, clients, kind = self._run.plan, self._run.target, self._clients, self._kinds[number]
+        members, connect = list(target.members), partial(self._noted, clients.connect, kind)
+        etcd = connect(members[number % len(members)])
+        etcd.only = self._only
+        place = Place(
+            *(etcd.number, members, connect, self._shared[kind], list(target.spares.values())),
+            gateway=None if target.gateway is None else partial(self._noted, clients.by_gateway, kind),
+            ours=target.can(PROCESS),
+            whole=target.whole,
+            new_lease=None if self._guard is None else self._guard.new_lease,
+            addresses=target.reserved_addresses,
+            connect_probe=partial(self._noted, clients.connect, kind, probe=True),
+            connect_lanes=partial(self._lanes, clients, kind),
+            pace=None if kind in (Probe, Maintenance, LongLived) else self._pace.wait,
+        )
+        prefix = epoch_prefix(plan.prefix, epoch if kind in self._again else 0)
+        return kind(etcd, Settings(plan.seed, plan.clients, plan.keys, prefix), place)
+
+    def start(self, turn: Callable[[], Awaitable[bool]]) -> None:
+        self._turn = turn
+        self.tasks += map(self._start, self.workloads)
+
+    def _start(self, workload: Workload) -> asyncio.Task[None]:
+        async def unless_resting() -> bool:
+            return await self._turn() and not self._resting
+
+        turn = unless_resting if type(workload) in self._again else self._turn
+        return asyncio.create_task(workload.live(turn), name=f"client {workload.etcd.number}")
+
+    async def end_generation(self, seconds: float) -> None:
+        """Its steps get so long to end."""
+        self._resting = True
+        if tasks := [self.tasks[number] for number in self._places]:
+            await asyncio.wait(tasks, timeout=seconds)
+            await ended(*tasks)
+            raise_errors(tasks)
+
+    async def release_generation(self) -> None:
+        generation, self._generation = self._generation, []
+        await self._clients.release(generation)
+
+    def begin_generation(self, epoch: int) -> None:
+        self._resting = False
+        for kind in self._again:
+            self._shared[kind] = {name: held for name, held in self._shared[kind].items() if name == "swarm"}
+        for number in self._places:
+            self.workloads[number] = self._new(number, epoch)
+            self.tasks[number] = self._start(self.workloads[number])
+
+    @property
+    def writers(self) -> list[Workload]:
+        """One of each kind, for the final reads."""
+        return list({type(workload): workload for workload in self.workloads}.values())
+
+    def _noted(
+        self, connect: Callable[[str], Client], kind: type[Workload], member: str, probe: bool = False
+    ) -> Client:
+        return self._note(connect(member), kind, probe)
 
     def _lanes(self, clients: ClientPool, kind: type[Workload], member: str, count: int) -> list[Client]:
         return [self._note(client, kind) for client in clients.lanes(member, count)]
 
-    def _note(self, client: Client, kind: type[Workload]) -> Client:
-        if kind is Probe:
+    def _note(self, client: Client, kind: type[Workload], probe: bool = False) -> Client:
+        if kind in self._again:
+            self._generation.append(client)
+        if probe or kind is Probe:
             self.probes.append(client)
+        elif kind is LongLived:
+            self.probes.append(client)
+            self._prompt.append(client.number)
         elif kind is not Maintenance:
             self._own.append(client)
             self.usage.clients.add(client.number)
@@ -109,8 +168,13 @@ def _beside(run: PreparedRun) -> list[type[Workload]]:
     """Somebody administers the cluster, unless it is somebody else's or `unattended`. Under faults each
     member is probed, if a check looks at that; but not in simulated time, where calls are what costs. An
     application that runs without a workload has the store to itself."""
+    lasting: list[type[Workload]] = [LongLived] * run.has_long_lived
     if not (run.workloads and run.target.can(PROCESS) and run.target.whole):
-        return []
+        return lasting
     judged = {*Probe.checks} <= {*checks(run.workloads), *run.plan.checks}
     probed = judged and run.faults.faults and not run.plan.spec.simulated
-    return [*[Maintenance] * (not run.plan.unattended), *(Probe for _ in run.target.members if probed)]
+    return [
+        *[Maintenance] * (not run.plan.unattended),
+        *(Probe for _ in run.target.members if probed),
+        *lasting,
+    ]

@@ -1,4 +1,4 @@
-"""One run on a cluster that stands: load, faults, recovery, final reads, hashes.
+"""What lasts as long as a cluster does, through all its epochs: load, faults, recovery, final reads, hashes.
 
 On an external cluster all of it happens within a claim (confinement/claim.py), unless that is disposable.
 A request to stop ends the step it meets: clients are cut off, with their operations recorded as what they
@@ -14,9 +14,8 @@ import errno
 import shutil
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
 from contextlib import AsyncExitStack
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
-from pathlib import Path
 from random import Random
 from typing import Any
 
@@ -36,10 +35,12 @@ from gauntlet.harness.engine.aftermath import (
     until_leases_end,
 )
 from gauntlet.harness.engine.application import Application
-from gauntlet.harness.engine.carry import Carried, read_store
+from gauntlet.harness.engine.borders import BACKLOG, Borders, Stage
+from gauntlet.harness.engine.carry import Carry
 from gauntlet.harness.engine.clients import CONNECT_SECONDS, ClientPool
 from gauntlet.harness.engine.compaction_probe import CompactionProbe
 from gauntlet.harness.engine.durable_state import DurableState
+from gauntlet.harness.engine.epoch import Epochs, Notes
 from gauntlet.harness.engine.fault_choice import extensions
 from gauntlet.harness.engine.liveness import Liveness
 from gauntlet.harness.engine.load import Load
@@ -48,17 +49,16 @@ from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import Pace, Recorder, RunClock
 from gauntlet.harness.engine.resources import leftovers, levels
 from gauntlet.harness.engine.services import Services
-from gauntlet.harness.engine.store_watch import StoreWatch, end_mark
+from gauntlet.harness.engine.store_watch import StoreWatch
 from gauntlet.harness.faults import FaultContext, LeaderObserver, Schedule
-from gauntlet.harness.records.lines import COMPRESSED, LineWriter
-from gauntlet.harness.records.rundir import RunDirectory
+from gauntlet.harness.records.rundir import COMPLETE, INTERRUPTED
 from gauntlet.harness.records.schema import Incident, Machine, Members
 from gauntlet.harness.records.versions import versions
 from gauntlet.harness.redaction import redact_json
 from gauntlet.harness.targets import PROCESS, MemberDied, TargetError
 from gauntlet.harness.targets.base import NotServing
 from gauntlet.harness.targets.identity import identified_versions
-from gauntlet.harness.tasks import ended
+from gauntlet.harness.tasks import ended, raise_errors
 from gauntlet.harness.tools.machine import machine
 from gauntlet.workloads.client import ALL, Client
 from msgspec.structs import replace as replace_fields
@@ -73,62 +73,59 @@ EXPIRY_SECONDS = 14.0  # a short TTL, and the delays that the lease check allows
 QUIET_END = 15.0  # seconds of a run that is long enough for one
 OVERTIME = 8.0  # seconds of load after the faults; etcd adds no member for five after one has reconnected
 TRIAL_SECONDS = 600.0  # a trial ends its calls itself
-EPOCH_BYTES = 50_000_000  # of history, at which an epoch ends early: its checks need four times that
 ROOM = 64 << 20  # bytes; with fewer free, etcd cannot begin a segment of its log
 _LOOK_AGAIN = 0.2
 
 
-@dataclass(frozen=True, slots=True)
-class Epoch:
-    """What a long run lends to one of its epochs. `carried`: None on a new cluster."""
-
-    view: View
-    claim: Claim | None
-    carried: Carried | None
-
-
 class Play:
-    """Use once. `members` is what goes into members.json. `carried`: what an epoch leaves to the next."""
+    """Use once. `members` is what goes into members.json. enough: ends the load of a long run early."""
 
     def __init__(
         self,
         prepared: PreparedRun,
-        directory: RunDirectory,
+        epochs: Epochs,
+        view: View,
         observer: Observer,
         stop: Stop,
-        epoch: Epoch | None = None,
+        enough: asyncio.Event,
     ) -> None:
         self.prepared, self.plan, self.target = prepared, prepared.plan, prepared.target
-        self.directory, self.observer, self.stop = directory, observer, stop
-        self.view = epoch.view if epoch else View(self.plan, directory.path)
-        self.view.waiting = lambda: sorted(self.target.waiting)
+        self.view, self.observer, self.stop = view, observer, stop
         self.members = Members()
-        self.carried: Carried | None = None
         self.load_seconds = 0.0
-        self._epoch = epoch
+        self._epochs = epochs
         self._started = prepared.as_started
-        self._over = asyncio.Event() if epoch else None  # ends the load and the faults before their time
         self._stack = AsyncExitStack()
         self._loading = True
         self._patience = max(HEALTHY_SECONDS, FOR_EACH_MEMBER * self.plan.nodes)
-        self._claim = epoch.claim if epoch else None
-        self._application = Application(prepared, directory, self.members) if self.plan.relayed else None
+        self._application = Application(prepared, epochs.root, self.members) if self.plan.relayed else None
+        self._over = enough if prepared.epoch else None  # ends the load and the faults before their time
         if self._application:
             self._over = self._application.over
+        self._claim: Claim | None = None
         self._schedule: Schedule | None = None
-        if not epoch:
-            observer.begin(self.view)
+        self._faults = Notes(lambda: [epoch.faults for epoch in epochs.open])
+        self._leaders = Notes(lambda: [epoch.leaders for epoch in epochs.open])
+        self._carry: Carry | None = None  # where the run may get borders
 
     async def run(self) -> None:
-        """The life of a run. Stopped when it was asked to stop, with everything healed and written down."""
+        """The life of a cluster. Stopped when it was asked to stop, with everything healed and written
+        down."""
+        with contextlib.closing(self._epochs):
+            try:
+                await self._phases()
+            except (Stopped, asyncio.CancelledError):
+                self._epochs.seal_all(INTERRUPTED)
+                raise
+            self._epochs.seal_all(COMPLETE)
+
+    async def _phases(self) -> None:
         async with self._stack:
             self._stack.callback(self._write_members)
-            if not self._epoch:
-                claiming = claimed(self.plan, self.target, self.observer.announce)
-                self._claim = await self._stack.enter_async_context(claiming)
+            claiming = claimed(self.plan, self.target, self.observer.announce)
+            self._claim = await self._stack.enter_async_context(claiming)
             await self._stack.enter_async_context(self._counting_resources())
-            if not await self._connect():
-                return
+            await self._connect()
             await self._watch_store()
             last_look = await self._probe_compactions()
             await self._start_application()
@@ -142,11 +139,6 @@ class Play:
             await self.stop.unless(self._compare())
             await self._tidy()
 
-    @property
-    def is_last(self) -> bool:
-        """After the load of an epoch: has the long run had all of its own?"""
-        return self.view.earlier + self.load_seconds >= self.view.plan.duration - _LOOK_AGAIN
-
     def phase(self, phase: str) -> None:
         self.view.phase = phase
         self.observer.phase(self.view)
@@ -156,18 +148,21 @@ class Play:
             self._note_deaths()
             self.members.machine["end"] = Machine(**machine(self.target.now()))
         self.members.guard = self._claim.account if self._claim else None
-        self.directory.write_members(self.members.to_json())
+        if self._epochs.open:
+            self._epochs.end(self.members, self.view.earlier + self.load_seconds)
+        else:
+            self._epochs.root.write_members(self.members.to_json())
+
+    def _members_at_border(self, now: int) -> Members:
+        """What the workloads still lack, they may get later."""
+        clients = replace_fields(self._load.record(), missing=[])
+        seen = {**self.members.machine, "end": Machine(**machine(self.target.now()))}
+        return replace_fields(self.members, workload=clients, machine=seen, died=[], until_ns=now)
 
     def _checkpoint(self) -> None:
-        self._history.flush()
+        in_force = redact_json(self._schedule.unwritten(self.clock.ns())) if self._schedule else []
         members = replace_fields(self.members, workload=self._load.record())
-        directory, schedule = self.directory, self._schedule
-        unwritten: dict[Path, Sequence[Any]] = {
-            directory.history_file: self._recorder.cut_off(),
-            directory.faults_file: redact_json(schedule.unwritten(self.clock.ns())) if schedule else [],
-            directory.leaders_file: [],
-        }
-        directory.write_checkpoint(members.to_json(), unwritten)
+        self._epochs.current.checkpoint(members, self._recorder.cut_off(), in_force)
 
     @contextlib.asynccontextmanager
     async def _counting_resources(self) -> AsyncIterator[None]:
@@ -182,8 +177,7 @@ class Play:
     def _flags(self) -> list[str]:
         return sorted({flag for name in self.target.members for flag in self.target.options.flags_of(name)})
 
-    async def _connect(self) -> bool:
-        """False if a member has ended while the epoch before was checked."""
+    async def _connect(self) -> None:
         target, guard = self.target, self._claim.guard if self._claim else None
         self.members.versions = dict(target.versions)
         programs = {**versions(), "members": target.versions}
@@ -191,7 +185,7 @@ class Play:
             f"etcd {each.version} ({each.go}, binary {each.digest})" for each in target.instrumented
         ]:
             programs["instrumented"] = ", ".join(built)
-        self.directory.update_plan(
+        self._epochs.root.update_plan(
             versions=programs,
             etcd_versions=await identified_versions(target),
             member_flags=self._flags(),
@@ -208,10 +202,13 @@ class Play:
         for seconds in self.observer.dump_at:
             target.dump_goroutines_after(seconds)
         self.members.machine["begin"] = Machine(**machine(target.now()))
-        self._history = self._writer(Path(f"{self.directory.history_file}{COMPRESSED * bool(self._epoch)}"))
+        history = self._epochs.begin(self.view.earlier, continued=False).history
         recorder = self._recorder = Recorder(
-            self._history, self.clock, relayed=self.plan.relayed, digests=self.plan.digests
+            history, self.clock, relayed=self.plan.relayed, digests=self.plan.digests
         )
+        if self.prepared.epochs > 1 or self.plan.relayed:
+            self._carry = Carry(recorder.number)
+            recorder.taps.append(self._carry.note)
         recorder.counts = self.view.counts
         self._clients = ClientPool(self.plan, target, recorder, guard)
         self._stack.push_async_callback(self._clients.close)
@@ -220,16 +217,7 @@ class Play:
         recorder.listener = self._load.note
         recorder.now_and_then = self._checkpoint
         self._stack.callback(setattr, recorder, "now_and_then", lambda: None)
-        continued = bool(self._epoch and self._epoch.carried)
-        try:
-            if not (continued and self._note_deaths()):
-                await self.stop.unless(self._clients.ready(CONNECT_SECONDS))
-        except TargetError:
-            if not (continued and self._note_deaths()):
-                raise
-        if self.members.died:
-            self.directory.faults_file.touch()
-        return not self.members.died
+        await self.stop.unless(self._clients.ready(CONNECT_SECONDS))
 
     async def _direct_connections(self, endpoints: Mapping[str, str] | None = None) -> dict[str, EtcdClient]:
         dial = guarded(self.target.wire, self._claim.guard if self._claim else None)
@@ -239,18 +227,12 @@ class Play:
             for name, endpoint in (endpoints or self.target.direct_endpoints).items()
         }
 
-    def _writer(self, path: Path) -> LineWriter:
-        return self._stack.enter_context(contextlib.closing(LineWriter(path)))
-
     async def _watch_store(self) -> None:
         """What it reads is evidence: however soon the load gives its calls up, this waits."""
         clients = self._clients
         self._watching = {name: clients.of(each, name, WATCH_SECONDS) for name, each in self._direct.items()}
         self._store = clients.store = StoreWatch(self._watching, *self._scope())
         self._stack.push_async_callback(self._store.close)
-        if self._epoch and (carried := self._epoch.carried):
-            await self.stop.unless(self._take_over(carried))
-            return
         if self.plan.auth or any(workload.needs_auth for workload in self._load.workloads):
             await self.stop.unless(clients.turn_auth_on(next(iter(self._watching.values()))))
         await self.stop.unless(self._log_in())
@@ -273,19 +255,6 @@ class Play:
                     client.refused(error.message)
 
         await asyncio.gather(*(at(client, self._direct[name]) for name, client in self._watching.items()))
-
-    async def _take_over(self, carried: Carried) -> None:
-        clients = self._clients
-        member, connection = next(iter((await self._direct_connections()).items()))
-        self._load.hidden.append(cleaner := clients.of(connection, member, WATCH_SECONDS))
-        carried.record(self._recorder, cleaner.number)
-        if carried.as_root:
-            clients.as_root(True)
-        elif any(workload.needs_auth for workload in self._load.workloads):
-            await clients.turn_auth_on(cleaner)
-        await self._log_in()
-        await self._store.start(WATCH_SECONDS, carried.revision)
-        await carried.make_room(cleaner, self.plan.prefix, compact=not self.plan.confined)
 
     async def _probe_compactions(self) -> Callable[[], Coroutine[Any, Any, None]]:
         """Where others may compact. Returns what ends that with a last look."""
@@ -335,14 +304,15 @@ class Play:
     async def _load_under_faults(self) -> None:
         """For `plan.duration` seconds, and until the schedule is through: that waits for the cluster."""
         witnesses = {name: _Witness(self._direct[name], self._watching[name]) for name in self._direct}
-        leaders = self._writer(self.directory.leaders_file)
-        leader = self._leader = LeaderObserver(self.target.witnesses(witnesses), self.clock, leaders)
+        leader = self._leader = LeaderObserver(self.target.witnesses(witnesses), self.clock, self._leaders)
         watch = asyncio.create_task(leader.run(), name="leader")
         self._stack.push_async_callback(ended, watch)
         self.view.leader, pool = leader.current, self._clients
         context = FaultContext(
-            self.target, leader.current, pool.connect, reserved=self._load.reserved(), as_root=pool.as_root
+            self.target, leader.current, pool.lend, reserved=self._load.reserved(), as_root=pool.as_root
         )
+        if self._carry and self.plan.foreign:
+            self.members.examined = await count_members(self._direct, probe_key(self.plan.prefix))
         self.target.delay_locks(self.plan.delays_locks)
         try:
             await self._drive(self._application.added_to(context) if self._application else context, watch)
@@ -359,48 +329,73 @@ class Play:
             if self._loading:
                 await context.load.wait()
                 await pace.wait()
-            while self._loading and self._claim is not None:
-                if not self._claim.is_ahead(self.view.elapsed / self.view.plan.duration):
-                    break
+            while self._loading and self._is_ahead():  # noqa: ASYNC110
                 await asyncio.sleep(_LOOK_AGAIN)
             return self._loading
 
-        clients = [
-            asyncio.create_task(workload.live(turn), name=f"client {workload.etcd.number}")
-            for workload in self._load.workloads
-        ]
-        faults = asyncio.create_task(self._break(context), name="faults")
+        self._load.start(turn)
+        clients = self._load.tasks
+        schedule = self._schedule = Schedule(self.prepared.faults, context, self._faults, self._patience)
+        faults = asyncio.create_task(self._break(schedule), name="faults")
+        borders = await self._start_borders(schedule)
         over = asyncio.create_task(self._until_over(faults), name="end of load")
         asked = asyncio.create_task(self.stop.wait(), name="stop")
         try:
             # A client, an observer or a schedule that raises has failed, and so has the harness.
-            waiting: set[asyncio.Task[None]] = {*clients, faults, watch, over, asked}
+            waiting: set[asyncio.Task[None]] = {*clients, *borders, faults, watch, over, asked}
             while not over.done() and not asked.done():
                 done, waiting = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
-                for task in done:
-                    task.result()
+                raise_errors(done)
             self._loading, self.load_seconds = False, self._load_clock.seconds()
+            await ended(*borders)
             self.phase("stopping" if self.stop.asked else "healing")
             if not self.stop.asked:
                 await _first(asked, clients, self.plan.timeout + _LOOK_AGAIN)
         finally:
             self._loading = False
-            await ended(*clients, faults, over, asked)
+            await ended(*borders, *clients, faults, over, asked)
             await self._durable.stop()
-        for task in (*clients, faults):
-            if not task.cancelled():
-                task.result()
+        raise_errors((*clients, faults))
         if self.stop.asked:
             raise Stopped
 
-    async def _break(self, context: FaultContext) -> None:
+    def _is_ahead(self) -> bool:
+        """Of the checks of its epochs, or of its budget of writes."""
+        if self._epochs.sealed.qsize() >= BACKLOG:
+            return True
+        return self._claim is not None and self._claim.is_ahead(self.view.elapsed / self.view.plan.duration)
+
+    async def _start_borders(self, schedule: Schedule) -> list[asyncio.Task[None]]:
+        if self._carry is None:
+            return []
+        readers = {
+            name: self._clients.of(each, name) for name, each in (await self._direct_connections()).items()
+        }
+        self._load.hidden += readers.values()
+        examined = self.members.examined
+        stage = Stage(
+            *(self.prepared, self.view, self._recorder, self._clients, self._load, self._store, readers),
+            *(schedule, self._faults, self._leaders, self._members_at_border),
+            knows_elections=lambda: bool(self._leader.term) and not (examined and examined.partly),
+        )
+        borders = Borders(stage, self._epochs, self._carry)
+
+        async def divide() -> None:
+            await borders.run(self._patience)
+            assert self._over is not None
+            self._over.set()
+
+        return [
+            asyncio.create_task(divide(), name="borders"),
+            asyncio.create_task(borders.seal(), name="seal"),
+        ]
+
+    async def _break(self, schedule: Schedule) -> None:
         """A schedule that breaks off leaves everything healed and takes something from the run's worth; a
         Toxiproxy that does not obey is a failed run."""
-        writer = LineWriter(self.directory.faults_file)
-        schedule = self._schedule = Schedule(self.prepared.faults, context, writer, self._patience)
         if self._ends_quietly():
             schedule.before_last_heal = self._end_load_early
-        schedule.after_phase = lambda faults: self._durable.read_after(faults if self._loading else ())
+        schedule.after_phase = self._after_phase
         schedule.over = self._over
         self.view.active = lambda: schedule.active
         try:
@@ -414,8 +409,12 @@ class Play:
                     self.members.broke_off_unserved, self.members.unserved_member = True, error.member
                     self._patience = SECOND_CHANCE
                 self.observer.say(f"the schedule of faults broke off: {error}")
-        finally:
-            writer.close()
+                if self._over and not self._application:
+                    self._over.set()
+
+    def _after_phase(self, faults: Sequence[Mapping[str, Any]]) -> None:
+        self._clients.end_phase()
+        self._durable.read_after(faults if self._loading else ())
 
     def _end_load_early(self) -> None:
         if not self._load.evidence.missing:
@@ -432,8 +431,7 @@ class Play:
         ended by itself."""
         overtime = 0.0
         while not self._note_deaths():
-            if self._over and self._epoch and self._history.flushed > EPOCH_BYTES:
-                self._over.set()
+            raise_errors(self._load.tasks)
             if self._over and self._over.is_set():
                 self._loading = False
             left = max(0.0, (self.plan.until or self.plan.duration) - self._load_clock.seconds())
@@ -519,18 +517,16 @@ class Play:
             self.members.workload = self._load.record()
         there = [name for name, member in self.target.members.items() if member.running]
         through = {name: self._clients.connect(name) for name in there}
-        kinds = {type(workload): workload for workload in self._load.workloads}
-        writers: list[Writer] = [*kinds.values(), *filter(None, [self._application])]
+        writers: list[Writer] = [*self._load.writers, *filter(None, [self._application])]
         attempts, seconds = (1, LOST_SECONDS) if self._found_down else (READ_ATTEMPTS, DRAIN_SECONDS)
         await self.stop.unless(final_reads(writers, through, attempts))
-        if self._epoch and not self._found_down:
+        if self._epochs.count > 1 and not self._found_down:  # the keys of earlier epochs too
             readers = {name: self._clients.connect(name) for name in there}
             self._load.hidden += readers.values()
             self.members.workload = self._load.record()
-            self.carried = await self.stop.unless(read_store(readers, self._scope(), self._clients.is_root))
+            await self.stop.unless(final_reads([self._store], readers))
         if self.plan.others_write and self._scope()[1] != ALL:
-            await self.stop.unless(self._store.mark_end(key := f"{self.prepared.prefix}/end"))
-            self.carried = self.carried and replace(self.carried, later=end_mark(key))
+            await self.stop.unless(self._store.mark_end(f"{self.prepared.prefix}/end"))
         await self.stop.unless(self._store.drain(seconds, there))
         await self._store.close()  # what comes now is not the workload's
 
@@ -547,7 +543,7 @@ class Play:
     async def _tidy(self) -> None:
         """Takes our keys out of a disposable cluster, if one member lets us."""
         begin, end = f"{self.plan.prefix}/", f"{self.plan.prefix}0"
-        stay = self._claim or self.target.can(PROCESS) or (self._epoch and not self.is_last)
+        stay = self._claim or self.target.can(PROCESS)
         for client in () if stay else self._direct.values():
             with contextlib.suppress(RpcError):
                 await client.delete(begin.encode(), end.encode(), timeout=5.0)

@@ -14,8 +14,7 @@ from gauntlet.checkers.registry import find as find_check
 from gauntlet.checkers.txn.anomalies import NO_ORDER, STRICT_SERIALIZABLE, WRONG_REVISION, forbidden
 from gauntlet.harness.application.readiness import Readiness
 from gauntlet.harness.confinement.terms import DISPOSABLE, new_run_prefix
-from gauntlet.harness.engine.carry import epoch_prefix
-from gauntlet.harness.engine.epochs import count_epochs, plan_of
+from gauntlet.harness.engine.epochs import count_epochs, has_own_classes, needs_new_clusters, plan_of
 from gauntlet.harness.engine.fault_choice import choose, possible
 from gauntlet.harness.engine.observer import Observer
 from gauntlet.harness.errors import unknown
@@ -24,6 +23,7 @@ from gauntlet.harness.faults.application import NEXT, OfApplication
 from gauntlet.harness.faults.disaster import Disaster
 from gauntlet.harness.faults.fault import Fault
 from gauntlet.harness.faults.machine import Crowd, TornFile
+from gauntlet.harness.faults.plan import LONG
 from gauntlet.harness.faults.recovery import SnapshotRecovery
 from gauntlet.harness.known_bugs.table import SPOILING
 from gauntlet.harness.plan import (
@@ -52,8 +52,8 @@ START_SECONDS = 30.0  # until every member serves
 
 @dataclass(frozen=True, slots=True)
 class PreparedRun:
-    """`plan` has the run's own key prefix. `workloads`: one for each client. `faults`: of a long run, those
-    of its first epoch. `epochs`: as planned. `epoch`: its number, if this is one."""
+    """`plan` has the run's own key prefix. `workloads`: one for each client. `faults`: those on its first
+    cluster. `epochs`: as planned. `epoch`: the number of the first on this cluster, in a long run."""
 
     plan: Plan
     target: Target
@@ -64,8 +64,15 @@ class PreparedRun:
 
     @property
     def prefix(self) -> str:
-        """Of the workloads' keys."""
-        return epoch_prefix(self.plan.prefix, self.epoch) if self.epoch else self.plan.prefix
+        """Of the run's keys."""
+        return self.plan.prefix
+
+    @property
+    def has_long_lived(self) -> bool:
+        """Does `LongLived` run beside its workloads? Not where they may touch its keys, or see its calls."""
+        plan = self.plan
+        alone = plan.calls or needs_new_clusters(plan) or has_own_classes(plan)
+        return plan.duration > LONG and bool(self.workloads) and self.target.whole and not alone
 
     @property
     def as_started(self) -> Plan:
@@ -75,9 +82,15 @@ class PreparedRun:
             replace(self.plan, flags=(*added, *self.plan.flags)) if self.plan.spec.takes_flags else self.plan
         )
 
-    def of_epoch(self, number: int, target: Target) -> PreparedRun:
-        plan, faults = choose(plan_of(self.plan, number, self.epochs), target)
-        return PreparedRun(plan, target, plan.client_workloads(), faults, epoch=number)
+    def on_cluster(self, target: Target, number: int, done: float) -> PreparedRun:
+        """What one cluster does of the run: from that epoch on, after `done` seconds of load."""
+        if self.epochs == 1:
+            return self
+        one = needs_new_clusters(self.plan)
+        seconds = self.plan.duration / self.epochs if one else max(1.0, self.plan.duration - done)
+        plan = plan_of(self.plan, number, seconds)
+        plan, faults = (plan, self.faults) if number == 1 else choose(plan, target)
+        return PreparedRun(plan, target, plan.client_workloads(), faults, 1 if one else self.epochs, number)
 
 
 def prepare(plan: Plan, where: Path | Target, observer: Observer | None = None) -> PreparedRun:
@@ -93,13 +106,14 @@ def prepare(plan: Plan, where: Path | Target, observer: Observer | None = None) 
     target = where if isinstance(where, Target) else _new_target(plan, where, observer or Observer())
     _check_confinable(plan, target)
     epochs = count_epochs(plan, replaceable=target is not where and not plan.foreign)
-    first, faults = choose(plan_of(plan, 1, epochs), target)
-    if plan.phases and sum(each.seconds for each in faults.phases) > first.duration:
-        epochs = 1  # an epoch ends with everything healed
+    clusters = epochs if needs_new_clusters(plan) else 1
+    first, faults = choose(plan_of(plan, 1, plan.duration / clusters), target)
+    if clusters > 1 and plan.phases and sum(each.seconds for each in faults.phases) > first.duration:
+        epochs = 1  # a cluster ends with everything healed
     if epochs == 1 and 0 < plan.epoch < plan.duration:
         raise PlanError(
-            "--epoch cannot divide this run. A run has no epochs with --until or --only, with a --plan that"
-            " is longer than one, or with a workload that needs a new cluster where none can be started"
+            "--epoch cannot divide this run. A run has no epochs with --until or --only, or with a"
+            " workload that needs a new cluster for each, if none can be started or a --plan outlasts one"
         )
     plan = replace(plan, left_out=first.left_out)
     ids = [fault.id for fault in faults.faults]
@@ -185,8 +199,6 @@ def _check_application(plan: Plan) -> None:
     for name in OF_A_COMMAND * (not plan.application) + OF_THE_RELAY * (not plan.relayed):
         if getattr(plan, name) != getattr(DEFAULT, name):
             raise PlanError(f"{option_of(name)} needs a command: gauntlet run ... -- COMMAND")
-    if plan.relayed and plan.epoch:
-        raise PlanError("--epoch is for workloads: the run of an application is checked as a whole")
     if not plan.relayed:
         if plan.workload == NO_WORKLOAD:
             raise PlanError(

@@ -7,13 +7,15 @@ import itertools
 import re
 import time
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final
 
 import msgspec
 from gauntlet.harness.records.lines import LineWriter, encode
+from gauntlet.harness.records.rundir import CARRIED
 from gauntlet.harness.redaction import remember_token
 
 CHECKPOINT_SECONDS: Final = 1.0
@@ -77,7 +79,7 @@ class Counts:
 class Recorder:
     """Writes the lines of the history (`gauntlet.checkers.history`) as clients give them. `pending`: by ID,
     those of calls in flight. `now_and_then` is called between two lines, every `CHECKPOINT_SECONDS` of real
-    time."""
+    time. `taps` get each line without its secrets."""
 
     def __init__(
         self, writer: LineWriter, clock: RunClock, *, relayed: bool = False, digests: bool = False
@@ -91,19 +93,24 @@ class Recorder:
         self.listener: Callable[[Mapping[str, Any]], None] = lambda _line: None
         self.pending: dict[int, Mapping[str, Any]] = {}
         self.now_and_then: Callable[[], None] = lambda: None
+        self.taps: list[Callable[[Mapping[str, Any]], None]] = []
         self._due = 0.0
-        self._writer = writer
         self._clock = clock
         self._numbers = itertools.count()
         self._relayed = relayed
         self._new_packer = partial(long_values.Packer, digests, long_values.LONG if relayed else VERY_LONG)
-        self._packer = self._new_packer()
         self._packed = {VERSION_FIELD: long_values.FORMAT}
         self._snapshot = long_values.SNAPSHOT
         self._secrets: dict[str, str] = {}
-        self._first = dict(self._packed) if relayed else {VERSION_FIELD: HISTORY_FORMAT}
+        self._head = dict(self._packed) if relayed else {VERSION_FIELD: HISTORY_FORMAT}
         if digests:
-            self._first["digests"] = True
+            self._head["digests"] = True
+        self.begin(writer)
+
+    def begin(self, writer: LineWriter) -> None:
+        """From now on, lines go to another history, which can be read alone."""
+        self._writer, self._packer, self._first = writer, self._new_packer(), self._head
+        self._snapshots: set[int] = set()  # the streams of those that it has from their start
 
     def now(self) -> int:
         return self._clock.ns()
@@ -112,20 +119,9 @@ class Recorder:
         return next(self._numbers)
 
     def write(self, line: Mapping[str, Any]) -> None:
-        if self._first:
-            line, self._first = {**line, **self._first}, {}
-        line = self._without_secrets(line)
-        if "rpc" not in line:
-            self._writer.write(line)
-        elif self._relayed:
-            self._writer.write(self._packer.pack(line))
-        else:
-            encoded = _encoded(line)
-            if line["rpc"] == self._snapshot or (
-                len(encoded) > VERY_LONG and _VERY_LONG_VALUE.search(encoded)
-            ):
-                encoded = _encoded({**self._packer.pack(line), **self._packed})
-            self._writer.write_encoded(encoded)
+        self._store(line := self._without_secrets(line))
+        for tap in self.taps:
+            tap(line)
         if "client" in line:
             self.listener(line)
         if "outcome" in line and "rpc" in line:
@@ -134,10 +130,48 @@ class Recorder:
             self.now_and_then()
             self._due = time.monotonic() + CHECKPOINT_SECONDS
 
-    def cut_off(self) -> list[Mapping[str, Any]]:
+    def write_carried(self, lines: Iterable[Mapping[str, Any]]) -> None:
+        """Lines without secrets that are another epoch's own."""
+        for line in lines:
+            self._store({**line, CARRIED: True})
+
+    def _store(self, line: Mapping[str, Any]) -> None:
+        if self._first:
+            line, self._first = {**line, **self._first}, {}
+        if "rpc" not in line:
+            self._writer.write(line)
+            return
+        if line["rpc"] == self._snapshot:
+            if "request" in line:
+                self._snapshots.add(line["stream"])
+            elif line["stream"] not in self._snapshots:
+                return
+        if self._relayed:
+            self._writer.write(self._packer.pack(line))
+            return
+        encoded = _encoded(line)
+        if line["rpc"] == self._snapshot or (len(encoded) > VERY_LONG and _VERY_LONG_VALUE.search(encoded)):
+            encoded = _encoded({**self._packer.pack(line), **self._packed})
+        self._writer.write_encoded(encoded)
+
+    @contextmanager
+    def collecting(self) -> Iterator[list[Mapping[str, Any]]]:
+        """The lines that are written meanwhile."""
+        lines: list[Mapping[str, Any]] = []
+        self.taps.append(lines.append)
+        try:
+            yield lines
+        finally:
+            self.taps.pop()
+
+    def in_flight(self) -> list[Mapping[str, Any]]:
         """The lines that the calls in flight would get if the run were stopped now."""
         ended = {"return_ns": self.now(), "error": {"code": "CANCELLED", "message": "the run was stopped"}}
-        lines = [self._without_secrets({**line, **ended}) for line in self.pending.values()]
+        return [self._without_secrets({**line, **ended}) for line in self.pending.values()]
+
+    def cut_off(self) -> list[Mapping[str, Any]]:
+        """The same for a checkpoint."""
+        lines = self.in_flight()
         if not self._relayed:
             return lines
         packer = self._new_packer()  # the history's own would take these values for stored

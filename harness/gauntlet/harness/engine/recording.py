@@ -8,6 +8,7 @@ import datetime
 import errno
 import shutil
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 from gauntlet.harness.engine.observer import Stopped
@@ -24,7 +25,10 @@ from gauntlet.harness.records.rundir import (
 )
 from gauntlet.harness.records.versions import versions
 from gauntlet.harness.redaction import redact, redact_json, redact_logs
+from gauntlet.workloads.long_lived import LongLived
 from gauntlet.workloads.registry import judged_by
+
+PHASES = 500  # of a schedule, that a plan lists
 
 
 @contextlib.contextmanager
@@ -37,11 +41,12 @@ def recording(prepared: PreparedRun, path: Path) -> Iterator[RunDirectory]:
         "started": stamp,
         "command": plan.command(),
         "versions": versions(),
+        "judged_by": judged_by(prepared.workloads),
+        "schedule": redact_json(replace(prepared.faults, phases=prepared.faults.phases[:PHASES]).as_json()),
     }
-    begun["judged_by"] = judged_by(prepared.workloads)
-    directory.write_plan(
-        {**plan.redacted().to_json(), **begun, "schedule": redact_json(prepared.faults.as_json())}
-    )
+    if prepared.has_long_lived:
+        begun["also_checked"] = LongLived.checks
+    directory.write_plan({**plan.redacted().to_json(), **begun})
     ended, full = {"state": INTERRUPTED}, False
     try:
         with directory.held():
@@ -53,7 +58,7 @@ def recording(prepared: PreparedRun, path: Path) -> Iterator[RunDirectory]:
         raise
     except BaseException as error:
         ended = {"state": FAILED, "error": redact(str(error)) or type(error).__name__}
-        if (full := disk_is_full(error)) and not prepared.epoch:
+        if full := disk_is_full(error):
             again = f"free some space; `gauntlet recheck {directory.path}` checks the run up to here"
             raise HarnessError(f"the disk is full: {again}") from error
         raise

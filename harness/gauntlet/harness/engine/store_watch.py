@@ -14,7 +14,6 @@ from functools import partial
 from typing import Any
 
 from gauntlet.api.errors import RpcError
-from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.tasks import ended
 from gauntlet.workloads.client import ALL, Avoided, Client, compare, put
 
@@ -22,32 +21,26 @@ PATIENCE = 12  # times as long as a member that tells nothing is waited for one 
 _LOOK_AGAIN = 0.02
 
 
-def end_mark(key: str) -> pb.TxnRequest:
-    return pb.TxnRequest(compare=[compare(key, "mod", "=", 0)], success=[put(key, "end")])
-
-
 class StoreWatch:
     """`begin` and `end` hold the keys that the run may touch: all there are, where the cluster is ours."""
 
     def __init__(self, clients: Mapping[str, Client], begin: bytes, end: bytes) -> None:
         self._clients = clients
-        self._range = begin, end
+        self.scope = begin, end
         self._seen = dict.fromkeys(clients, 0)
         self._advanced = asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
 
-    async def start(self, seconds: float, revision: int = 0) -> None:
+    async def start(self, seconds: float) -> None:
         """Reads everything once, and watches from there on. A cluster that answers nobody in so many seconds
-        is not watched: then its history is judged without. revision: of such a read that is recorded
-        already."""
-        if not revision:
-            if (begun := await self._read(seconds)) is None:
-                return
-            revision = begun.header.revision
+        is not watched: then its history is judged without."""
+        if (begun := await self._read(seconds)) is None:
+            return
+        revision = begun.header.revision
         self._seen = dict.fromkeys(self._clients, revision)
         for member, client in self._clients.items():
             watching = client.watch(
-                *self._range,
+                *self.scope,
                 start_revision=revision + 1,
                 seen=partial(self._note, member),
                 fragment=True,
@@ -61,7 +54,7 @@ class StoreWatch:
         while True:
             for client in self._clients.values():
                 with contextlib.suppress(RpcError):
-                    return await client.range(*self._range, **fields)
+                    return await client.range(*self.scope, **fields)
             if loop.time() >= deadline:
                 return None
             await asyncio.sleep(_LOOK_AGAIN)
@@ -92,6 +85,14 @@ class StoreWatch:
     def watching(self) -> bool:
         return bool(self._tasks)
 
+    def is_behind(self, revision: int) -> bool:
+        """Has no member sent the event of that revision yet? One that changed other keys has none."""
+        return self.watching and self.scope == (b"\0", ALL) and max(self._seen.values()) < revision
+
+    async def finish(self, etcd: Client) -> None:
+        """A final read of all its keys."""
+        await etcd.range(*self.scope)
+
     async def reaches(self, member: str, revision: int) -> None:
         """Waits for this member's event of a revision, without a limit."""
         while self._seen[member] < revision:
@@ -103,7 +104,7 @@ class StoreWatch:
         made, changed none of the watched keys."""
         for client in self._clients.values():
             with contextlib.suppress(RpcError, Avoided):
-                await client.call("KV/Txn", end_mark(key))
+                await client.txn([compare(key, "mod", "=", 0)], [put(key, "end")])
                 return
 
     async def drain(self, seconds: float, members: Collection[str] | None = None) -> None:
@@ -117,7 +118,7 @@ class StoreWatch:
         waited_for = self._seen.keys() if members is None else members
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(seconds) as deadline:
-                ours = self._range == (b"\0", ALL)
+                ours = self.scope == (b"\0", ALL)
                 answer = await self._read(seconds, count_only=ours) if self._tasks else None
                 if answer is not None:
                     changes = (kv.mod_revision for kv in answer.kvs)

@@ -30,6 +30,9 @@ _TRIES = 12  # draws until a fault fits the phase
 _SERVES_AGAIN = 1.0  # seconds that it takes a cluster, about
 
 
+LONG = 120.0  # seconds; a run of more is a long one
+
+
 @dataclass(frozen=True, slots=True)
 class PlannedFault:
     """Times are seconds since the quiet of its phase was over."""

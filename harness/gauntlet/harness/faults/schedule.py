@@ -10,6 +10,7 @@ Rules:
 5. Whether a fault was applied and whether it took effect are two things; it is for the verdict to count.
 6. A fault that cannot heal under another (`Fault.heals_after`) lasts until that is over.
 7. Once `over` is set no fault begins, and those in force end as if their time were up.
+8. No phase begins while `may_begin` is clear.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from typing import Any, Protocol
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults.fault import Fault, FaultContext, Refused
 from gauntlet.harness.faults.legacy import also_with_target
-from gauntlet.harness.faults.plan import FaultPlan, Phase, PlannedFault
+from gauntlet.harness.faults.plan import LONG, FaultPlan, Phase, PlannedFault
 from gauntlet.harness.redaction import redact_json
 from gauntlet.harness.targets.base import TargetError
 from gauntlet.harness.tasks import ended, shielded
@@ -31,6 +32,7 @@ from gauntlet.harness.tasks import ended, shielded
 _HEALING = 2.0  # seconds that it may take
 _HEAL_TRIES = 3
 _LAST_QUIET = 1.5  # seconds, of a drawn plan that has taken longer than its duration
+_MOST_OVERDUE = 30.0  # seconds after which the rest of a long one is left out
 
 
 class Clock(Protocol):
@@ -60,6 +62,9 @@ class Schedule:
         self.before_last_heal: Callable[[], None] = lambda: None  # if that fault took effect
         self.after_phase: Callable[[Sequence[dict[str, Any]]], None] = lambda _records: None
         self.over: asyncio.Event | None = None
+        self.phase: Phase | None = None  # from its start until its records are written
+        self.may_begin = asyncio.Event()
+        self.may_begin.set()
         self._context = context
         self._target = context.target
         self._writer = writer
@@ -88,8 +93,11 @@ class Schedule:
                 overdue = plan.duration and not phase.faults and clock.ns() / 1e9 > end
                 if not await self._wait(min(phase.quiet, _LAST_QUIET) if overdue else phase.quiet):
                     return
-                if phase.faults:
+                if phase.faults and not (plan.duration > LONG and clock.ns() / 1e9 > end + _MOST_OVERDUE):
+                    await self.may_begin.wait()
                     await self._phase(phase, clock)
+                elif phase.faults:
+                    return
             if not endless and any(record["evidence"]["took_effect"] for record in self.records):
                 return
 
@@ -107,7 +115,7 @@ class Schedule:
 
     async def _phase(self, phase: Phase, clock: Clock) -> None:
         """Its records are written when it is over, however it ends."""
-        first = len(self.records)
+        first, self.phase = len(self.records), phase
         begin = clock.ns()
         running: dict[asyncio.Task[None], PlannedFault] = {}
         for planned in phase.faults:
@@ -127,7 +135,7 @@ class Schedule:
             for record in self.records[first:]:
                 self._writer.write(redact_json(record))
             self._writer.flush()
-            self._written = len(self.records)
+            self._written, self.phase = len(self.records), None
 
     async def _end(self, tasks: Sequence[asyncio.Task[None]]) -> None:
         """Every fault that began is healed afterwards, or this raises."""

@@ -27,12 +27,14 @@ class LineWriter:
         self._compressed = path.suffix == COMPRESSED
         self._buffer = bytearray()
         self.flushed = 0  # bytes, before compression
+        self.lines = 0
 
     def write(self, value: Mapping[str, Any]) -> None:
         self.write_encoded(encode(value).encode())
 
     def write_encoded(self, line: bytes) -> None:
         """line: JSON, without its end."""
+        self.lines += 1
         self._buffer += line
         self._buffer += b"\n"
         if len(self._buffer) >= _BUFFER:

@@ -51,6 +51,8 @@ RUNS = Path("gauntlet-runs")  # where runs go that are not told where
 SIMULATION = "simulation.json"
 EPOCHS = "epochs"
 EPOCH_OF = "epoch_of"  # in the plan of an epoch: when its run started, and its number
+SPOILED_BY = "spoiled_by"  # likewise: the known bugs that an earlier epoch met on its cluster
+CARRIED = "carried"  # in a line that an epoch has only for its checks, since it is another's own
 _MOST_EPOCHS = 10_000_000
 RUNNING, COMPLETE, INTERRUPTED, FAILED = "running", "complete", "interrupted", "failed"
 
@@ -239,19 +241,19 @@ class RunDirectory:
             return [dict(record) for _, record in read_records(self.text_of(path))]
 
     def _whole(self, path: Path) -> list[dict[str, Any]]:
-        """The records of a file. Of a long run, those of all epochs: each with its `epoch`, and with times
-        that count from the beginning of the first."""
+        """The records of a file. Of a long run, those of all epochs, with times that count from the
+        beginning of the first."""
         if not (self.epoch(1).plan_file.exists() and self.is_long):
             return self._records(path)
-        records, begin = [], None
-        for number, epoch in enumerate(self.epochs(), 1):
+        records: list[dict[str, Any]] = []
+        begin = None
+        for epoch in self.epochs():
             at = epoch.read_members().get("machine", {}).get("begin", {}).get("at")
             if at is not None:
                 begin = begin or datetime.fromisoformat(at)
                 shift = (datetime.fromisoformat(at) - begin) // timedelta(microseconds=1) * 1000
-                records += [
-                    _later(each, shift) | {"epoch": number} for each in epoch._records(epoch.path / path.name)
-                ]
+                own = (each for each in epoch._records(epoch.path / path.name) if CARRIED not in each)
+                records += (_later(each, shift) for each in own)
         return records
 
     def read_plan(self) -> dict[str, Any]:
@@ -267,7 +269,7 @@ class RunDirectory:
     def update_plan(self, **changes: Any) -> None:
         self.write_plan({**self.read_plan(), **changes})
 
-    def count_lines(self) -> dict[str, int]:
+    def count_lines(self, of_history: int | None = None) -> dict[str, int]:
         """Of the files that grow during a run, by their relative paths. The plan has them as `lines`."""
         counts = {}
         for path in (
@@ -277,6 +279,9 @@ class RunDirectory:
             *sorted(self.members.glob("*.log")),
         ):
             name = path.relative_to(self.path).as_posix().removesuffix(COMPRESSED)
+            if of_history is not None and path == self.history_file:
+                counts[name] = of_history
+                continue
             with (
                 suppress(FileNotFoundError, EOFError, zlib.error, gzip.BadGzipFile),
                 (gzip.open if path.suffix == COMPRESSED else open)(path, "rt", encoding="latin-1") as lines,

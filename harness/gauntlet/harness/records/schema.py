@@ -44,6 +44,7 @@ class FaultRecord(Struct):
     checks: list[str] = []
     params: dict[str, Any] = {}
     evidence: Evidence = field(default_factory=Evidence)
+    carried: bool = False  # it counts in another epoch
 
     def __post_init__(self) -> None:
         self.words = self.words or self.name
@@ -94,7 +95,7 @@ class Clients(Struct):
     answered: bool
     probes: list[int] = []
     prompt_readers: list[int] = []  # of `clients`, those known to read their streams without delay
-    triers: list[int] = []  # of `probes`, those who made the trials, or carried the store between epochs
+    triers: list[int] = []  # of `probes`, those who made the trials, or work for the harness otherwise
     missing: list[tuple[str, str]] = []  # (workload, RPC) that had to succeed in its steps, and did not
 
 
@@ -176,10 +177,11 @@ class Members(Struct):
     guard: Account | None = None
     exits: list[Exit] = []
     ended_before_faults: bool = False  # the application did
+    until_ns: int = 0  # the border at which an epoch ends, unless the cluster's run ends with it
 
     def to_json(self) -> dict[str, Any]:
         """Earlier releases expect an optional part to be absent, not null."""
-        optional = ("workload", "examined", "guard", "exits", "ended_before_faults")
+        optional = ("workload", "examined", "guard", "exits", "ended_before_faults", "until_ns")
         return {name: value for name, value in to_builtins(self).items() if value or name not in optional}
 
 
@@ -251,9 +253,7 @@ class Results(Struct):
     parts: Parts | None = None
     epochs: list[EpochSummary] = []
     deciding: int = 0  # the number of the epoch that makes a long run invalid or unknown
-    saw_epochs: list[
-        str
-    ] = []  # the user's workloads and checks that got epochs without having asked for them
+    saw_epochs: list[str] = []  # the user's workloads and checks that got epochs unasked
 
     @property
     def deciding_epoch(self) -> EpochSummary | None:

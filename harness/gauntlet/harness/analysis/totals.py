@@ -1,0 +1,47 @@
+"""The details of a check over all epochs of a run: the same fields as for one."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from statistics import fmean
+from typing import Any, Final
+
+from gauntlet.checkers.guarantees import KNOWN
+
+LISTED: Final = 100  # entries of a list, at the most
+_STATES: Final = ("invalid", KNOWN, "not proven", "valid", "not exercised")  # the gravest first
+_Combine = Callable[[Sequence[Any]], Any]
+
+_BY_NAME: Final[Mapping[str, _Combine]] = {
+    "first_revision": min,
+    "ok_per_second": lambda values: round(fmean(values), 1),
+    **dict.fromkeys(("last_revision", "drift", "bounds_ns", "latency_ms", "p99_ms"), max),
+    **dict.fromkeys(("peak_memory_bytes", "peak_bytes", "search_bytes"), max),
+}
+"""How to combine the numbers in and below a field, where a sum makes no sense."""
+
+
+def added_up(details: Sequence[Mapping[str, Any]], numbers: _Combine | None = None) -> dict[str, Any]:
+    """Counts are added, lists joined, and of anything else the last stands."""
+    if all(each.get("state") in _STATES for each in details):  # of a guarantee
+        details = sorted(details, key=lambda each: -_STATES.index(each["state"]))
+    total = {}
+    for name in dict.fromkeys(name for each in details for name in each):
+        values = [each[name] for each in details if each.get(name) is not None]
+        total[name] = _combined(values, numbers or _BY_NAME.get(name))
+    if "share" in total:  # of availability
+        total["share"] = total["ok"] / total["operations"] if total["operations"] else None
+    return total
+
+
+def _combined(values: Sequence[Any], numbers: _Combine | None) -> Any:
+    kinds = set(map(type, values))
+    if kinds == {dict}:
+        return added_up(values, numbers)
+    if kinds == {list}:
+        return [item for each in values for item in each][:LISTED]
+    if kinds == {bool}:
+        return all(values)
+    if values and kinds <= {int, float}:
+        return numbers(values) if numbers else round(sum(values), 3)
+    return values[-1] if values else None

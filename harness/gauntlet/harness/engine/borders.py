@@ -1,0 +1,226 @@
+"""Where one epoch of a long run ends and the next begins. Load, faults and streams go on meanwhile.
+
+A border is a linearizable read of the whole store. The next history begins with that read, what `Carry` has
+kept of the time before, and every line since the read was sent. The history before goes on until the calls
+that were in flight at the read have ended. So each is a stretch of the one history that can be checked alone,
+and every revision is in one of them.
+
+A border waits while no member has a quorum, and for faults that the checks must see from their start.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, Final
+
+from gauntlet.api.errors import RpcError
+from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.harness.engine.aftermath import final_reads
+from gauntlet.harness.engine.carry import LINGER, Carry
+from gauntlet.harness.engine.clients import ClientPool
+from gauntlet.harness.engine.epoch import Epochs, Notes, Record, write_carried
+from gauntlet.harness.engine.epochs import has_own_classes
+from gauntlet.harness.engine.load import Load
+from gauntlet.harness.engine.observer import View
+from gauntlet.harness.engine.old_keys import make_room
+from gauntlet.harness.engine.open_streams import Line
+from gauntlet.harness.engine.prepare import PreparedRun
+from gauntlet.harness.engine.recorder import Recorder
+from gauntlet.harness.engine.store_watch import StoreWatch
+from gauntlet.harness.faults import Phase, Schedule
+from gauntlet.harness.records.schema import Members
+from gauntlet.harness.redaction import redact_json
+from gauntlet.harness.tasks import ended
+from gauntlet.workloads.client import Avoided, Client
+
+EPOCH_BYTES = 50_000_000  # of history, at which an epoch ends early: its checks need four times that
+WHOLE_BYTES = 200_000_000  # the same for the first, where the run was not planned to have any
+BACKLOG: Final = 2  # epochs that wait while another is checked; then the load rests
+READ_SECONDS: Final = 15.0
+OVERLAP: Final = 1.0  # seconds that a border waits for calls in flight
+NOTICED: Final = 2.0  # seconds until an election is on record
+LONGEST_PHASE: Final = 60.0  # seconds that an epoch waits for the records of its faults
+_LOOK_AGAIN: Final = 0.05
+
+
+@dataclass(frozen=True, slots=True)
+class Stage:
+    """What lasts as long as the cluster. `readers`: of each member, past the links that faults break.
+    `members`: gives the record of an epoch that ends at that time. `knows_elections`: are all observed?"""
+
+    prepared: PreparedRun
+    view: View
+    recorder: Recorder
+    clients: ClientPool
+    load: Load
+    store: StoreWatch
+    readers: Mapping[str, Client]
+    schedule: Schedule
+    faults: Notes
+    leaders: Notes
+    members: Callable[[int], Members]
+    knows_elections: Callable[[], bool]
+
+
+class Borders:
+    def __init__(self, stage: Stage, epochs: Epochs, carry: Carry) -> None:
+        self._stage, self._epochs, self._carry = stage, epochs, carry
+        self._plan, self._schedule, self._recorder = stage.prepared.plan, stage.schedule, stage.recorder
+        self._calm = has_own_classes(self._plan)  # they expect final reads in each epoch, without faults
+        self._unsealed: deque[tuple[float, Phase | None]] = deque()  # when each ended, and during what
+
+    async def run(self, patience: float) -> None:
+        """Until cancelled, or until no member has served for so many seconds without a fault."""
+        while True:
+            await _until(self._is_due)
+            self._schedule.may_begin.clear()
+            try:
+                await _until(self._faults_allow)
+                if not await self._cross(patience):
+                    return
+            finally:
+                self._schedule.may_begin.set()
+
+    def _is_due(self) -> bool:
+        epoch, view = self._epochs.current, self._stage.view
+        if self._epochs.sealed.qsize() >= BACKLOG:
+            return False
+        if epoch.history.flushed > (EPOCH_BYTES if epoch.number else WHOLE_BYTES):
+            return True
+        if self._epochs.planned == 1:
+            return False
+        seconds = view.plan.epoch if view.plan.unlimited else view.plan.duration / self._epochs.planned
+        due = (round(epoch.begun / seconds) + 1) * seconds
+        if abs(due - view.plan.duration) < seconds / 2:  # the run ends there, unless faults take longer
+            due += max(seconds / 2, 10.0)
+        return view.elapsed >= due
+
+    def _faults_allow(self) -> bool:
+        """The calls and logs of some faults make sense only as a whole."""
+        if (phase := self._schedule.phase) is None:
+            return True
+        whole = self._stage.clients.lent_in_phase or any(each.fault.changes for each in phase.faults)
+        return not (whole or self._calm)
+
+    async def _cross(self, patience: float) -> bool:
+        load, clients, now = self._stage.load, self._stage.clients, asyncio.get_running_loop().time
+        await load.end_generation(self._plan.timeout)
+        if self._calm:
+            through = {name: clients.connect(name) for name in self._stage.readers}
+            await final_reads(load.writers, through)
+            await clients.release(through.values())
+        await load.release_generation()
+        since = now()
+        while not (self._faults_allow() and (read := await self._read_and_switch())):
+            if self._schedule.phase is not None:
+                since = now()
+            elif now() - since > patience:
+                return False
+            await asyncio.sleep(4 * _LOOK_AGAIN)
+        load.begin_generation(self._epochs.count)
+        await clients.release_lent()
+        if not self._plan.relayed:
+            await make_room(*read, self._plan.prefix, not (self._plan.confined or load.is_administered))
+        return True
+
+    async def _read_and_switch(self) -> tuple[Client, pb.RangeResponse] | None:
+        """Who read the store first, and what it held. None if no member responds."""
+        recorder, stage = self._recorder, self._stage
+        begin = recorder.now()
+        horizon = self._carry.forget(begin, self._calm_until(begin), stage.knows_elections())
+        earlier = list(self._carry.lines())
+        request = pb.RangeRequest(key=stage.store.scope[0], range_end=stage.store.scope[1])
+        reads = [asyncio.create_task(_read(each, request), name="border") for each in stage.readers.values()]
+        try:
+            with recorder.collecting() as overlap:
+                for each in asyncio.as_completed(reads):
+                    if read := await each:
+                        break
+                else:
+                    return None
+                first = next(line for line in reversed(overlap) if line.get("client") == read[0].number)
+                in_flight = set(recorder.pending)
+
+                def is_covered() -> bool:
+                    watched = not stage.store.is_behind(read[1].header.revision)
+                    return watched and in_flight.isdisjoint(recorder.pending)
+
+                await _until(is_covered, OVERLAP)
+            self._switch([first, *earlier, *(line for line in overlap if line is not first)], horizon)
+            return read
+        finally:
+            await ended(*reads)
+
+    def _calm_until(self, now: int) -> int:
+        """When the earliest fault began that has been in force lately."""
+        faults = (*self._stage.faults.kept, *self._schedule.unwritten(now))
+        return min([now, *(each["start_ns"] for each in faults if _served(each) + LINGER > now)])
+
+    def _switch(self, carried: Sequence[Line], horizon: int) -> None:
+        """In one step, so that no line falls between the two."""
+        stage, epochs, recorder = self._stage, self._epochs, self._recorder
+        now, elapsed = recorder.now(), stage.view.elapsed
+        epochs.divide()
+        recorder.write_carried([*recorder.in_flight(), *self._carry.closings(now)])
+        epochs.end(members := stage.members(now), elapsed)
+        epochs.current.checkpoint(members, (), redact_json(self._schedule.unwritten(now)))
+        self._unsealed.append((asyncio.get_running_loop().time(), self._schedule.phase))
+        epoch = epochs.begin(elapsed, continued=True)
+        stage.faults.kept = _recent_faults(stage.faults.kept, horizon)
+        stage.leaders.kept = _recent_leaders(stage.leaders.kept, horizon)
+        write_carried(epoch.faults, stage.faults.kept)
+        write_carried(epoch.leaders, stage.leaders.kept)
+        recorder.begin(epoch.history)
+        recorder.write_carried(carried)
+        recorder.now_and_then()
+
+    async def seal(self) -> None:
+        """Each epoch in its time, until cancelled."""
+        now = asyncio.get_running_loop().time
+
+        def is_on_record() -> bool:
+            at, phase = self._unsealed[0]
+            healed = phase is None or phase is not self._schedule.phase or now() > at + LONGEST_PHASE
+            return healed and now() > at + NOTICED
+
+        while True:
+            await _until(lambda: bool(self._unsealed) and is_on_record())
+            in_force = self._schedule.unwritten(self._recorder.now())
+            write_carried(self._epochs.open[0].faults, redact_json(in_force))
+            self._unsealed.popleft()
+            self._epochs.seal()
+
+
+async def _until(holds: Callable[[], bool], seconds: float | None = None) -> None:
+    with suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            while not holds():  # noqa: ASYNC110 - nothing announces these conditions
+                await asyncio.sleep(_LOOK_AGAIN)
+
+
+async def _read(client: Client, request: pb.RangeRequest) -> tuple[Client, Any] | None:
+    with suppress(RpcError, Avoided):
+        return client, await client.call("KV/Range", request, timeout=READ_SECONDS)
+    return None
+
+
+def _served(fault: Record) -> int:
+    return int(fault.get("served_ns", fault["end_ns"]))
+
+
+def _recent_faults(faults: Sequence[Record], horizon: int) -> list[Record]:
+    """With the last of each kind at each member, however old: what it did may show only now."""
+    last = {(each["name"], *each["targets"]): each for each in faults if each["evidence"]["applied"]}
+    kept = {each["id"] for each in last.values()}
+    return [each for each in faults if _served(each) >= horizon or each["id"] in kept]
+
+
+def _recent_leaders(records: Sequence[Record], horizon: int) -> list[Record]:
+    """From the leader of that time on."""
+    before = [each["at_ns"] for each in records if each["at_ns"] < horizon and each.get("member")]
+    since = max(before, default=0)
+    return [each for each in records if each["at_ns"] >= since]

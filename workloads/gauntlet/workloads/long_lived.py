@@ -1,0 +1,47 @@
+"""What a program does that stays connected for hours, beside any workload of a long run."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import Final
+
+from gauntlet.api.errors import RpcError
+from gauntlet.workloads.client import Client, put
+from gauntlet.workloads.recipes import ByRecipe
+from gauntlet.workloads.workload import Workload, beside, step
+
+TTL: Final = 60  # seconds, which outlast any drawn fault
+EVERY: Final = 1.0  # seconds between two writes
+
+
+class LongLived(Workload):
+    """One session holds a lock and writes under it, and one watch follows that, for the whole run."""
+
+    checks = ("watch", "lease", "lock")
+    mixes = False  # it is there already
+    holder: ByRecipe | None = None
+
+    @step(1)
+    async def work(self) -> None:
+        await asyncio.sleep(EVERY)
+        etcd = self.pick(*self.everywhere)
+        if self.holder is None:
+            self.holder = ByRecipe(self.etcd, f"{self.prefix}/lock", await etcd.grant(TTL))
+        if not await etcd.renew(self.holder.lease):
+            self.holder = None
+        elif self.holder.token or await self.holder.lock():
+            done = await etcd.txn([self.holder.holds], [put(f"{self.prefix}/guarded", self.fresh())])
+            self.holder.token *= done.succeeded
+
+    @beside
+    async def follow(self, etcd: Client) -> None:
+        await etcd.watch(f"{self.prefix}/guarded", prev_kv=True, progress_notify=True)
+
+    async def finish(self, etcd: Client) -> None:
+        """The session ends with the run."""
+        await super().finish(etcd)
+        holder, self.holder = self.holder, None
+        if holder is not None:
+            with suppress(RpcError):
+                await etcd.revoke(holder.lease)
