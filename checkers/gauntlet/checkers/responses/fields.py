@@ -21,6 +21,7 @@ from gauntlet.checkers.guarantees import Finding, Tally
 from gauntlet.checkers.model.compare import agrees
 from gauntlet.checkers.responses.conditions import Conditions, Wrong
 from gauntlet.checkers.responses.raft import indexes, judge_terms, roles
+from gauntlet.checkers.run import CARRIED
 from gauntlet.checkers.timeline.known import Known, known_store
 from gauntlet.checkers.timeline.presence import NEVER
 from gauntlet.checkers.watch.single_watcher import report, told
@@ -56,7 +57,7 @@ def _headers(conditions: Conditions) -> Wrong:
         each
         for each in run.history
         if each.is_ok and not isinstance(each.call, (c.Other, c.KeepAlive))
-        if not isinstance(each.response, c.Refused) and "pieces" not in each.tags
+        if not isinstance(each.response, c.Refused) and each.tags.keys().isdisjoint(("pieces", CARRIED))
     ]
     given = [headers[each.id] for each in unary if each.id in headers]
     with_term = {each.member_id: each.back for each in reversed(run.headers) if each.raft_term}
