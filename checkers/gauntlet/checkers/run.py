@@ -150,8 +150,10 @@ class Run:
     """From when each member was seen to lead; an empty name while none was."""
     begin_ns: int = 0
     """Of an epoch: from when on its history has every line."""
-    end_ns: int | None = None
-    """The border at which it is cut off, if the run went on."""
+    end_ns: int = UNLIMITED
+    """From when on the next epoch has every line. This one is cut off a little later."""
+    end_revision: int = UNLIMITED
+    """After which the next epoch has every revision."""
     derived: dict[object, Any] = field(default_factory=dict, init=False, repr=False, compare=False)
     """The results of the functions with `once`."""
 
@@ -181,6 +183,10 @@ class Run:
     def alone(self) -> bool:
         """Whether the history has every request that the cluster ever got."""
         return self.private and not self.continued
+
+    def is_at_a_border(self, operation: Operation) -> bool:
+        """Did it begin in an earlier epoch, or end in the next? Then that may know what this one does not."""
+        return operation.call_time_ns < self.begin_ns or (operation.return_time_ns or 0) >= self.end_ns
 
     def of_workload(self) -> Run:
         """With only the calls and watches of the workload or the application, and not Gauntlet's own: probes,

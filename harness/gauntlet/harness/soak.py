@@ -129,7 +129,7 @@ class Soak:
             self._observer.say(f"epoch {epoch.number} is invalid")
             self._violated = not self._prepared.plan.relayed
         bugs = [bug for check in results.checks for bug in check.known_bugs]
-        healthy = members.until_ns or (members.hashes and members.hashes.equal)
+        healthy = members.border or (members.hashes and members.hashes.equal)
         down = members.died or members.unhealthy or members.faults_broke_off
         if standing and bugs and (down or not healthy or not LASTING.isdisjoint(bugs)):
             self._spoiled_by = self._spoiled_by or ", ".join(dict.fromkeys(bugs))

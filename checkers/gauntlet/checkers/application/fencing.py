@@ -50,7 +50,7 @@ def unfenced_writes(
             keys = [key for key, _ in changes if key.startswith(prefix) and key not in lock_keys]
             authors = traffic.authors[revision] if keys else []
             processes = [process for each in authors if (process := traffic.process(each.client))]
-            if not authors or len(processes) < len(authors):
+            if not authors or len(processes) < len(authors) or revision > traffic.run.end_revision:
                 continue
             written = True
             if not traffic.known.tells(revision):

@@ -102,7 +102,7 @@ class _Observer:
     def _at_a_border(self, new: _Watch) -> bool:
         """Is its start, or the list that may follow it, in another epoch?"""
         run = self.traffic.run
-        return new.watcher.call_ns < run.begin_ns or new.created_ns + LIST_NS > (run.end_ns or NEVER)
+        return new.watcher.call_ns < run.begin_ns or new.created_ns + LIST_NS > run.end_ns
 
     @cached_property
     def _delivered(self) -> set[_Change]:

@@ -8,7 +8,7 @@ from typing import Any
 from gauntlet.checkers.decoding.lines import Decoded, failure_of, tags_of
 from gauntlet.checkers.decoding.messages import range_of, range_response, revision_of
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.run import Fields
+from gauntlet.checkers.run import CARRIED, Fields
 from porcupine.history import Operation, Outcome
 
 
@@ -41,8 +41,10 @@ class _Asking(Stream):
         super().__init__(found, first)
         self.asked: deque[Fields] = deque()
         self.over: Fields | None = None
+        self.last = first
 
     def take(self, record: Fields, number: int) -> None:
+        self.last = record
         if "request" in record:
             self.asked.append(record)
         elif "response" in record:
@@ -58,6 +60,9 @@ class _Asking(Stream):
     ) -> None:
         over = {} if self.over is None or outcome is Outcome.OK else {"error": self.over.get("ended")}
         tags = {**tags_of(asked), **more, **{name: value for name, value in over.items() if value}}
+        tags.pop(CARRIED, None)  # a call belongs to the epoch in which it ends
+        if CARRIED in self.last:
+            tags[CARRIED] = True
         client = f"{asked['client']}/{asked['stream']}"
         self.found.operations.append(
             Operation(client, call, asked["at_ns"], at, outcome, answer, asked["id"], tags)

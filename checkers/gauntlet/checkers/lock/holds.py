@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import heapq
 from bisect import bisect_left
-from collections.abc import Hashable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any
@@ -203,6 +203,7 @@ class Holders:
         self.lines = lines
         self.tally = tally
         self.known = known
+        self.is_at_a_border: Callable[[Operation], bool] = lambda _operation: False
         for hold in held:
             line = lines.get(hold.lease)
             if hold.release is None:
@@ -219,6 +220,8 @@ class Holders:
         held = holds(ours, context.operations)
         writes = guarded_writes(context.operations, held)
         holders = cls(held, context.lines, tally, context.known)
+        if context.run is not None:
+            holders.is_at_a_border = context.run.is_at_a_border
         holders.shown(writes)
         holders.granted()
         holders.exclusion()
@@ -287,7 +290,7 @@ class Holders:
         for hold in self.held:
             if hold.token is not None:
                 groups.setdefault(hold.name, []).append(hold)
-            else:
+            elif not self.is_at_a_border(hold.operation):
                 self.tally.doubt("order", "the keys' create revisions were not recorded")
         for group in groups.values():
             group.sort(key=lambda each: each.token or 0)

@@ -20,7 +20,7 @@ from gauntlet.checkers.environment.effects import Effect
 from gauntlet.checkers.environment.windows import Span, Windows
 from gauntlet.checkers.etcd.calls import Other, Put, Refused, Txn
 from gauntlet.checkers.guarantees import Tally
-from gauntlet.checkers.run import CARRIED, Load, Run, error_of
+from gauntlet.checkers.run import CARRIED, UNLIMITED, Load, Run, error_of
 from gauntlet.checkers.timeline.writers import observed_writes
 from gauntlet.checkers.verdict import CheckResult
 from porcupine.history import Operation, Outcome
@@ -138,7 +138,12 @@ def check_stats(run: Run, tally: Tally) -> CheckResult:
         verdict, summary = (Verdict.UNKNOWN, why) if why else (verdict, summary)
     lacking = run.load and run.load.missing
     chances = sum(not run.load or each.client in run.load.clients for each in outside)
-    idle = verdict is Verdict.UNKNOWN and (run.continued or run.end_ns) and chances < ENOUGH and not lacking
+    idle = (
+        verdict is Verdict.UNKNOWN
+        and (run.continued or run.end_ns < UNLIMITED)
+        and chances < ENOUGH
+        and not lacking
+    )
     return CheckResult("stats", verdict, summary, details, exercised=not idle)
 
 
@@ -146,7 +151,7 @@ def _elections(run: Run) -> int | None:
     """After the first leader."""
     if run.leader_changes is None:
         return None
-    return sum(run.begin_ns <= at <= (run.end_ns or at) for at in run.leader_changes[1:])
+    return sum(run.begin_ns <= at < run.end_ns for at in run.leader_changes[1:])
 
 
 def _usual_error(load: Load, history: Sequence[Operation]) -> str:

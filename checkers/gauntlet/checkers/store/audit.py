@@ -92,9 +92,14 @@ class Audit:
             return
         if self.known.inference.proves(finding, operations):
             self.tally.fail(finding, *operations)
-        else:
+        elif not self._is_left_to_the_next(finding, operations):
             why = f"this depends on writes whose outcome is unknown: {finding.text}"
             self.tally.doubt(finding.guarantee, why)
+
+    def _is_left_to_the_next(self, finding: Finding, operations: Sequence[Operation]) -> bool:
+        """Where an epoch is cut off, its last revisions are guesses. The next one knows them."""
+        later = ((each.return_time_ns or 0) >= self.run.end_ns for each in operations)
+        return (finding.revision or 0) > self.run.end_revision or any(later)
 
     def _fail(
         self, guarantee: str, label: str, why: str, *operations: Operation, certain: bool = False, **more: Any

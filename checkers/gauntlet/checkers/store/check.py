@@ -68,7 +68,7 @@ def check_etcd(run: Run, tally: Tally) -> CheckResult:
         )
         named = [] if isinstance(observed[2], str) else [observed[2]]
         tally.fail(Finding.of("once", Code.REVISION_WITHOUT_WRITE, text, *named, revision=observed[1]))
-    for gap in inference.nobodys:
+    for gap in (each for each in inference.nobodys if each <= run.end_revision):
         nobody = f"no request can have created revision {gap}"
         if inference.certainly_nobodys(gap):
             audit.report(Finding("once", Code.REVISION_WITHOUT_WRITE, f"{nobody}.", revision=gap))

@@ -11,9 +11,9 @@ from typing import Any
 
 from gauntlet.checkers.check import checker
 from gauntlet.checkers.etcd.calls import answer_of, effective
-from gauntlet.checkers.etcd.watches import Watcher
+from gauntlet.checkers.etcd.watches import Event, Watcher
 from gauntlet.checkers.guarantees import Guarantee, Tally
-from gauntlet.checkers.run import Run
+from gauntlet.checkers.run import UNLIMITED, Run
 from gauntlet.checkers.verdict import CheckResult, Explanation
 from gauntlet.checkers.watch.compare import compare
 from gauntlet.checkers.watch.event_log import Compaction, Effects, EventLog
@@ -38,6 +38,8 @@ def judge_watchers(
     not_proven: Mapping[str, str] | None = None,
     tally: Tally | None = None,
     began_by: BeganBy | None = None,
+    inherited: Sequence[Event] = (),
+    until: int = UNLIMITED,
 ) -> CheckResult:
     """effects: what each revision did, None without a history. complete: it tells of every revision between
     its first and last, but for those `guessed`; last: that one, where there are no effects at all.
@@ -48,7 +50,7 @@ def judge_watchers(
     context = Context(watchers, compactions, effects is not None and complete, began_by)
     events = 0
     with gc_paused():
-        log = EventLog(effects, watchers, complete, last, guessed)
+        log = EventLog(effects, watchers, complete, last, guessed, inherited, until)
         for watcher in watchers:
             SingleWatcher(watcher, tally, context).judge()
             events += sum(len(delivery.events) for delivery in watcher.deliveries)
@@ -115,6 +117,8 @@ def check_watch(run: Run, tally: Tally) -> CheckResult:
         not_proven={} if told.effects is not None else {"reliable": told.why},
         tally=tally,
         began_by=told.began_by,
+        inherited=told.inherited,
+        until=run.end_revision,
     )
     if result.explanation is not None:
         _name_write(result.explanation, run.history)

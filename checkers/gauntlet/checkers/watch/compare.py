@@ -129,7 +129,7 @@ class _Comparison:
             why = "without a history, events that no watcher saw are unknown"
             for guarantee in ("reliable", "resumable", "content"):
                 self.tally.doubt(guarantee, why)
-        elif not log.complete or reach[1] > log.last:
+        elif not log.complete or min(reach[1], log.until) > log.last:
             # What was before the history began is not its to prove.
             where = f"{log.first} to {log.last}" if log.complete else "parts only"
             self.tally.doubt("reliable", f"the history accounts for the revisions {where}")

@@ -74,13 +74,16 @@ class EventLog:
         complete: bool = False,
         last: int = -1,
         guessed: Sequence[int] = (),
+        inherited: Sequence[Event] = (),
+        until: int = 1 << 62,
     ) -> None:
         """last: the last revision that the history accounts for, where it changed nothing. guessed: those in
-        between of which nobody knows what they did, in order."""
-        self._guessed = guessed
+        between of which nobody knows what they did, in order. Of an epoch: `inherited`, the last event of
+        each key before it, which a watcher may still be owed; `until`, its last revision of its own."""
+        self._guessed, self.until = guessed, until
         self.sure: dict[int, tuple[Event, ...]] = {}
         for revision, changes in effects or ():
-            self.sure[revision] = tuple(_event(revision, change) for change in changes)
+            self.sure[revision] = tuple(event_of(revision, change) for change in changes)
         self.last = max(self.sure, default=last)
         self.first = min(self.sure, default=self.last + 1)
         self.complete = complete and effects is not None
@@ -89,6 +92,8 @@ class EventLog:
         found: dict[tuple[int, str], Event] = {}
         for watcher in watchers:
             self._collect(watcher, found)
+        for event in inherited:
+            found.setdefault((event.mod_revision, event.key), event)
         events = [event for changes in self.sure.values() for event in changes]
         events += found.values()
         events.sort(key=_revision)
@@ -173,7 +178,7 @@ def _revision(event: Event) -> int:
     return event[0]
 
 
-def _event(revision: int, change: Effect) -> Event:
+def event_of(revision: int, change: Effect) -> Event:
     if change.value is None:
         return Event(revision, change.key, None, False, 0, 0, 0)
     created = change.create_revision

@@ -6,13 +6,13 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.etcd.watches import text_of
+from gauntlet.checkers.etcd.watches import Event, text_of
 from gauntlet.checkers.model.state import Change
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.store.check import check_etcd
 from gauntlet.checkers.timeline.compactions import unrecorded
 from gauntlet.checkers.timeline.known import known_store
-from gauntlet.checkers.watch.event_log import Compaction, Effect
+from gauntlet.checkers.watch.event_log import Compaction, Effect, event_of
 from gauntlet.checkers.watch.evidence import BeganBy
 from porcupine.history import Operation
 from porcupine.search import Verdict
@@ -28,6 +28,7 @@ class Told:
     guessed: Sequence[int] = ()  # revisions before it that only the watchers can speak of
     why: str = ""
     began_by: BeganBy | None = None
+    inherited: Sequence[Event] = ()  # the last of each key, before an epoch
 
 
 def told_by(run: Run) -> Told:
@@ -39,6 +40,9 @@ def told_by(run: Run) -> Told:
     assert told.compactions is not None
     if known.inherited > 1:
         told.compactions.append(Compaction(known.inherited, 0))
+    if run.continued and known.watched:
+        held = known.store.range(*known.store.scope, known.store.first)
+        told.inherited = [event_of(kv.mod_revision or 0, _effect(Change(kv.key, kv))) for kv in held]
     if run.others_compact:
         told.compactions += (
             Compaction(revision, at, exact=False) for at, revision in unrecorded(run.history)

@@ -37,7 +37,7 @@ def check_liveness(run: Run, tally: Tally, cluster: Cluster) -> CheckResult:
     trials = [each for each in members.trials if not each.not_owed]
     for trial in trials:
         _check_trial(trial, tally)
-    if (members.trials or members.until_ns) and members.workload:
+    if (members.trials or members.border) and members.workload:
         prompt, clients = Promptness(run), frozenset(members.workload.clients)
         if run.direct:  # elsewhere one endpoint may lead to several members
             lost_responses(run, clients, prompt, tally)

@@ -130,9 +130,9 @@ def judge(
     absent = {
         "logs": plan.foreign,
         "guard": cluster.members.guard is None,
-        "liveness": not (cluster.members.trials or cluster.members.until_ns),
-        "members": cluster.members.until_ns,
-        "hashes": cluster.members.until_ns,
+        "liveness": not (cluster.members.trials or cluster.members.border),
+        "members": cluster.members.border,
+        "hashes": cluster.members.border,
     }
     always = ("stats", *(name for name in MEMBER_CHECKS if not absent.get(name)))
     of_members = {
@@ -228,8 +228,9 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
     if isinstance(election_ms := stored.get("election_ms", plan.election_ms), int):  # by the slowest clock
         rates = (each.params.get("rate", 1) for each in faults if each.name == "clock")
         run.election_ms = round(election_ms / min([1, *rates]))
-    run.direct, run.end_ns = not plan.foreign, members.until_ns or None
-    run.continued = stored.get("continued") is True
+    run.direct, run.continued = not plan.foreign, stored.get("continued") is True
+    if members.border:
+        run.end_ns, run.end_revision = members.border.at_ns, members.border.revision
     run.others_compact = plan.others_compact or stored.get("others_compact") is True
     run.own_prefix = f"{plan.prefix}/".encode() if plan.others_write else None
     if plan.foreign and (not run.leader_changes or (members.examined and members.examined.partly)):

@@ -32,7 +32,7 @@ from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import Recorder
 from gauntlet.harness.engine.store_watch import StoreWatch
 from gauntlet.harness.faults import Phase, Schedule
-from gauntlet.harness.records.schema import Members
+from gauntlet.harness.records.schema import Border, Members
 from gauntlet.harness.redaction import redact_json
 from gauntlet.harness.tasks import ended
 from gauntlet.workloads.client import Avoided, Client
@@ -50,7 +50,7 @@ _LOOK_AGAIN: Final = 0.05
 @dataclass(frozen=True, slots=True)
 class Stage:
     """What lasts as long as the cluster. `readers`: of each member, past the links that faults break.
-    `members`: gives the record of an epoch that ends at that time. `knows_elections`: are all observed?"""
+    `members`: gives the record of an epoch that ends there. `knows_elections`: are all observed?"""
 
     prepared: PreparedRun
     view: View
@@ -62,7 +62,7 @@ class Stage:
     schedule: Schedule
     faults: Notes
     leaders: Notes
-    members: Callable[[int], Members]
+    members: Callable[[Border], Members]
     knows_elections: Callable[[], bool]
 
 
@@ -150,7 +150,8 @@ class Borders:
                     return watched and in_flight.isdisjoint(recorder.pending)
 
                 await _until(is_covered, OVERLAP)
-            self._switch([first, *earlier, *(line for line in overlap if line is not first)], horizon)
+            carried = [first, *earlier, *(line for line in overlap if line is not first)]
+            self._switch(Border(first["call_ns"], read[1].header.revision), carried, horizon)
             return read
         finally:
             await ended(*reads)
@@ -160,13 +161,13 @@ class Borders:
         faults = (*self._stage.faults.kept, *self._schedule.unwritten(now))
         return min([now, *(each["start_ns"] for each in faults if _served(each) + LINGER > now)])
 
-    def _switch(self, carried: Sequence[Line], horizon: int) -> None:
+    def _switch(self, border: Border, carried: Sequence[Line], horizon: int) -> None:
         """In one step, so that no line falls between the two."""
         stage, epochs, recorder = self._stage, self._epochs, self._recorder
         now, elapsed = recorder.now(), stage.view.elapsed
         epochs.divide()
         recorder.write_carried([*recorder.in_flight(), *self._carry.closings(now)])
-        epochs.end(members := stage.members(now), elapsed)
+        epochs.end(members := stage.members(border), elapsed)
         epochs.current.checkpoint(members, (), redact_json(self._schedule.unwritten(now)))
         self._unsealed.append((asyncio.get_running_loop().time(), self._schedule.phase))
         epoch = epochs.begin(elapsed, continued=True)

@@ -52,7 +52,7 @@ from gauntlet.harness.engine.services import Services
 from gauntlet.harness.engine.store_watch import StoreWatch
 from gauntlet.harness.faults import FaultContext, LeaderObserver, Schedule
 from gauntlet.harness.records.rundir import COMPLETE, INTERRUPTED
-from gauntlet.harness.records.schema import Incident, Machine, Members
+from gauntlet.harness.records.schema import Border, Incident, Machine, Members
 from gauntlet.harness.records.versions import versions
 from gauntlet.harness.redaction import redact_json
 from gauntlet.harness.targets import PROCESS, MemberDied, TargetError
@@ -153,11 +153,11 @@ class Play:
         else:
             self._epochs.root.write_members(self.members.to_json())
 
-    def _members_at_border(self, now: int) -> Members:
+    def _members_at_border(self, border: Border) -> Members:
         """What the workloads still lack, they may get later."""
         clients = replace_fields(self._load.record(), missing=[])
         seen = {**self.members.machine, "end": Machine(**machine(self.target.now()))}
-        return replace_fields(self.members, workload=clients, machine=seen, died=[], until_ns=now)
+        return replace_fields(self.members, workload=clients, machine=seen, died=[], border=border)
 
     def _checkpoint(self) -> None:
         in_force = redact_json(self._schedule.unwritten(self.clock.ns())) if self._schedule else []

@@ -158,6 +158,13 @@ class Exit(Struct):
         return f"{self.process} {'ended with' if self.ending is Ending.EXITED else 'was killed by'} {how}"
 
 
+class Border(Struct):
+    """The read of the whole store with which the next epoch begins: when it was sent, and its revision."""
+
+    at_ns: int
+    revision: int
+
+
 class Members(Struct):
     """members.json."""
 
@@ -177,11 +184,11 @@ class Members(Struct):
     guard: Account | None = None
     exits: list[Exit] = []
     ended_before_faults: bool = False  # the application did
-    until_ns: int = 0  # the border at which an epoch ends, unless the cluster's run ends with it
+    border: Border | None = None  # where an epoch ends, if the run goes on with this cluster
 
     def to_json(self) -> dict[str, Any]:
         """Earlier releases expect an optional part to be absent, not null."""
-        optional = ("workload", "examined", "guard", "exits", "ended_before_faults", "until_ns")
+        optional = ("workload", "examined", "guard", "exits", "ended_before_faults", "border")
         return {name: value for name, value in to_builtins(self).items() if value or name not in optional}
 
 
