@@ -193,7 +193,12 @@ def conclude(directory: RunDirectory, tell: Tell = quietly, just_recorded: bool 
     judged. just_recorded: the epochs that a long run has checked are not checked again."""
     read: list[Log] = []
     opened = RunDirectory.open(directory.path)
-    results = judge(opened, tell, keep_epochs=just_recorded, lend=lambda run: read.append(Log(run.history)))
+    results = judge(
+        opened,
+        tell,
+        keep_epochs=just_recorded,
+        lend=lambda run: read.append(Log(run.history, begin_ns=run.begin_ns)),
+    )
     tell("writing the report")
     with gc_paused():  # the history is millions of objects, and no garbage
         write_report(directory.path, read.pop() if read else None)

@@ -57,8 +57,9 @@ class Names:
 class Log:
     """All operations in columns, in the order of their calls; times in ns. `record(i)` has everything."""
 
-    def __init__(self, operations: Sequence[Operation], counted: bool = False) -> None:
+    def __init__(self, operations: Sequence[Operation], counted: bool = False, begin_ns: int = 0) -> None:
         """counted: their times are lines or events, not ns."""
+        self.begin_ns = begin_ns
         every = self._operations = sorted(operations, key=lambda each: each.call_time_ns)
         scale = COUNTED_NS if counted else 1
         self.call = array("q", (each.call_time_ns * scale for each in every))
@@ -121,10 +122,22 @@ class RunFiles:
     logs: Logs = field(default_factory=Logs)
     end_ns: int = 0
     """The last moment that anything happened at."""
+    begin_ns: int = 0
+    """Where the charts begin: an epoch has the times of its run."""
 
     def __post_init__(self) -> None:
-        self.faults.sort(key=lambda fault: fault.start_ns)
-        self.end_ns = max([max(self.history.end, default=1), *(fault.end_ns or 0 for fault in self.faults)])
+        self.begin_ns, last = self.history.begin_ns, max(self.history.end, default=1)
+        during = (
+            fault
+            for fault in self.faults
+            if not fault.carried or (fault.start_ns < last and (fault.end_ns or 0) > self.begin_ns)
+        )
+        self.faults = sorted(during, key=lambda fault: fault.start_ns)
+        self.end_ns = max([last, *(fault.end_ns or 0 for fault in self.faults)])
+
+    @property
+    def span_ns(self) -> int:
+        return self.end_ns - self.begin_ns
 
     def explanation(self) -> Explanation | None:
         """Why the run is invalid."""
@@ -135,7 +148,11 @@ def load_run(path: Path, history: Log | None = None) -> RunFiles:
     """Read a run directory. RunDirectoryError in one line for one that cannot be read."""
     run = RunDirectory(path)
     records = run.read_plan(), results_of(run) or Results(), faults_of(run), run.leaders()
-    members, history = members_of(run), Log(history_of(run).history) if history is None else history
+    members = members_of(run)
+    if history is None:
+        read = history_of(run)
+        history = Log(read.history, begin_ns=read.begin_ns)
+        del read
     return RunFiles(path, *records, history, members=members, logs=read_logs(path, members))
 
 
@@ -197,7 +214,7 @@ def _sample(log: Log, marked: set[int], share: int) -> tuple[list[int], bool]:
 
 def _cells(run: RunFiles) -> Record:
     """All ok operations, counted by the time of their call and, in steps of equal ratio, their latency."""
-    log, width = run.history, run.end_ns // CELL_COLUMNS + 1
+    log, width = run.history, run.span_ns // CELL_COLUMNS + 1
     counts: dict[tuple[int, int], int] = {}
     for outcome, call, end in zip(log.outcome, log.call, log.end, strict=True):
         if outcome == 0:
@@ -219,11 +236,12 @@ def _even(indices: Sequence[int], bound: int) -> Sequence[int]:
 
 def rates(run: RunFiles) -> Record:
     """Answers per second by outcome, counted at their return, in bins of at least half a second."""
-    log, end = run.history, run.end_ns
-    width = max(LEAST_BIN_NS, -(-end // RATE_BINS))
-    bins = [[0] * (end // width + 1) for _ in OUTCOMES]
+    log, begin = run.history, run.begin_ns
+    width = max(LEAST_BIN_NS, -(-run.span_ns // RATE_BINS))
+    bins = [[0] * (run.span_ns // width + 1) for _ in OUTCOMES]
     for outcome, at in zip(log.outcome, log.end, strict=True):
-        bins[outcome][at // width] += 1
+        if at >= begin:
+            bins[outcome][(at - begin) // width] += 1
     per_second = 1e9 / width
     return {
         "width_us": width // 1000,
@@ -236,10 +254,11 @@ def rates(run: RunFiles) -> Record:
 
 def density(run: RunFiles) -> Record:
     """How many operations were called in each of many equal pieces of the time, from the beginning on."""
-    width = max(1000, -(-(run.end_ns + 1) // DENSITY_BINS))
-    counts = [0] * (run.end_ns // width + 1)
+    width = max(1000, -(-(run.span_ns + 1) // DENSITY_BINS))
+    counts = [0] * (run.span_ns // width + 1)
     for at in run.history.call:
-        counts[at // width] += 1
+        if at >= run.begin_ns:
+            counts[(at - run.begin_ns) // width] += 1
     return {"width_us": width / 1000, "counts": counts}
 
 

@@ -81,13 +81,13 @@ class Logs:
         chosen = sorted(found, key=lambda alike: (ranks[alike], found[alike].at_ns))[:most]
         return sorted(found[alike] for alike in chosen)
 
-    def axis(self, end_ns: int) -> Mapping[str, Any] | None:
+    def axis(self, end_ns: int, begin_ns: int = 0) -> Mapping[str, Any] | None:
         """For the chart: per member the pieces of time in which it logged something, each with how many
         lines, how many of them warnings, and the most telling one."""
-        during = [line for line in self.lines if 0 <= line.at_ns <= end_ns]
+        during = [line for line in self.lines if begin_ns <= line.at_ns <= end_ns]
         if not during:
             return None
-        width = end_ns // BINS + 1
+        width = (end_ns - begin_ns) // BINS + 1
         pieces: dict[tuple[str, int], list[Line]] = {}
         for line in during:
             pieces.setdefault((line.member, line.at_ns // width), []).append(line)

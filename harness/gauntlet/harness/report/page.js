@@ -44,7 +44,7 @@ function unpack({ columns, names }) {
   return points;
 }
 const points = unpack(data.points);
-const view = { from: 0, to: data.end };
+const view = { from: data.begin, to: data.end };
 
 // ---- canvas ------------------------------------------------------------------------------------------------------
 const charts = [];
@@ -263,7 +263,7 @@ function drawRate(c, width, height) {
   }
   clip(c, width, 0, height, () => {
     for (let i = 0; i < count; i++) {
-      const a = xOf(i * rate.width_us, width), b = xOf(Math.min(data.end, (i + 1) * rate.width_us), width);
+      const a = xOf(data.begin + i * rate.width_us, width), b = xOf(Math.min(data.end, data.begin + (i + 1) * rate.width_us), width);
       let y = bottom;
       for (const outcome of OUTCOMES) {
         const h = rate[outcome][i] / most * (bottom - top);
@@ -277,9 +277,9 @@ function drawRate(c, width, height) {
   });
 }
 function hitRate(x) {
-  const i = Math.floor(timeAt(x, this.width) / data.rate.width_us);
+  const i = Math.floor((timeAt(x, this.width) - data.begin) / data.rate.width_us);
   if (x < LEFT || !(i in data.rate.ok)) return "";
-  const from = i * data.rate.width_us, to = from + data.rate.width_us;
+  const from = data.begin + i * data.rate.width_us, to = from + data.rate.width_us;
   return `${seconds(from)} to ${seconds(to)}\n` + OUTCOMES.map(o => `${o} ${data.rate[o][i]}/s`).join("\n") + activeWords(from, to);
 }
 
@@ -413,7 +413,7 @@ function zoomable(one, v, all, redraw) {
   steer(one, v, all, redraw);
 }
 const run = document.getElementById("charts");
-const whole = { from: 0, to: data.end };
+const whole = { from: data.begin, to: data.end };
 const ofRun = new Map();
 const stacked = [chart(run, data.unit ? `Duration in ${data.unit}s (log scale) at the ${data.unit} of the call` : "Latency (log scale) at the time of the call", 330, drawLatency, hitLatency,
   "one point an operation; the tables below hold the numbers")];
@@ -449,14 +449,14 @@ document.getElementById("sampled").textContent = notes.join(" ");
 const ROW = 27, HEAD = 6, STRIP = 30;
 function story(box, t) {
   const open = { from: t.from, to: t.to }, v = { ...open };
-  const all = { from: Math.min(0, t.from), to: Math.max(data.end, t.to) };
+  const all = { from: Math.min(data.begin, t.from), to: Math.max(data.end, t.to) };
   let counts = data.density.counts, piece = data.density.width_us;
   const lanes = new Map();
   let strips = 0, roof = 0;
   // Close by, where every operation is drawn, they are counted in finer pieces.
   function pieces() {
     counts = data.density.counts; piece = data.density.width_us;
-    if (t.left_out || v.from < t.drawn_from || v.to > t.drawn_to || (v.to - v.from) / piece > 100) return 0;
+    if (t.left_out || v.from < t.drawn_from || v.to > t.drawn_to || (v.to - v.from) / piece > 100) return data.begin;
     piece = (v.to - v.from) / 120;
     counts = new Array(121).fill(0);
     for (const bar of t.bars) if (bar.from >= v.from && bar.from <= v.to) counts[Math.floor((bar.from - v.from) / piece)]++;

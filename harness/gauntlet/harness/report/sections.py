@@ -73,7 +73,7 @@ def _numbers(run: RunFiles) -> str:
     if run.unit:
         shown.append((f"{run.end_ns // COUNTED_NS:,}", f"{run.unit}s"))
     else:
-        shown.append((f"{run.end_ns / 1e9:.1f} s", "recorded"))
+        shown.append((f"{run.span_ns / 1e9:.1f} s", "recorded"))
     outage = (run.results.stats.get("service") or {}).get("outage_seconds")
     if outage:
         shown.append((f"{outage:.1f} s", "unavailable"))

@@ -76,6 +76,7 @@ def _page(run: RunFiles, around: Record | None, share: int) -> str:
     members |= {str(sample["member"]) for sample in run.leaders if sample.get("member")}
     drawn = points(run, marked, share)
     data = {
+        "begin": run.begin_ns // 1000,
         "end": max(1, run.end_ns // 1000),
         "unit": run.unit,
         "marked": marked,
@@ -85,7 +86,7 @@ def _page(run: RunFiles, around: Record | None, share: int) -> str:
         "density": density(run) if around else None,
         "leaders": leader_spans(run)[:MOST_SPANS],
         "faults": fault_spans(run)[:MOST_SPANS],
-        "logs": run.logs.axis(run.end_ns),
+        "logs": run.logs.axis(run.end_ns, run.begin_ns),
         "timeline": around,
     }
     body = fill(
