@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, fields
 from typing import Any, TypedDict
 
 from porcupine.checking import worst
+from porcupine.explain import Explanation as OfASearch
 from porcupine.search import Verdict
 
 EXIT_CODES: Mapping[Verdict, int] = {Verdict.VALID: 0, Verdict.INVALID: 1, Verdict.UNKNOWN: 2}
@@ -101,3 +102,12 @@ def first_explanation(results: Iterable[CheckResult]) -> Explanation | None:
     ]
     pairs = (found for found in explanations if len(found.get("operations", ())) > 1)
     return next(pairs, explanations[0] if explanations else None)
+
+
+def expectations_of(explanation: OfASearch) -> list[dict[str, Any]]:
+    """What a search could not place, as the field of an `Explanation`."""
+    told = ("description", "reason", "expected", "got")
+    return [
+        {"operation": each.operation.id} | {name: getattr(each, name) for name in told}
+        for each in explanation.expectations
+    ]

@@ -7,12 +7,14 @@ from contextlib import suppress
 from typing import Final
 
 from gauntlet.api.errors import RpcError
+from gauntlet.api.messages import v3lockpb
 from gauntlet.workloads.client import Client, put
 from gauntlet.workloads.recipes import ByRecipe
 from gauntlet.workloads.workload import Workload, beside, step
 
 TTL: Final = 60  # seconds, which outlast any drawn fault
 EVERY: Final = 1.0  # seconds between two writes
+VISITS: Final = 15.0  # seconds between two
 
 
 class LongLived(Workload):
@@ -37,6 +39,18 @@ class LongLived(Workload):
     @beside
     async def follow(self, etcd: Client) -> None:
         await etcd.watch(f"{self.prefix}/guarded", prev_kv=True, progress_notify=True)
+
+    @beside
+    async def visit(self, etcd: Client) -> None:
+        """A newcomer must not get the lock, and its watch shows what the old one is owed."""
+        await asyncio.sleep(VISITS)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(2 * EVERY):
+                await etcd.watch(f"{self.prefix}/guarded")
+        wanted = v3lockpb.LockRequest(name=f"{self.prefix}/lock".encode(), lease=await etcd.grant(5))
+        with suppress(RpcError):
+            await etcd.call("Lock/Lock", wanted, timeout=EVERY)
+        await etcd.revoke(wanted.lease)
 
     async def finish(self, etcd: Client) -> None:
         """The session ends with the run."""

@@ -16,7 +16,7 @@ from gauntlet.checkers.objects import WORDS
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.txn.records import is_txn
 from gauntlet.checkers.txn.words import operation_text
-from gauntlet.checkers.verdict import Explanation
+from gauntlet.checkers.verdict import Explanation, expectations_of
 from porcupine import explain
 from porcupine.history import Operation
 from porcupine.labels import moment
@@ -136,16 +136,12 @@ def in_words(explanation: Explanation) -> list[str]:
 
 def explained(explanation: explain.Explanation) -> Explanation:
     """An explanation of porcupine as JSON: operations by their ids."""
-    told = ("description", "reason", "expected", "got")
     return {
         "code": explanation.label.replace(" ", "-"),
         "label": explanation.label,
         "text": explanation.text,
         "operations": [operation.id for operation in explanation.operations],
-        "expectations": [
-            {"operation": each.operation.id} | {name: getattr(each, name) for name in told}
-            for each in explanation.expectations
-        ],
+        "expectations": expectations_of(explanation),
         "shrunk": [operation.id for operation in explanation.shrunk],
         "explained_operations": explanation.placed,
         "part": None if explanation.part is None else str(explanation.part),

@@ -17,7 +17,7 @@ from gauntlet.checkers.codes import Code
 from gauntlet.checkers.guarantees import KEPT, Finding, Tally
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.timeline.known import watched_store
-from gauntlet.checkers.verdict import CheckResult
+from gauntlet.checkers.verdict import CheckResult, expectations_of
 from porcupine import evidence
 from porcupine.checking import Result
 from porcupine.checking import check as search
@@ -163,6 +163,8 @@ def judge_objects(
         explanation["explained_operations"] = (
             evidence.summary(searched).get("explained") if searched is not None else None
         )
+        if searched is not None and searched.explanation is not None and not explanation["expectations"]:
+            explanation["expectations"] = expectations_of(searched.explanation)
         return CheckResult(name, Verdict.INVALID, summary, details, explanation)
     unsuitable = next((report.unsuitable for report in reports.values() if report.unsuitable), "")
     if unsuitable:

@@ -309,9 +309,6 @@ def _new_terms(run: Run) -> list[int]:
 
 
 def history_of(directory: RunDirectory) -> Run:
-    if directory.is_long:
-        first = directory.epoch(1).path
-        raise RunDirectoryError(f"{directory.path} is a long run: recheck it, or name an epoch: {first}")
     with reading(directory.history_file):
         return read(directory.text_of(directory.history_file))
 

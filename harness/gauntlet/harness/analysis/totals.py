@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from gauntlet.checkers.guarantees import KNOWN
 
-LISTED: Final = 100  # entries of a list, at the most
+MOST: Final = 1000  # entries of a list or a table
 _STATES: Final = ("invalid", KNOWN, "not proven", "valid", "not exercised")  # the gravest first
 _Combine = Callable[[Sequence[Any]], Any]
 
@@ -26,7 +26,7 @@ def added_up(details: Sequence[Mapping[str, Any]], numbers: _Combine | None = No
     if all(each.get("state") in _STATES for each in details):  # of a guarantee
         details = sorted(details, key=lambda each: -_STATES.index(each["state"]))
     total = {}
-    for name in dict.fromkeys(name for each in details for name in each):
+    for name in [*dict.fromkeys(name for each in details for name in each)][:MOST]:
         values = [each[name] for each in details if each.get(name) is not None]
         total[name] = _combined(values, numbers or _BY_NAME.get(name))
     if "share" in total:  # of availability
@@ -39,7 +39,7 @@ def _combined(values: Sequence[Any], numbers: _Combine | None) -> Any:
     if kinds == {dict}:
         return added_up(values, numbers)
     if kinds == {list}:
-        return [item for each in values for item in each][:LISTED]
+        return [item for each in values for item in each][:MOST]
     if kinds == {bool}:
         return all(values)
     if values and kinds <= {int, float}:

@@ -47,6 +47,10 @@ PROFILES = {
     "kubernetes": ("kubernetes",),  # what an API server needs of its store
 }
 
+_RENAMED = {  # the names that a release had
+    "a_put_behind_a_delete_from_key_is_not_noticed": "txn.refuses_to_put_what_is_deleted_from_a_key_on"
+}
+
 
 @dataclass(frozen=True, slots=True)
 class Needs:
@@ -106,7 +110,7 @@ class Registry:
 
     def select(self, areas: Iterable[str] = (), globs: Iterable[str] = ()) -> list[Case]:
         """Those of any of the areas and with a name that any of the patterns matches; none given: all."""
-        wanted, patterns = set(areas), tuple(globs)
+        wanted, patterns = set(areas), tuple(_RENAMED.get(glob.removeprefix("txn."), glob) for glob in globs)
         return [
             case
             for case in self.all()

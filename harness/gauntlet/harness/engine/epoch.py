@@ -17,6 +17,7 @@ from typing import Any
 from gauntlet.harness.engine.epochs import needing_the_whole_run
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.instrumented.settings import delayed_sites
+from gauntlet.harness.records.formats import LONG_RUN_FORMAT
 from gauntlet.harness.records.lines import COMPRESSED, LineWriter
 from gauntlet.harness.records.rundir import CARRIED, COMPLETE, EPOCH_OF, EPOCHS, RUNNING, RunDirectory
 from gauntlet.harness.records.schema import Members
@@ -130,7 +131,8 @@ class Epochs:
         self.count += 1
         whole = self.root.read_plan()
         whole.pop(EPOCHS, None)
-        self.root.update_plan(**{EPOCHS: self.count}, saw_epochs=needing_the_whole_run(self._prepared.plan))
+        divided = {EPOCHS: self.count, "saw_epochs": needing_the_whole_run(self._prepared.plan)}
+        self.root.update_plan(**LONG_RUN_FORMAT.stamped(divided))
         directory = RunDirectory.create(self.root.epoch(self.count).path)
         own = {
             "state": RUNNING,
@@ -139,7 +141,7 @@ class Epochs:
             "continued": continued,
             EPOCH_OF: [whole["started"], self.count],
         }
-        directory.write_plan(whole | own)
+        directory.write_plan(LONG_RUN_FORMAT.stamped(whole | own))
         return directory
 
     def divide(self) -> None:

@@ -38,6 +38,7 @@ class Format(NamedTuple):
 
 
 RUN_FORMAT: Final = Format("run", 2)
+LONG_RUN_FORMAT: Final = Format("run", 3)  # of the plans of a run whose epochs carry lines
 HUNT_FORMAT: Final = Format("hunt", 1)
 BASELINE_FORMAT: Final = Format("baseline", 1)
 OUTPUT_FORMAT: Final = Format("output", 1)  # of every --json

@@ -14,7 +14,8 @@
     checkpoint.json while it runs: what the run would leave if it were interrupted now
 
 A long run has `epochs` in its plan: how many have begun. Then epochs/0001, epochs/0002 ... are run
-directories of their own, with history.jsonl.gz, and it has no history itself.
+directories of their own, with history.jsonl.gz, and it has no history file itself: its readers
+join those of the epochs.
 
 `state` goes from running to one of
     complete        everything that was planned happened
@@ -43,7 +44,7 @@ from typing import Any
 
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records import earlier
-from gauntlet.harness.records.formats import FIELD, RUN_FORMAT, Format, FormatError
+from gauntlet.harness.records.formats import FIELD, LONG_RUN_FORMAT, RUN_FORMAT, Format, FormatError
 from gauntlet.harness.records.lines import COMPRESSED, encode, first_lines
 from gauntlet.harness.records.lines import LineWriter as LineWriter
 
@@ -225,12 +226,27 @@ class RunDirectory:
         """The lines of one of the growing files, as far as they can be checked. Use it within `reading`."""
         from porcupine import files  # too slow to load for --help
 
+        if path == self.history_file and self.epoch(1).plan_file.exists():
+            yield from self._whole_history()
+            return
         if not (checkpoint := self.checkpoint()):
             yield from files.read_lines(path)
             return
         if size := checkpoint["bytes"].get(path.name):
             yield from first_lines(path, size)
         yield from map(encode, checkpoint["unwritten"].get(path.name, ()))
+
+    def has_whole_history(self) -> bool:
+        """Not if its epochs had several clusters, or each a clock of its own, as release 820defb wrote."""
+        return all("border" in epoch.read_members() for epoch in self.epochs()[:-1])
+
+    def _whole_history(self) -> Iterator[str]:
+        """Of a long run, as if it had been recorded without epochs."""
+        epochs, carried = self.epochs(), f',"{CARRIED}":true'
+        if not self.has_whole_history():
+            raise RunDirectoryError(f"{self.path} has no single history: name an epoch, as {epochs[0].path}")
+        for epoch in epochs:
+            yield from (line for line in epoch.text_of(epoch.history_file) if carried not in line)
 
     def _records(self, path: Path) -> list[dict[str, Any]]:
         from porcupine.jsonl import read_records
@@ -294,6 +310,8 @@ class RunDirectory:
         if self.checkpoint():  # which says how long its files are
             return ""
         plan, now = self.read_plan(), self.count_lines()
+        if EPOCHS in plan:
+            return next(filter(None, (each.missing_lines() for each in self.epochs())), "")
         for name, lines in plan.get("lines", {}).items():
             if now.get(name, 0) < lines:
                 return f"{name} has {now.get(name, 0):,} of the {lines:,} lines that the run wrote"
@@ -377,7 +395,11 @@ def read_lines(path: Path) -> Iterator[dict[str, Any]]:
     from porcupine import files, jsonl  # too slow to load for --help
 
     with reading(path):
-        yield from (dict(record) for _, record in jsonl.read_records(files.read_lines(path)))
+        run = RunDirectory(path.parent)
+        lines = (
+            run.text_of(path) if path == run.history_file and not path.exists() else files.read_lines(path)
+        )
+        yield from (dict(record) for _, record in jsonl.read_records(lines))
 
 
 @contextmanager
@@ -400,7 +422,9 @@ def _read(path: Path) -> dict[str, Any]:
         value = read_document(path, json.loads)
     if not isinstance(value, dict):
         raise RunDirectoryError(f"{path} is not a JSON object")
-    RUN_FORMAT.check(value, path, RunFormatError)
+    (LONG_RUN_FORMAT if path.name == RunDirectory.plan_file.name else RUN_FORMAT).check(
+        value, path, RunFormatError
+    )
     return value
 
 

@@ -6,6 +6,7 @@ import os
 import re
 import sys
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -24,6 +25,7 @@ from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.tools.interrupt import answered_by, interrupted
 
 if TYPE_CHECKING:
+    from gauntlet.harness.bench.cells import Cell
     from gauntlet.harness.bench.results import Results
 
 WORSE = 1
@@ -179,6 +181,14 @@ def bench(
     return code
 
 
+def _not_compared(cell: Cell, target: str, now: Results) -> str:
+    for other in now.cells:
+        if replace(other, sizes=cell.sizes) == cell and now.of(other, target):
+            names = dict(set(cell.sizes) ^ set(other.sizes))
+            return f"its sizes changed: {target}, {cell.words(names)}; now {other.words(names)}"
+    return f"in the baseline, but not measured now: {target}, {cell.words()}"
+
+
 def _judge(before: Results, now: Results, threshold: float) -> int:
     from gauntlet.harness.bench.results import FIGURES, judged_targets, regressions
 
@@ -193,7 +203,7 @@ def _judge(before: Results, now: Results, threshold: float) -> int:
     for cell in before.cells:
         for target in judged:
             if before.of(cell, target) and not now.of(cell, target) and not cell.rate:  # rates vary
-                print(f"in the baseline, but not measured now: {target}, {cell.words()}")
+                print(_not_compared(cell, target, now))
     worse = regressions(before, now, threshold)
     for each in worse:
         doubt = "" if each.sure else "; the rounds overlap, so it may be chance: measure longer"

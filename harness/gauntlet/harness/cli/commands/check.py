@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from porcupine.loading import Options
     from porcupine.search import Verdict
 
+MOST_LINES = 4_000_000  # of a long run that a user's check gets as a whole: some GB of memory
 WORST_FIRST = (1, EXIT_CODE, 2, 0)
 
 
@@ -162,7 +163,7 @@ def _within_memory(file: Path, asked: _Request) -> Output:
     from porcupine.search import Verdict
 
     with suppress(MemoryError):  # leaving the block frees the history
-        epochs = _epochs(file)
+        epochs = _epochs(file, asked)
         return _check_epochs(file, epochs, asked) if epochs else _check_one(file, asked)
     return _verdict_only(Verdict.UNKNOWN, OUT_OF_MEMORY)
 
@@ -174,20 +175,28 @@ def _verdict_only(verdict: Verdict, reason: str, *details: str) -> Output:
     return result, _Words(f"{verdict.value.upper()}: {reason}", details=details)
 
 
-def _epochs(file: Path) -> list[Path]:
-    """Those of a long run; none for anything else."""
+def _epochs(file: Path, asked: _Request) -> list[Path]:
+    """Those of a long run, to be checked one by one. None for anything else, or where the whole is needed."""
+    from gauntlet.checkers.registry import UnknownCheck, find
     from gauntlet.harness.records.rundir import RunDirectory
 
     if not os.path.isfile(RunDirectory(file).epoch(1).plan_file):  # which hides every error
         return []
-    return [epoch.path for epoch in RunDirectory.open(file).epochs()]
+    if asked.html or asked.certificate or asked.verify_certificate:
+        return []
+    run = RunDirectory.open(file)
+    epochs = run.epochs()
+    with suppress(UnknownCheck):
+        if asked.model and (check := find(asked.model)).module and not check.by_epochs:
+            lines = sum(each.read_plan().get("lines", {}).get("history.jsonl", 0) for each in epochs)
+            if run.has_whole_history() and lines <= MOST_LINES:
+                return []
+    return [epoch.path for epoch in epochs]
 
 
 def _check_epochs(file: Path, epochs: Sequence[Path], asked: _Request) -> Output:
     """The result of the gravest epoch, with the totals of all. One that a check found nothing to judge in
     counts only if all are so."""
-    if asked.html or asked.certificate or asked.verify_certificate:
-        raise HarnessError(f"pages and certificates are of one epoch of a long run: name one, as {epochs[0]}")
 
     def gravity(output: Output) -> int:
         undecided = [each for each in output[0]["checks"] if each["verdict"] != "valid"]

@@ -13,7 +13,6 @@ from gauntlet.harness.cli.terminal.layout import command, folded, near, width_of
 from gauntlet.harness.errors import counted
 from gauntlet.harness.instrumented.coverage import PROFILE, Profile
 from gauntlet.harness.instrumented.settings import instrumentation
-from gauntlet.harness.records.formats import OUTPUT_FORMAT
 from gauntlet.harness.records.schema import Results, members_of
 from gauntlet.harness.report.words import all_valid, epoch_words
 from gauntlet.harness.run import RunResult
@@ -43,7 +42,7 @@ def show_result(
 def show_json(result: RunResult, notes: Sequence[str] = ()) -> None:
     more: dict[str, Any] = {"headline": headline(result), "report": str(result.report)}
     more |= {"tested": result.tested, "passed_over": notes}
-    print(json.dumps(OUTPUT_FORMAT.stamped({**result.results, **more}), indent=2))
+    print(json.dumps({**result.results, **more}, indent=2))
 
 
 def headline(result: RunResult) -> str:
