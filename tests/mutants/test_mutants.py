@@ -31,6 +31,7 @@ from gauntlet.reference import mutants
 from support import tiers
 
 HERE = Path(__file__).resolve().parent
+EPOCHS = (1.5, 2.5, 4.0)  # seconds
 LIMIT = 60 * 10**9  # ns of a run within which a mutant shows
 
 # Each mutant with the faults that expose it, and for how many seconds.
@@ -339,3 +340,42 @@ def test_the_node_passes_what_the_mutants_fail(name: str, seed: int, tmp_path: P
 @pytest.mark.parametrize("seed", CONTROL_SEEDS)
 def test_the_control_passes_every_seed(seed: int, tmp_path: Path) -> None:
     check_control("all", 15, seed, tmp_path)
+
+
+def with_options():
+    """Each mutant, with those that show it in simulated time."""
+    for name, (faults, seconds) in MUTANTS.items():
+        yield name, ("--mutant", name, "-w", "register", "--faults", faults, "--duration", str(2 * seconds))
+    rules = {name: workload for check in reversed(RULES.values()) for name, workload in check.items()}
+    for name, workload in rules.items():
+        clients = "26" if workload == "mixed" else "6"
+        yield name, ("-w", workload, "--clients", clients, "--faults", "pause", "--duration", "16")
+
+
+@pytest.mark.parametrize(
+    ("name", "options"),
+    [
+        pytest.param(
+            *each,
+            id=each[0],
+            marks=pytest.mark.integration if each[0] == "lost-apply" else pytest.mark.nightly,
+        )
+        for each in with_options()
+    ],
+)
+def test_a_mutant_has_the_same_verdict_with_and_without_epochs(name, options, tmp_path):
+    """A border is a few requests more, so the runs part ways there. Then chance may hide a mutant from one
+    of them, but not from all."""
+    program = ("-m", "gauntlet.harness") if name in MUTANTS else (HERE / "simulated.py", name)
+
+    def verdict(seed, epoch):
+        out = tmp_path / f"{seed}-{epoch}"
+        more = ("--target", "simulated", "--rate", "60", "--seed", str(seed), "--epoch", str(epoch))
+        command = [sys.executable, *program, "run", *options, *more, "--out", out]
+        subprocess.run(command, capture_output=True, timeout=600, check=False)
+        return json.loads((out / "results.json").read_text())["verdict"]
+
+    verdicts = (
+        [verdict(seed, epoch) for epoch in EPOCHS] for seed in range(1, 9) if verdict(seed, 60) == "invalid"
+    )
+    assert ["invalid"] * len(EPOCHS) in verdicts

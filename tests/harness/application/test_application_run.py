@@ -9,6 +9,8 @@ import sys
 
 import pytest
 from gauntlet.harness.cli.root import call
+from gauntlet.harness.engine import borders
+from gauntlet.harness.records.rundir import read_lines
 from gauntlet.harness.testing import ClusterUnderTest, HarnessError, PlanError, RunFailed, Settings
 
 pytestmark = pytest.mark.integration
@@ -150,3 +152,13 @@ def test_gauntlet_up_gives_the_verdict_on_a_signal(tmp_path):
             up.send_signal(signal.SIGTERM)
         assert "\nVALID" in up.stdout.read()
     assert up.returncode == 0
+
+
+def test_a_large_history_of_an_application_becomes_epochs(cluster, monkeypatch):
+    monkeypatch.setattr(borders, "WHOLE_BYTES", 5000)
+    result = cluster.run(application=client(80, code=7), shared=False)
+    assert [each.verdict for each in result.record.epochs] == ["valid", "invalid"]
+    assert [word for _, word, _ in result.record.parts.listed()] == ["valid", "valid", "failed"]
+    assert (result.exit_code, result.results["stats"]["counts"]["put"]["ok"] >= 80) == (4, True)
+    lines = read_lines(result.directory.history_file)
+    assert sum("process" in each and each.get("rpc") == "KV/Put" for each in lines) == 80
