@@ -44,6 +44,10 @@ def judge_leases(
     evidence, lines = timelines(operations, faults, leader_changes, bounds, run)
     tally = tally or Tally(GUARANTEES)
     if store is not None:
+        inherited = store.store.range(*store.store.scope, store.store.first) if run and run.continued else ()
+        for kv in inherited:
+            if kv.lease in evidence.leases:
+                evidence.of(kv.lease or 0).keys.add(kv.key)
         ends = Ends(store, evidence, operations)
         ends.add()
         ends.left_behind(tally)
