@@ -44,7 +44,7 @@ class _Asking(Stream):
         self.last = first
 
     def take(self, record: Fields, number: int) -> None:
-        self.last = record
+        self.last = self.over or record
         if "request" in record:
             self.asked.append(record)
         elif "response" in record:
@@ -157,5 +157,5 @@ class Snapshot(Stream):
             call = c.Other(first["rpc"], first["request"])
             answer: Any = {"messages": self.pieces}
             times = first["at_ns"], record["at_ns"]
-            operation = Operation(client, call, *times, Outcome.OK, answer, first["id"], tags_of(first))
+            operation = Operation(client, call, *times, Outcome.OK, answer, first["id"], tags_of(record))
             self.found.operations.append(operation)
