@@ -87,7 +87,7 @@ def test_a_lease_has_its_deadline_in_later_epochs(run, monkeypatch):
         return [each for each in expired(lessor, *more) if lessor._leases[each].ttl < 60]
 
     monkeypatch.setattr(Lessor, "expired", only_short_ones)
-    result = run(workload="lease", duration=100, epoch=20, clients=1, rate=2, unattended=True)
+    result = run(workload="register", duration=130, epoch=20, clients=1, rate=2, unattended=True)
     assert codes(result) == {"lease-outlived-ttl"}
 
 

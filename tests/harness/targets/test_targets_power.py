@@ -20,7 +20,7 @@ from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.base import POWER
 from gauntlet.harness.targets.data import cut_short, flip_bit
 from gauntlet.harness.targets.trace import Files
-from gauntlet.harness.targets.unsynced import File
+from gauntlet.harness.targets.unsynced import FATES, File
 from support.needs import need
 
 Run = Callable[[Coroutine[Any, Any, None]], None]
@@ -98,12 +98,16 @@ def hexed(data):
     return "".join(f"\\x{byte:02x}" for byte in bytes(data))
 
 
+def opening(path):
+    return f'1 openat(AT_FDCWD, "{hexed(path)}", O_RDWR) = 3<{hexed(path)}>\n'
+
+
 @pytest.mark.integration
 def test_a_write_that_strace_tells_again_as_the_process_dies_is_not_done_twice(tmp_path):
     (path := tmp_path / "log").touch()
     write = f'write(3<{hexed(path)}>, "{hexed(b"ab")}", 2'
     with files_of_a_process(path) as files:
-        files.follow(f"11 {write}) = 2\n12 {write} <unfinished ...>\n13 {write}) = ?\n")
+        files.follow(f"{opening(path)}11 {write}) = 2\n12 {write} <unfinished ...>\n13 {write}) = ?\n")
     files.files[path].sync()
     files.files[path].safe.restore(path)
     assert path.read_bytes() == b"ab"
@@ -114,7 +118,7 @@ def test_a_write_that_strace_tells_again_as_the_process_dies_is_not_done_twice(t
 def test_a_file_on_disk_loses_what_one_in_memory_does(tmp_path, seed):
     random, path = Random(seed), tmp_path / "log"
     path.write_bytes(content := random.randbytes(2**20 - 900) + bytes(random.randrange(3000)))
-    model, name, record = File(content), f"3<{hexed(path)}>", []
+    model, name, record = File(content), f"3<{hexed(path)}>", [opening(path)]
     for step in [*random.choices(("write", "write", "resize", "sync"), k=8), "write"]:
         at, data = 2**20 + random.randint(-2000, 2000), random.randbytes(700)
         if step == "write":
@@ -146,7 +150,8 @@ def test_faults_of_the_disk_do_not_read_whole_files_into_memory(tmp_path):
         assert flip_bit(tmp_path, random).undo()
         assert cut_short(tmp_path, "snapshot", random).undo()
         with files_of_a_process(log, snapshot) as files:
-            assert files.lose_power(f'1 pwrite64(3<{hexed(log)}>, "{hexed(b"x")}", 1, 9) = 1', random).total()
+            write = f'1 pwrite64(3<{hexed(log)}>, "{hexed(b"x")}", 1, 9) = 1'
+            assert files.lose_power(opening(log) + write, random).keys() <= {*FATES}
         assert tracemalloc.get_traced_memory()[1] < size / 2
     finally:
         tracemalloc.stop()
@@ -160,8 +165,11 @@ def test_a_replaced_file_does_not_get_the_old_ones_content(tmp_path, replacement
     database, new = tmp_path / "db", tmp_path / "new"
     database.write_bytes(b"old")
     with files_of_a_process(database) as files:
+        database.write_bytes(b"olda")
         for _ in range(replacements):
             new.write_bytes(b"new")
             new.replace(database)
-        fates = files.lose_power(rf'1 pwrite64(3<{hexed(database)}>, "\x61", 1, 3) = 1', Random(1))
+        fates = files.lose_power(
+            rf'{opening(database)}1 pwrite64(3<{hexed(database)}>, "\x61", 1, 3) = 1', Random(1)
+        )
     assert (database.read_bytes()[:3], fates.total()) == ((b"new", 0) if replacements else (b"old", 1))

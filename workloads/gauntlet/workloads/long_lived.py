@@ -7,6 +7,7 @@ from contextlib import suppress
 from typing import Final
 
 from gauntlet.api.errors import RpcError
+from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import v3lockpb
 from gauntlet.workloads.client import Client, put
 from gauntlet.workloads.recipes import ByRecipe
@@ -42,7 +43,8 @@ class LongLived(Workload):
 
     @beside
     async def visit(self, etcd: Client) -> None:
-        """A newcomer must not get the lock, and its watch shows what the old one is owed."""
+        """A newcomer must not get the lock, and its watch shows what the old one is owed. It leaves a
+        lease behind, and sees whether earlier ones have ended."""
         await asyncio.sleep(VISITS)
         with suppress(TimeoutError):
             async with asyncio.timeout(2 * EVERY):
@@ -51,6 +53,9 @@ class LongLived(Workload):
         with suppress(RpcError):
             await etcd.call("Lock/Lock", wanted, timeout=EVERY)
         await etcd.revoke(wanted.lease)
+        if not self.place.confined:
+            await etcd.grant(TTL)
+            await etcd.call("Lease/LeaseLeases", pb.LeaseLeasesRequest())
 
     async def finish(self, etcd: Client) -> None:
         """The session ends with the run."""

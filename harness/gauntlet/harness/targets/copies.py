@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 import weakref
 from collections.abc import Iterator
+from contextlib import nullcontext
+from itertools import zip_longest
 from pathlib import Path
 from tempfile import TemporaryFile
 from typing import BinaryIO
@@ -23,19 +25,29 @@ def chunks(file: BinaryIO, end: int) -> Iterator[tuple[int, bytes]]:
 class Copy:
     """It lies beside the original, without a name, and is gone with this object."""
 
-    def __init__(self, original: Path) -> None:
+    def __init__(self, original: Path, source: BinaryIO | None = None) -> None:
+        """source: the content, if it is not the original's."""
         self._file = TemporaryFile(dir=original.parent)  # noqa: SIM115 - it lives as long as this object
         weakref.finalize(self, self._file.close)
-        with original.open("rb") as source:
-            _copy(source, self._file)
+        with nullcontext(source) if source else original.open("rb") as content:
+            _copy(content, self._file)
 
-    def write(self, offset: int, data: bytes) -> None:
-        self._file.seek(offset)
-        self._file.write(data)
-        self._file.flush()
+    def beside(self, original: Path) -> Copy:
+        """A copy of this one."""
+        return Copy(original, self._file)
 
-    def resize(self, size: int) -> None:
-        self._file.truncate(size)
+    def change(self, offset: int, data: bytes | None) -> None:
+        """Writes there; without data, that is its new size."""
+        if data is None:
+            self._file.truncate(offset)
+        else:
+            os.pwrite(self._file.fileno(), data, offset)
+
+    def equals(self, path: Path) -> bool:
+        size = path.stat().st_size
+        with path.open("rb") as other:
+            pairs = zip_longest(chunks(self._file, size), chunks(other, size))
+            return os.fstat(self._file.fileno()).st_size == size and all(a == b for a, b in pairs)
 
     def restore(self, path: Path) -> None:
         with path.open("wb") as target:

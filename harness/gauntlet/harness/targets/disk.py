@@ -98,7 +98,8 @@ class Disk:
         await _until(lambda: stands(child.pid), f"process {child.pid} is not paused")
         kill = f"inject=fsync,fdatasync:signal=KILL:when={syncs + 1}+"
         files = self._files()
-        await self._attach(child.pid, files, *trace.OPTIONS, "-e", kill, "-o", str(record))
+        # Of all its files: `sync` and `msync` name none.
+        await self._attach(child.pid, (), *trace.OPTIONS, "-e", kill, "-o", str(record))
         with closing(await asyncio.to_thread(trace.Files.of, child.pid, files)) as written:
             child.signal(signal.SIGCONT)
             with suppress(TimeoutError):
@@ -106,8 +107,9 @@ class Disk:
             child.signal(signal.SIGKILL)
             await child.wait(_SECONDS)
             await self.undisturbed()
-            fates = await asyncio.to_thread(written.lose_power, record.read_text(encoding="ascii"), random)
-        return in_words(fates)
+            text = record.read_text(encoding="ascii")
+            record.unlink()  # it has what was sent to clients, tokens too
+            return in_words(await asyncio.to_thread(written.lose_power, text, random))
 
     def counts(self) -> DiskCounts:
         """Since the start. A call is refused once it has begun: if strace lets go in the middle of it, it
