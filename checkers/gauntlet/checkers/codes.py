@@ -52,6 +52,7 @@ class Code(StrEnum):
     TXN_WRONG_RESPONSE_COUNT = "txn answered another number of operations"
     TXN_CHANGED_KEY_TWICE = "txn changed a key twice"
     TXN_WRONG_BRANCH = "txn took the wrong branch"
+    WRITE_REPORTED_WRONG_REVISION = "write reported another revision than it took"
     WRITE_APPLIED_TWICE = "write carried out twice"
     WRITE_WRONG_METADATA = "write left wrong numbers"
     UNREQUESTED_WRITE = "write that nobody asked for"

@@ -105,6 +105,7 @@ class Plan:
     unattended: bool = False  # no administrator compacts, defragments or moves the leader beside the load
     epoch: float = 0.0  # seconds of load between two checks of a long run; 0: as the workload says
     allow_used_prefix: bool = False  # use the prefix even where the run's keys harm another client
+    profile: str = ""  # how the store differs from etcd: the name of an API, or a file
 
     def __post_init__(self) -> None:
         for name in ("nodes", "clients", "keys"):

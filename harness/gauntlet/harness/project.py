@@ -29,6 +29,7 @@ from gauntlet.harness.plan import Plan, option_of
 from gauntlet.harness.spec import Kind, TargetSpec
 
 STORE: Final = "store"
+PROFILE: Final = "profile"
 FAIL_UNSEEN: Final = "fail-unseen"
 KEYS: Final = (
     *(STORE, FAIL_UNSEEN, "out", "ui", "ui-listen", "verbose", "json"),
@@ -72,6 +73,13 @@ def store_of(config: Config) -> str | None:
     if store is not None and not store.strip():
         raise ConfigError(f"{config.path}: {STORE} is empty; name a target, or leave it out")
     return None if store is None else target_from(config.folder, store)
+
+
+def profile_of(config: Config) -> str | None:
+    """Like `store`, it counts everywhere. A file as seen from the working directory."""
+    config = _defining(config, PROFILE)
+    name = config.get(PROFILE, str)
+    return path_from(config.folder, name) if name and (config.folder / name).is_file() else name
 
 
 def fails_unseen(config: Config) -> bool:

@@ -44,6 +44,7 @@ OPTIONS = {
     "prefix": ("PREFIX", "of all keys that are used on an endpoints: cluster; /gauntlet when not given"),
     "write_budget": ("MIB", "that one run may write to an endpoints: cluster; 64 when not given"),
     "known": ("CODES", "of findings that the store is known to have, with commas; they do not count"),
+    "profile": ("NAME", "how the store differs from etcd: kubernetes, or a file of differences"),
     "bugs_of": ("VERSION", "apply this etcd's known bugs to a store that is not identified as etcd"),
     "out": ("DIR", "keep run directories here, not in the test's tmp_path, with a page that links them"),
 }
@@ -85,7 +86,7 @@ def passed_over_by(
     from gauntlet.harness.config import read_config
 
     config, table, target = request.config, project_table(request.config), target or "reference"
-    notes, read = [], (project.STORE, project.FAIL_UNSEEN, "target")
+    notes, read = [], (project.STORE, project.PROFILE, project.FAIL_UNSEEN, "target")
     if not named and "target" in table.values and table.values["target"] != target:
         notes += project.passed_over(table.path, ["target"], project.USE_STORE)
     if not named and project.store_of(table) not in (None, target):
@@ -156,6 +157,8 @@ def configured(config: pytest.Config) -> dict[str, Any]:
                 raise ConfigError(f"gauntlet_{name} takes {_KINDS[NUMBERS[name]]}, not {value!r}") from None
     if target := config.getoption("gauntlet_target") or _own_target(config):
         given["target"] = target
+    if profile := config.getoption("gauntlet_profile") or _own_profile(config):
+        given["profile"] = profile
     if "known" in given:
         given["known"] = given["known"].replace(",", " ").split()
     return given | {
@@ -170,6 +173,16 @@ def _own_target(config: pytest.Config) -> str | None:
     if target := _ini(config, "target"):
         return target_from(config.inipath.parent, target) if config.inipath else str(target)
     return store_of(project_table(config))
+
+
+def _own_profile(config: pytest.Config) -> str | None:
+    """That of the ini file, or else the project's."""
+    from gauntlet.harness.project import profile_of
+
+    if name := _ini(config, "profile"):
+        beside = config.inipath.parent / name if config.inipath else Path(name)
+        return str(beside if beside.is_file() else name)
+    return profile_of(project_table(config))
 
 
 def project_table(config: pytest.Config) -> Config:

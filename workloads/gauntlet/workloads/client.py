@@ -20,7 +20,16 @@ Rules:
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Container,
+    Iterable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from contextlib import asynccontextmanager, contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
@@ -140,6 +149,7 @@ class Client:
         self.answered = 0  # calls without an error, and messages of streams
         self.user = ""  # who it is logged in as
         self.only: frozenset[str] = frozenset()  # the kinds of calls that it may make; empty: all
+        self.lacks: Container[str] = ()  # those that its store does not serve
         self._password = ""
         self._logins = Logins() if logins is None else logins
         self._token = NO_TOKEN
@@ -293,6 +303,8 @@ class Client:
                 self._screen(PATHS[rpc], request.SerializeToString())
 
     def _may(self, rpc: str) -> bool:
+        if rpc in self.lacks:
+            return False
         return not self.only or rpc in self.only or rpc == "Auth/Authenticate" or _is_setup()
 
     async def close(self) -> None:

@@ -11,29 +11,50 @@ from gauntlet.workloads.workload import Workload, beside, step
 
 PAGE = 3  # objects of a list at a time
 FULL_OBJECTS = 30  # written by a run before most are short, which keeps its history small
+LARGE_OBJECT = 20  # the number of the one that may be large
+LARGE = 600_000  # bytes
 
 
 class Kubernetes(Workload):
     """Objects are created, updated and deleted by their revision, listed in pages, watched from a list on."""
 
-    checks = ("etcd", "watch")
+    checks = ("etcd", "watch", "lease")
     needs = ("KV/Put", "KV/Range", "Watch/Watch")
 
     async def begin(self) -> None:
         self.known: dict[str, int] = {}  # object -> the revision that this server has of it
-        self.lease = 0  # of the latest object that expires
+        self.lease = 0  # of the latest object that expires, if objects may share one
         if self.one_in(2):
             self.etcd.require_leader()
 
     def an_object(self) -> bytes:
         written = self.place.shared["objects"] = self.place.shared.get("objects", 0) + 1
+        if written == LARGE_OBJECT and self.place.ours and self.swarm.share("large object", (0.0, 1.0)):
+            return b"k8s\0" + self.fresh().encode().ljust(LARGE, b"x")
         full = self.one_in(written / FULL_OBJECTS)
         return b"k8s\0" + self.fresh_bytes(self.pick(1100, 2200, 4400) if full else 0)
+
+    async def a_lease(self) -> int:
+        """Of an object that expires. Those with a long TTL share it."""
+        ttl = self.pick(2, 60)
+        lease = await self.etcd.grant(ttl)
+        self.lease = lease if ttl == 60 and "leases-are-ttls" not in self.place.traits else 0
+        return lease
+
+    @step(0.3)
+    async def expire_or_renew(self) -> None:
+        """An event expires. A server's own record is written again with a new lease, and outlasts the old."""
+        key = f"{self.prefix}/leased-{self.fresh()}"
+        written = [put(key, self.an_object(), lease=await self.etcd.grant(2))]
+        answer = await self.etcd.txn([compare(key, "mod", "=", 0)], written)
+        if answer.succeeded and self.one_in(2):
+            written = [put(key, self.an_object(), lease=await self.etcd.grant(5))]
+            await self.etcd.txn([compare(key, "mod", "=", answer.header.revision)], written, [get(key)])
 
     @step(3)
     async def create(self) -> None:
         key = self.a_key()
-        lease = self.lease = await self.etcd.grant(60) if self.often("events") else 0
+        lease = await self.a_lease() if self.often("events") else 0
         absent = compare(key, "mod", "=", 0)
         failure = [get(key)] if self.one_in(3) else []  # an update of a missing object has one
         answer = await self.etcd.txn([absent], [put(key, self.an_object(), lease=lease)], failure)
@@ -70,7 +91,8 @@ class Kubernetes(Workload):
 
     @step(0.5)
     async def list_at_once(self) -> None:
-        await self.etcd.range(f"{self.prefix}/", f"{self.prefix}0", keys_only=self.one_in(2))
+        start = self.pick(f"{self.prefix}/", self.a_key())
+        await self.etcd.range(start, f"{self.prefix}0", keys_only=self.one_in(2))
 
     @step(0.3)
     async def status(self) -> None:
@@ -118,6 +140,8 @@ class Kubernetes(Workload):
             for _ in range(2):
                 await group.request_progress()
                 await asyncio.sleep(0.1)
+            if self.one_in(2):
+                await group.cancel()
 
     @beside
     async def compact(self, etcd: Client) -> None:
@@ -127,6 +151,8 @@ class Kubernetes(Workload):
         version, before = (noted.kvs[0].version, int(noted.kvs[0].value)) if noted.kvs else (0, 0)
         await asyncio.sleep(self.pick(0.5, 2.0))
         mine = compare(key, "version", "=", version)
+        if "no-key-versions" in self.place.traits:
+            mine = compare(key, "mod", "=", noted.kvs[0].mod_revision if noted.kvs else 0)
         answer = await etcd.txn([mine], [put(key, str(noted.header.revision))], [get(key)])
         if answer.succeeded and before:
             await etcd.compact(before)

@@ -40,6 +40,12 @@ class WatchGroup:
     async def request_progress(self) -> None:
         await self.stream.send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
 
+    async def cancel(self) -> None:
+        """Every active watcher, and waits for the responses."""
+        for number in list(self.revisions):
+            await self.stream.send(pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=number)))
+        await self._until(lambda: not self.revisions)
+
     async def reach(self, revision: int) -> None:
         """Waits until every active watcher has received the revision."""
         await self._until(lambda: min(self.revisions.values(), default=revision) >= revision)

@@ -117,6 +117,8 @@ class Place:
     connect_probe: Callable[[str], Client] | None = None
     connect_lanes: Callable[[str, int], Sequence[Client]] | None = None
     pace: Callable[[], Awaitable[None]] | None = None
+    traits: Sequence[str] = ()
+    """Those of the store's profile."""
 
     @property
     def confined(self) -> bool:

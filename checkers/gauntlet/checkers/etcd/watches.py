@@ -122,6 +122,7 @@ class Watcher:
     user: str | None = None  # who was logged in
     leftover: tuple[Delivery, Watcher] | None = None  # what it was sent of a cancelled one that had its ID
     early_progress: bool = True  # may a progress notification have been on its way when it was created?
+    may_have_previous: bool = False  # values, although it did not ask for them
 
     @property
     def name(self) -> str:

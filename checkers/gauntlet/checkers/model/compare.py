@@ -74,7 +74,7 @@ def _words(value: Any) -> str:
 
 def _txn(call: c.Txn, expected: Any, got: c.TxnAnswer) -> list[Difference]:
     if got.succeeded not in (None, expected.succeeded):
-        ways = ["its compares do not hold", "its compares hold"]
+        ways = ["the branch of failure", "the branch of success"]
         return [_difference(Code.TXN_WRONG_BRANCH, ways[expected.succeeded], ways[not expected.succeeded])]
     if got.misfit is not None:
         return [_difference(Code.TXN_WRONG_RESPONSE_KIND, *got.misfit)]

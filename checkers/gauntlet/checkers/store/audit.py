@@ -29,13 +29,15 @@ from gauntlet.checkers.etcd.requests import deletes, puts, within
 from gauntlet.checkers.etcd.words import gap, operation_words, text
 from gauntlet.checkers.guarantees import Finding, Tally, seconds
 from gauntlet.checkers.model.compare import Difference, differences, same_changes
-from gauntlet.checkers.model.specification import Effect
+from gauntlet.checkers.model.specification import Effect, succeeds
 from gauntlet.checkers.model.state import Change
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.timeline.errors import Due, Errors
 from gauntlet.checkers.timeline.known import Known
+from gauntlet.checkers.timeline.misreported import REPORTED
 from gauntlet.checkers.timeline.store import covered
 from gauntlet.checkers.timeline.writers import Writers, is_indeterminate_write
+from gauntlet.checkers.traits import Trait
 from porcupine.history import Operation, Outcome
 
 # The others of these calls are served from one member's memory, and are for the check `lease`.
@@ -118,6 +120,12 @@ class Audit:
         if revision is None:
             self.unjudged += 1
             return
+        if reported := operation.tags.get(REPORTED):
+            why = f"{_who(operation)} took revision {revision}, and its response has {reported}"
+            self._fail("writes", Code.WRITE_REPORTED_WRONG_REVISION, why, operation, certain=True)
+        if Trait.INEXACT_CONFLICTS in self.run.traits and self._is_a_conflict(operation, call, response):
+            self.tally.saw("reads")
+            return
         first = self.known.acknowledged.get(revision, operation)
         if first is not operation and c.effective(response):
             self._one_revision(first, operation, revision)
@@ -132,6 +140,20 @@ class Audit:
                 self.owners.setdefault(revision, operation)
         if not c.is_serializable(call):
             self._in_time(operation, revision, wrote)
+
+    def _is_a_conflict(self, operation: Operation, call: Any, response: Any) -> bool:
+        """Did its comparison fail at some revision during the call, and is what it read right at some?"""
+        shown, store = self.known.shown, self.store
+        if getattr(response, "succeeded", None) is not False or not covered(store, call):
+            return False
+        first = max(store.first, shown.reached(operation.call_time_ns))
+        during = range(min(store.last, shown.after(operation.return_time_ns or 0)), first - 1, -1)
+        reads = c.Txn(success=call.failure)
+        effects = (self._apply(reads, revision) for revision in during)
+        return any(not succeeds(store.at(revision), call) for revision in during) and any(
+            not (changes or differences(reads, expected, response._replace(succeeded=True)))
+            for expected, changes in effects
+        )
 
     def _apply(self, call: c.Call, revision: int) -> Effect:
         return self.known.model.apply(self.store.at(revision), call)

@@ -232,7 +232,7 @@ class _Comparison:
     # ---- previous values ----
 
     def _previous_values(self) -> None:
-        if not self.watcher.request.prev_kv:
+        if not (self.watcher.request.prev_kv or self.watcher.may_have_previous):
             return
         log = self.log
         for delivery in self.watcher.deliveries:

@@ -225,7 +225,7 @@ class SingleWatcher:
             self._no_prev(delivery, event)
 
     def _bad_prev(self, event: Event, prev: KeyValue) -> str | None:
-        if not self.watcher.request.prev_kv:
+        if not (self.watcher.request.prev_kv or self.watcher.may_have_previous):
             return "it was not asked for"
         if event.is_create:
             return "a key that is made has none"

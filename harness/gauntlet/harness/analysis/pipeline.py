@@ -19,6 +19,8 @@ from gauntlet.checkers.history import Run, read
 from gauntlet.checkers.registry import BESIDE, UnknownCheck, apply, find
 from gauntlet.checkers.run import CARRIED, Load
 from gauntlet.checkers.timeline.known import known_store
+from gauntlet.checkers.timeline.misreported import correct_revisions
+from gauntlet.checkers.traits import apply_traits
 from gauntlet.checkers.verdict import EXIT_CODES, CheckResult, first_explanation, overall
 from gauntlet.harness.analysis import long_run
 from gauntlet.harness.analysis.budget import limit
@@ -43,6 +45,7 @@ from gauntlet.harness.records.rundir import (
 )
 from gauntlet.harness.records.schema import FaultRecord, Results, Undecided, faults_of, members_of
 from gauntlet.harness.records.versions import gauntlet_version
+from gauntlet.harness.spec import Kind
 from gauntlet.workloads.registry import Judged, UnknownWorkload, judged_by
 from msgspec import ValidationError, convert, to_builtins
 from porcupine.certificate import FORMAT as CERTIFICATE_FORMAT
@@ -236,6 +239,8 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
     if plan.foreign and (not run.leader_changes or (members.examined and members.examined.partly)):
         run.leaders = ()
         run.leader_changes = _new_terms(run) or None  # the leader may be a member that was never asked
+    if plan.spec.kind is Kind.COMMAND:
+        run.leader_changes = run.leader_changes or None  # a store that names no leader may still have them
     if load := members.workload:
         answered = load.answered or _application_was_served(run)
         clients = frozenset((*load.clients, *run.processes))
@@ -246,6 +251,9 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
     unknown = plan.configured_elsewhere or plan.env or plan.spec.has_own_flags
     flags = None if unknown else stored.get("member_flags")
     run.flags = None if flags is None else flags + ["--client-cert-auth"] * plan.tls
+    if plan.profile or plan.spec.kind is Kind.COMMAND:  # where it is worth a pass over the history
+        correct_revisions(run)
+    apply_traits(run, stored.get("traits", ()))
     return run
 
 

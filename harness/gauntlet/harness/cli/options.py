@@ -74,6 +74,10 @@ _HELP = {
             "--known CODE",
             "A finding that your store is known to have, by its code; it does not count.",
         ),
+        "profile": (
+            "--profile NAME",
+            "How the store differs from etcd: kubernetes, or a file of differences.",
+        ),
         "bugs_of": ("--bugs-of VERSION", "Apply this etcd's known bugs to a store not identified as etcd."),
         "unattended": ("--unattended", "No administrator compacts or defragments beside the workload."),
         "until": ("--until TIME", "End the load early, at this time; the faults stay as they are."),

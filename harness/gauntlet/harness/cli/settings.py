@@ -17,11 +17,13 @@ from gauntlet.harness.plan import OF_A_COMMAND, OF_THE_RELAY, Plan, option_of
 from gauntlet.harness.project import (
     FAIL_UNSEEN,
     ONLY_RUNS,
+    PROFILE,
     STORE,
     USE_STORE,
     check_table,
     other_pytest_targets,
     passed_over,
+    profile_of,
     store_of,
     target_from,
 )
@@ -38,6 +40,7 @@ _REPLACES: Final = {
     "phases": ("faults",),
     "until": ("epoch",),
     "only": ("epoch",),
+    "application": ("epoch",),
     "epoch": ("until", "only"),
 }
 
@@ -55,6 +58,8 @@ def _read_store(context: click.Context, _param: click.Parameter, ignored: bool) 
     if (store := store_of(config)) is not None:
         target = next(param for param in context.command.params if _key(param) == "target")
         context.default_map[str(target.name)] = [store] if target.multiple else store
+    if profile := profile_of(config):
+        context.default_map[PROFILE] = profile
 
 
 def read_all(command: Callable[[], click.Command]) -> Callback:
@@ -92,6 +97,8 @@ def _located(config: Config, key: str, value: str) -> str:
     folder = config.folder
     if key == "target":
         return target_from(folder, value)
+    if key == PROFILE:
+        return profile_of(config) or value
     if key in ("plan", "credentials", "out"):
         return path_from(folder, value, exists=key != "out")
     if key in ("flag", "env", "ready"):
@@ -147,7 +154,7 @@ def note_unread(target: str, typed: bool) -> None:
     unread = [
         key
         for key in config().values
-        if key not in (STORE, FAIL_UNSEEN, "target")
+        if key not in (STORE, PROFILE, FAIL_UNSEEN, "target")
         and not (key in params and is_typed(str(params[key].name)))
     ]
     pass_over(unread, ONLY_RUNS)

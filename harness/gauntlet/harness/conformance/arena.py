@@ -19,6 +19,7 @@ import asyncio
 import contextlib
 import shutil
 import sys
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -54,7 +55,13 @@ class Arena:
     """All clusters of one target specification. Use it as an async context manager, or call `close`."""
 
     def __init__(
-        self, spec: str, directory: Path, toxiproxy: str = "auto", terms: Terms | None = None, root: str = ""
+        self,
+        spec: str,
+        directory: Path,
+        toxiproxy: str = "auto",
+        terms: Terms | None = None,
+        root: str = "",
+        traits: Sequence[str] = (),
     ) -> None:
         """TargetSpecError for a target in simulated time: there a loop has one cluster. root: the run's
         prefix, where this target is compared with a confined one."""
@@ -66,7 +73,7 @@ class Arena:
         self._claim: Claim | None = None
         if TargetSpec.parse(spec).simulated:
             raise TargetSpecError("the simulated target is the reference node: use --target reference here")
-        self.spec = spec
+        self.spec, self._traits = spec, traits
         self.version: Version | None = None
         self.version_text = ""
         self.etcd_versions: list[str] = []
@@ -101,8 +108,23 @@ class Arena:
         await self._log_in(target)
         if self.confined:
             claim = self._claim = self._claim or await self._claimed(target)
-            return Place(target.tested_endpoints, self.version, claim.connect, self._token, guard=claim.guard)
-        return Place(target.tested_endpoints, self.version, target.connect, self._token)
+            return Place(
+                target.tested_endpoints,
+                self.version,
+                claim.connect,
+                self._token,
+                guard=claim.guard,
+                traits=self._traits,
+            )
+        return Place(
+            target.tested_endpoints,
+            self.version,
+            target.connect,
+            self._token,
+            whole=self.whole,
+            traits=self._traits,
+            restart=partial(_restart, target),
+        )
 
     async def _log_in(self, target: Target) -> None:
         """Again and again, because tokens expire; but not for every case, which would keep a member busy."""
@@ -248,6 +270,13 @@ class Arena:
         finally:
             await client.close()
         return True
+
+
+async def _restart(target: Target) -> None:
+    for member in target.members.values():
+        await member.kill()
+        await member.restart()
+    await target.wait_healthy(_THERE)
 
 
 async def revoke_all(client: EtcdClient) -> None:

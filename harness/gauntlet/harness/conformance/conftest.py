@@ -16,8 +16,9 @@ from gauntlet.harness.config import read_config
 from gauntlet.harness.confinement.terms import Terms
 from gauntlet.harness.conformance.arena import Arena
 from gauntlet.harness.conformance.case import Case
-from gauntlet.harness.conformance.runner import Result, run_case
+from gauntlet.harness.conformance.runner import Result, as_profiled, run_case
 from gauntlet.harness.plan import Plan, describe_target
+from gauntlet.harness.profile import Profile, read_profile
 from gauntlet.harness.project import USE_STORE, check_table, other_pytest_targets, passed_over, store_of
 from gauntlet.harness.pytest_options import configured
 from gauntlet.harness.tasks import run_until_interrupted
@@ -27,16 +28,24 @@ class Bench:
     """Runs cases one after the other on clusters that live as long as the session."""
 
     def __init__(
-        self, spec: str, folder: Path, toxiproxy: str, seed: int, terms: Terms | None = None
+        self,
+        spec: str,
+        folder: Path,
+        toxiproxy: str,
+        seed: int,
+        terms: Terms | None = None,
+        profile: Profile | None = None,
     ) -> None:
         self._runner = asyncio.Runner()
-        self._arena = Arena(spec, folder, toxiproxy, terms)
+        self.profile = profile or Profile()
+        self._arena = Arena(spec, folder, toxiproxy, terms, traits=self.profile.all_traits)
         self._nonce = f"{seed:x}"
 
     def run(self, case: Case) -> Result:
         work = run_case(case, self._arena, self._nonce)
-        return (
-            run_until_interrupted(work, self._runner.run) if self._arena.confined else self._runner.run(work)
+        run = self._runner.run
+        return as_profiled(
+            run_until_interrupted(work, run) if self._arena.confined else run(work), self.profile
         )
 
     @property
@@ -80,7 +89,12 @@ def conformance_bench(
     )
     terms = plan.terms
     bench = Bench(
-        str(spec), folder, str(toxiproxy), secrets.randbelow(2**31) if seed is None else int(seed), terms
+        str(spec),
+        folder,
+        str(toxiproxy),
+        secrets.randbelow(2**31) if seed is None else int(seed),
+        terms,
+        read_profile(plan.profile),
     )
     try:
         yield bench

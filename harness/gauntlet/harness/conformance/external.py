@@ -25,6 +25,7 @@ _DISPOSABLE: Final = (
     # Lease IDs outside the run's range.
     *("lease.grant_without_id_chooses_one", "lease.negative_ids_are_ids", "*_of_lease_zero*"),
     *("*.without_a_lease_one_is_made", "errors.put_with_a_negative_lease"),
+    *("profile.leases-are-ttls", "profile.*/*"),
     # Requests that crash some releases, or make their members diverge.
     *("txn.range_at_an_old_revision_inside", "txn.does_not_put_when_a_later_read_is_refused"),
     *("watch.a_negative_start_is_refused", "errors.range_with_an_unknown_*"),

@@ -20,6 +20,7 @@ _MEANINGS = {
     Status.KNOWN: "fails because of a known bug of this release",
     Status.NOT_POSSIBLE: "the target cannot be set up as the case needs",
     Status.NOT_OFFERED: "this version does not have the feature",
+    Status.ACCEPTED: "differs as the store's profile says",
     Status.PASS: "as specified",
 }
 _LINK = re.compile(r"^(https://[\w./-]+): ")

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from gauntlet.harness.conformance.case import AREAS
@@ -11,12 +13,14 @@ from gauntlet.harness.conformance.runner import Outcome, Result, Status
 from gauntlet.harness.records.formats import FIELD, OUTPUT_FORMAT
 
 _COLUMNS = tuple(Status)
+NAMED = 2  # further cases with one cause, where they have not failed
+_PARTICULAR = re.compile(r"\{.*\}|\(to .*|b'[^']*'|\S*conformance/\S*|-?\d+")
 
 
 def counts(outcome: Outcome) -> dict[str, dict[Status, int]]:
     """Area to the number of its cases in each status; only areas that were run."""
     table: dict[str, dict[Status, int]] = {}
-    for area in AREAS:
+    for area in dict.fromkeys((*AREAS, *(result.case.area for result in outcome.results))):
         results = [result for result in outcome.results if result.case.area == area]
         if results:
             table[area] = {status: sum(r.status is status for r in results) for status in _COLUMNS}
@@ -31,7 +35,7 @@ def head(outcome: Outcome) -> str:
 
 
 def as_text(outcome: Outcome, passed_over: Sequence[str] = ()) -> str:
-    """The table of areas, then every case that needs a look."""
+    """The table of areas, then every case that needs a look, once."""
     shown = [status for status in _COLUMNS if outcome.count(status)]
     width = max(len(area) for area in (*AREAS, "total"))
     lines = [head(outcome), ""]
@@ -46,12 +50,25 @@ def as_text(outcome: Outcome, passed_over: Sequence[str] = ()) -> str:
         of_it = [result for result in notable if result.status is status]
         if of_it:
             lines += ["", f"{status.value}:"]
-            lines += [f"  {result.case.name}: {result.detail}" for result in of_it]
+            lines += _by_cause(of_it, in_full=status.bad)
     bad = sum(result.status.bad for result in outcome.results)
     verdict = "PASSED:" if outcome.ok else f"FAILED: {bad} of"
     lines += ["", f"target: {head(outcome)}", *passed_over]
     lines += [f"{verdict} {len(outcome.results)} cases in {outcome.seconds:.1f} s, seed {outcome.seed}"]
     return "\n".join(lines)
+
+
+def _by_cause(results: Sequence[Result], in_full: bool) -> Iterator[str]:
+    """Cases that say the same, but for their keys and numbers, stand below one example."""
+    alike: dict[str, list[Result]] = defaultdict(list)
+    for result in results:
+        alike[_PARTICULAR.sub("", result.detail) if in_full else result.detail].append(result)
+    for first, *others in sorted(alike.values(), key=len, reverse=True):
+        yield f"  {first.case.name}: {first.detail}"
+        names = [each.case.name for each in (others if in_full else others[:NAMED])]
+        yield from (f"    likewise {name}" for name in names)
+        if len(others) > len(names):
+            yield f"    and {len(others) - len(names)} more"
 
 
 def as_json(outcome: Outcome) -> str:

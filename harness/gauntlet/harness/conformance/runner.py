@@ -16,6 +16,7 @@ from pathlib import Path
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.confinement.guard import LEAST_LEASES, OverBudget, Refused, lease_ids
 from gauntlet.harness.confinement.terms import DISPOSABLE, Terms, new_run_prefix
+from gauntlet.harness.conformance import probes
 from gauntlet.harness.conformance.arena import Arena, NotPossible
 from gauntlet.harness.conformance.case import Case, Needs
 from gauntlet.harness.conformance.expect import Mismatch, words
@@ -23,6 +24,7 @@ from gauntlet.harness.conformance.external import needs_disposable, needs_quiet,
 from gauntlet.harness.conformance.interference import compacted_since, written_since, written_while_idle
 from gauntlet.harness.conformance.talk import Exchange, Place, Talk
 from gauntlet.harness.known_bugs.matching import failing
+from gauntlet.harness.profile import Profile
 from gauntlet.harness.redaction import redact
 from gauntlet.harness.spec import TargetSpec
 from gauntlet.harness.targets.base import TargetError
@@ -45,6 +47,7 @@ class Status(Enum):
     NOT_OFFERED = "not offered"
     KNOWN = "known upstream bug"
     NOT_POSSIBLE = "not possible"
+    ACCEPTED = "accepted"  # by the store's profile
 
     @property
     def bad(self) -> bool:
@@ -202,11 +205,26 @@ async def _attempt(case: Case, talk: Talk) -> str:
     except TimeoutError:
         last = f"; last: {talk.record[-1].path}" if talk.record else ""
         return f"expected an end within {case.timeout:g} s, got none{last}"
+    except IndexError:
+        last = f": {talk.record[-1].answer} (to {talk.record[-1].request})" if talk.record else ""
+        return f"a key, an event or another entry of a list is missing in the last response{last}"
     except (OSError, ValueError, LookupError, AttributeError) as error:
         return f"expected a usable response, got {type(error).__name__}: {error}"
     finally:
         await talk.close()
     return ""
+
+
+def as_profiled(result: Result, profile: Profile) -> Result:
+    """An entry of the profile accepts a failure, and is one itself if the case passes."""
+    case = result.case
+    listed = case.area == probes.AREA and case.title in (*profile.traits, *profile.lacks)
+    if not (reason := case.text if listed else profile.accepted.get(case.name)):
+        return result
+    if result.status is Status.PASS and case.title not in probes.BY_CHANCE:
+        return replace(result, status=Status.FAIL, detail="it passes: take its entry out of the profile")
+    differs = result.status.bad or (listed and result.status is Status.NOT_OFFERED)
+    return replace(result, status=Status.ACCEPTED, detail=reason) if differs else result
 
 
 def compare(case: Case, one: Result, other: Result, names: Sequence[str]) -> Result:
@@ -281,6 +299,7 @@ async def run_suite(
     jobs: int = JOBS,
     tell: Tell = _quiet,
     terms: Terms | None = None,
+    profile: Profile | None = None,
 ) -> Outcome:
     """All the cases; `tell` is called after each. The results come in the order of the cases.
 
@@ -295,7 +314,7 @@ async def run_suite(
     work = deque(shares(chosen))
     if any(TargetSpec.parse(spec).external for spec in specs):
         jobs = 1
-    terms = terms or Terms()
+    terms, profile = terms or Terms(), profile or Profile()
     root = new_run_prefix(terms.prefix) if any(map(terms.confine, specs)) else ""
     if (
         root
@@ -308,7 +327,7 @@ async def run_suite(
         folder = directory or temporary
         lanes = [
             [
-                Arena(spec, folder / f"{job}-{number}", toxiproxy, terms, root)
+                Arena(spec, folder / f"{job}-{number}", toxiproxy, terms, root, profile.all_traits)
                 for number, spec in enumerate(specs)
             ]
             for job in range(min(jobs, len(work)))
@@ -325,7 +344,7 @@ async def run_suite(
                             *(run_case(case, arena, nonce, len(lane) > 1) for arena in lane)
                         )
                         result = found[0] if len(found) == 1 else compare(case, found[0], found[1], names)
-                        results[case.name] = result
+                        result = results[case.name] = as_profiled(result, profile)
                         tell(result)
 
             async with asyncio.TaskGroup() as running:

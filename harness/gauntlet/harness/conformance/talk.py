@@ -8,7 +8,7 @@ Everything asked and answered is kept in `record`, so that two targets can be co
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
@@ -22,6 +22,7 @@ from gauntlet.harness.confinement.guard import Guard
 from gauntlet.harness.conformance.expect import Mismatch, expect_error
 from gauntlet.harness.conformance.normalise import Normaliser
 from gauntlet.harness.spec import Version
+from gauntlet.harness.targets.base import TargetError
 from gauntlet.harness.targets.foreign import not_offered
 from gauntlet.harness.transport import http as http1
 from gauntlet.harness.transport.http import HttpAnswer, HttpCall
@@ -89,6 +90,11 @@ class Place:
     token: str | None = None  # where one has to log in
     pages: Mapping[str, str] = field(default_factory=dict)  # where HTTP/1.1 is served, if elsewhere
     guard: Guard | None = None  # that `connect` has, for what is sent in other ways
+    whole: bool = True  # has it all of etcd's API?
+    traits: Sequence[str] = ()  # of the store's profile
+    restart: Callable[[], Awaitable[None]] | None = (
+        None  # kills the members, and waits until they serve again
+    )
 
     def client(self) -> EtcdClient:
         """A new one of the first member, for calls beside those of a case."""
@@ -100,7 +106,7 @@ class Place:
 class Talk:
     def __init__(self, place: Place, prefix: bytes, base: int, lease_base: int) -> None:
         self.place = place
-        self.version = place.version
+        self.version, self.traits = place.version, place.traits
         self.prefix = prefix
         self.base = base
         self.record: list[Exchange] = []
@@ -316,6 +322,16 @@ class Talk:
 
     # ---- the end ----
 
+    async def restart(self) -> None:
+        """For a case with a fresh cluster. Its streams and connections end."""
+        assert self.place.restart is not None
+        await self.close()
+        self._open, self._clients = [], {}
+        try:
+            await self.place.restart()
+        except TargetError as error:
+            raise Mismatch("a restart", "a store that serves again", str(error)) from error
+
     async def close(self) -> None:
         for stream in self._open:
             await stream.close()
@@ -428,6 +444,11 @@ class Watcher:
         record = self.channel.talk.record
         record[mark:] = sorted(record[mark:], key=lambda exchange: exchange.answer)
         return found
+
+    @property
+    def arrived(self) -> int:
+        """The events that have come, and were not taken yet."""
+        return len(self._events)
 
     async def events(self, count: int) -> list[Any]:
         return [await self.event() for _ in range(count)]

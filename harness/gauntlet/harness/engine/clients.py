@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from functools import partial
 
 from gauntlet.api.errors import RpcError
@@ -32,12 +32,16 @@ class ClientPool:
 
     store: StoreWatch | None = None
 
-    def __init__(self, plan: Plan, target: Target, recorder: Recorder, guard: Guard | None) -> None:
+    def __init__(
+        self, plan: Plan, target: Target, recorder: Recorder, guard: Guard | None, lacks: Container[str] = ()
+    ) -> None:
+        """lacks: the calls that the store does not serve."""
         self._guard = guard
         self._plan = plan
         self._target = target
         self._recorder = recorder
-        self._avoid = meets(avoided(plan, [*target.etcd_versions, plan.bugs_of]))
+        self._meets_a_bug = meets(avoided(plan, [*target.etcd_versions, plan.bugs_of]))
+        self._lacks = lacks
         self._user = (target.user, "") if target.user else None  # whom every client begins as
         self._logins = Logins()
         self.numbers = itertools.count()
@@ -98,11 +102,12 @@ class ClientPool:
             connection,
             self._recorder,
             self._plan.timeout if timeout is None else timeout,
-            self._avoid,
+            self._meets_a_bug,
             self._witnessed,
             None if self._guard is None else self._guard.check,
             self._logins,
         )
+        client.lacks = self._lacks
         if self._user is not None:
             client.be(*self._user)
         self._open.append((client, None))

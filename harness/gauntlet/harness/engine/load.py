@@ -53,7 +53,9 @@ class Load:
         self._shared: dict[type[Workload], dict[str, Any]] = {kind: {} for kind in self._kinds}
         self._pace = Pace(plan.rate)
         for kind in dict.fromkeys(run.workloads):
-            self.evidence.require(self._name(kind), _needs(kind))
+            self.evidence.require(
+                self._name(kind), (rpc for rpc in _needs(kind) if rpc not in run.profile.lacks)
+            )
         self.workloads = [self._new(number, run.epoch) for number in range(len(self._kinds))]
 
     def _new(self, number: int, epoch: int) -> Workload:
@@ -66,6 +68,7 @@ class Load:
             gateway=None if target.gateway is None else partial(self._noted, clients.by_gateway, kind),
             ours=target.can(PROCESS),
             whole=target.whole,
+            traits=self._run.profile.all_traits,
             new_lease=None if self._guard is None else self._guard.new_lease,
             addresses=target.reserved_addresses,
             connect_probe=partial(self._noted, clients.connect, kind, probe=True),

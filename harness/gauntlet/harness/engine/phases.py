@@ -210,7 +210,7 @@ class Play:
             self._carry = Carry(recorder.number)
             recorder.taps.append(self._carry.note)
         recorder.counts = self.view.counts
-        self._clients = ClientPool(self.plan, target, recorder, guard)
+        self._clients = ClientPool(self.plan, target, recorder, guard, self.prepared.profile.lacks)
         self._stack.push_async_callback(self._clients.close)
         self._load = Load(self.prepared, self._clients, guard)
         self._durable = DurableState(self.prepared, self._load, self._clients)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import shutil
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from gauntlet.checkers.codes import Code
@@ -36,6 +36,7 @@ from gauntlet.harness.plan import (
     PlanError,
     option_of,
 )
+from gauntlet.harness.profile import Profile, read_profile
 from gauntlet.harness.redaction import REDACTED
 from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.base import NETWORK, PACKETS, PEER_NETWORK, PEER_PACKETS
@@ -43,7 +44,7 @@ from gauntlet.harness.targets.links import CLIENT, PEER
 from gauntlet.harness.targets.proxies import LEASING
 from gauntlet.harness.tools.machine import require_linux
 from gauntlet.workloads.client import PATHS
-from gauntlet.workloads.registry import UnknownWorkload, checks
+from gauntlet.workloads.registry import MIXED, UnknownWorkload, checks
 from gauntlet.workloads.workload import Swarm, Workload
 
 GROWN = 5  # members, where a workload or a fault adds some
@@ -61,6 +62,7 @@ class PreparedRun:
     faults: FaultPlan
     epochs: int = 1
     epoch: int = 0
+    profile: Profile = field(default_factory=Profile)
 
     @property
     def prefix(self) -> str:
@@ -71,7 +73,7 @@ class PreparedRun:
     def has_long_lived(self) -> bool:
         """Does `LongLived` run beside its workloads? Not where they may touch its keys, or see its calls."""
         plan = self.plan
-        alone = plan.calls or needs_new_clusters(plan) or has_own_classes(plan)
+        alone = plan.calls or self.profile != Profile() or needs_new_clusters(plan) or has_own_classes(plan)
         return plan.duration > LONG and bool(self.workloads) and self.target.whole and not alone
 
     @property
@@ -90,17 +92,22 @@ class PreparedRun:
         seconds = self.plan.duration / self.epochs if one else max(1.0, self.plan.duration - done)
         plan = plan_of(self.plan, number, seconds)
         plan, faults = (plan, self.faults) if number == 1 else choose(plan, target)
-        return PreparedRun(plan, target, plan.client_workloads(), faults, 1 if one else self.epochs, number)
+        epochs = 1 if one else self.epochs
+        return PreparedRun(plan, target, plan.client_workloads(), faults, epochs, number, self.profile)
 
 
 def prepare(plan: Plan, where: Path | Target, observer: Observer | None = None) -> PreparedRun:
     """Starts and writes nothing. where: the folder for the members of a new cluster, or a running one."""
     if plan.confined or (plan.foreign and (plan.prefix == Plan().prefix or isinstance(where, Target))):
         plan = replace(plan, prefix=new_run_prefix(plan.prefix))  # keys that nobody has used
+    profile = read_profile(plan.profile)
+    plan = replace(plan, known=tuple(dict.fromkeys((*plan.known, *profile.known))))
+    if plan.workload == MIXED and profile.workload:
+        plan = replace(plan, workload=profile.workload)
     _check_names(plan)
     check_options(plan)
-    if (field := plan.lacks_secret) and not plan.spec.simulated:
-        place = "the command" if field == "application" else option_of(field)
+    if (name := plan.lacks_secret) and not plan.spec.simulated:
+        place = "the command" if name == "application" else option_of(name)
         raise PlanError(f"{place} has {REDACTED} in place of a secret, which was not saved: fill it in")
     workloads = plan.client_workloads()
     target = where if isinstance(where, Target) else _new_target(plan, where, observer or Observer())
@@ -129,7 +136,7 @@ def prepare(plan: Plan, where: Path | Target, observer: Observer | None = None) 
         kinds = possible(plan, faults, more=epochs > 1)
         _provide(target, plan, plan.workloads() if epochs > 1 else workloads, kinds)
         target.configure(replace(target.options, unlinked=_unlinked(plan, possible(plan, faults, more=True))))
-    return PreparedRun(plan, target, workloads, faults.only(plan.only), epochs)
+    return PreparedRun(plan, target, workloads, faults.only(plan.only), epochs, profile=profile)
 
 
 def _unlinked(plan: Plan, faults: Sequence[type[Fault]]) -> frozenset[str]:

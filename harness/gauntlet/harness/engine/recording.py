@@ -44,6 +44,8 @@ def recording(prepared: PreparedRun, path: Path) -> Iterator[RunDirectory]:
         "judged_by": judged_by(prepared.workloads),
         "schedule": redact_json(replace(prepared.faults, phases=prepared.faults.phases[:PHASES]).as_json()),
     }
+    if traits := prepared.profile.all_traits:
+        begun["traits"] = traits
     if prepared.has_long_lived:
         begun["also_checked"] = LongLived.checks
     directory.write_plan({**plan.redacted().to_json(), **begun})

@@ -23,6 +23,7 @@ from gauntlet.harness.faults import Command, known_faults, make_plan, parse_faul
 from gauntlet.harness.faults.recovery import SnapshotRecovery
 from gauntlet.harness.instrumented.settings import drawn_delays
 from gauntlet.harness.plan import SIMULATED, Plan
+from gauntlet.harness.profile import read_profile
 from gauntlet.harness.spec import Kind, TargetSpec
 from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.base import FAILPOINTS, TargetSpecError
@@ -112,7 +113,12 @@ def with_seed(plan: Plan, seed: int) -> Plan:
         faults = RIVALS
     if plan.spec.etcds:
         plan = replace(plan, lock_delays=plan.lock_delays or drawn_delays(seed))
-    return replace(plan, seed=seed, workload=plan.workload or workload, faults=plan.faults or faults)
+    return replace(
+        plan,
+        seed=seed,
+        workload=plan.workload or read_profile(plan.profile).workload or workload,
+        faults=plan.faults or faults,
+    )
 
 
 def drawn(
@@ -128,7 +134,11 @@ def drawn(
     cards, severe_cards = CONFINED_CARDS if confined else CARDS, {**dict.fromkeys(SEVERE, 1), "": CALM}
     if spec.simulated:
         cards, severe_cards = SIMULATED_CARDS, severe_cards | SIMULATED_FAULTS
-    workload = given.get("workload") or _dealt(seed, "workloads", cards)
+    workload = (
+        given.get("workload")
+        or read_profile(given.get("profile", "")).workload
+        or _dealt(seed, "workloads", cards)
+    )
     severe = _dealt(seed, "faults", severe_cards)
     nodes, there = _cluster(random, target, given, given.get("faults") or severe or "none")
     faults = given.get("faults") or _faults(random, there, severe)

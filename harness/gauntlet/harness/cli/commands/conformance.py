@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import itertools
 import tempfile
+from collections import Counter
 from collections.abc import Sequence
 from contextlib import nullcontext
 from functools import partial
@@ -23,6 +23,7 @@ from gauntlet.harness.tools.interrupt import answered_by, interrupted
 
 if TYPE_CHECKING:
     from gauntlet.harness.conformance.case import Case
+    from gauntlet.harness.profile import Profile
 
 
 @command()
@@ -37,9 +38,10 @@ if TYPE_CHECKING:
     "--profile",
     metavar="NAME",
     default="etcd",
-    help="The API to test: etcd, or kubernetes (what an API server needs of its store).",
+    help="The API to test: etcd, kubernetes (what an API server needs), or a file of a store's differences.",
     shell_complete=offer(completion.profiles),
 )
+@option("--draft", metavar="FILE", type=a_file, help="Write how the store differs to this new file.")
 @option(
     "--area",
     "areas",
@@ -61,6 +63,7 @@ def conformance(
     target: str,
     against: str | None,
     profile: str,
+    draft: Path | None,
     areas: Sequence[str],
     globs: Sequence[str],
     json: Path | None,
@@ -76,14 +79,18 @@ def conformance(
 
     Exit codes: 0 every case passes (or is not offered by this version), 1 some do not, 3 the harness failed.
     """
+    from gauntlet.harness.conformance.draft import drafted
     from gauntlet.harness.conformance.page import as_html
     from gauntlet.harness.conformance.report import as_json, as_text
     from gauntlet.harness.conformance.runner import JOBS, Result, run_suite
+    from gauntlet.harness.profile import read_profile
     from gauntlet.harness.tasks import run_until_interrupted
     from rich.console import Console
-    from rich.markup import escape
 
-    cases = _chosen(profile, areas, globs)
+    differences = read_profile(profile)
+    cases = _chosen(differences, areas, globs)
+    if draft is not None and (draft.exists() or against or random):
+        raise HarnessError(f"--draft takes a new file and one target, without --random; {draft} is unchanged")
     if list_cases:
         print("\n".join(f"{each.name}: {each.text} ({each.offered_text()})" for each in cases))
         return 0
@@ -96,18 +103,28 @@ def conformance(
         return _compare_at_random(target, against, random, seed, toxiproxy)
     console = Console()
 
-    progress, done = console.status("starting"), itertools.count(1)
+    progress, counts = console.status("starting"), Counter[str]()
 
     def tell(result: Result) -> None:
-        progress.update(f"{next(done)} of {len(cases)} cases")
-        if result.status.bad:
-            text = f"[red]{result.status.value}[/red] {escape(result.case.name)}: {escape(result.detail)}"
-            console.print(printable(text), soft_wrap=True)
+        counts.update(done=1, bad=result.status.bad)
+        progress.update(f"{counts['done']} of {len(cases)} cases, {counts['bad']} failed")
 
-    suite = partial(run_suite, against=against, seed=seed, toxiproxy=toxiproxy, terms=Terms(**terms))
+    suite = partial(
+        run_suite,
+        target,
+        against=against,
+        seed=seed,
+        toxiproxy=toxiproxy,
+        terms=Terms(**terms),
+        jobs=jobs or JOBS,
+        tell=tell,
+    )
     with progress if console.is_terminal else nullcontext():
-        outcome = run_until_interrupted(suite(target, cases, jobs=jobs or JOBS, tell=tell))
-    for path, text in ((json, as_json), (html, as_html)):
+        if draft is None:
+            outcome = run_until_interrupted(suite(cases, profile=differences))
+        else:
+            differences, outcome = run_until_interrupted(drafted(suite, cases, differences))
+    for path, text in ((json, as_json), (html, as_html), (draft, lambda _: differences.as_toml())):
         if path is not None:
             try:
                 path.write_text(text(outcome), encoding="utf-8")
@@ -118,20 +135,24 @@ def conformance(
     return 0 if outcome.ok else 1
 
 
-def _chosen(profile: str, areas: Sequence[str], globs: Sequence[str]) -> list[Case]:
+def _chosen(profile: Profile, areas: Sequence[str], globs: Sequence[str]) -> list[Case]:
     """Those of the profile, or of the areas if some are named, whose names fit."""
     from gauntlet.harness.conformance import cases  # noqa: F401 - importing them registers them
     from gauntlet.harness.conformance.case import AREAS, PROFILES, REGISTRY
+    from gauntlet.harness.conformance.probes import probes
 
-    if profile not in PROFILES:
-        raise HarnessError(unknown("profile", profile, PROFILES))
+    names = [each.name for each in REGISTRY.all()]
+    for name in profile.accepted.keys() - names:
+        raise HarnessError(
+            f"the profile accepts an {unknown('case', name, names, 'gauntlet conformance --list')}"
+        )
     for area in areas:
         if area not in AREAS:
             raise HarnessError(unknown("area", area, AREAS))
-    found = REGISTRY.select(areas or PROFILES[profile], globs)
+    found = REGISTRY.select(areas or PROFILES[profile.api], globs)
     if not found:
         raise HarnessError("no case has such a name; `gauntlet conformance --list` prints them all")
-    return found
+    return found if areas or globs else found + probes((*profile.traits, *profile.lacks))
 
 
 def _compare_at_random(target: str, against: str | None, steps: int, seed: int, toxiproxy: str) -> int:

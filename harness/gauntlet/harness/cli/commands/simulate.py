@@ -51,7 +51,15 @@ dump_option = option(
 @plan_options("mutant", "nodes", "shared", "flags", "env", "workload", "checks", defaults=SIMULATED)
 @plan_options("duration", "epoch", "until", "calls", "rate", "clients", "keys", "timeout", defaults=SIMULATED)
 @plan_options(
-    "faults", "phases", "only", "left_out", "allow_missing_faults", "known", "bugs_of", defaults=SIMULATED
+    "faults",
+    "phases",
+    "only",
+    "left_out",
+    "allow_missing_faults",
+    "known",
+    "bugs_of",
+    "profile",
+    defaults=SIMULATED,
 )
 @plan_options("fault_scale", "lock_delays", "interleaving", defaults=SIMULATED)
 @output("--out", metavar="DIR", type=a_file, default=RUNS, help="Where findings go, and the run of --seed.")

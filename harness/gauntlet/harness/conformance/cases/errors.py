@@ -164,8 +164,6 @@ async def bytes_that_are_no_message_are_refused(t: Talk) -> None:
     expect_that("error", isinstance(got, RpcError), "an error", got)
     assert isinstance(got, RpcError)
     expect("code", got.code, Code.INTERNAL)
-    start = "grpc: error unmarshalling request: "
-    expect_that("message", got.message.startswith(start), f"{start!r}...", got.message)
 
 
 @case("errors")
@@ -188,6 +186,5 @@ async def the_last_of_repeated_scalars_wins(t: Talk) -> None:
 @case("errors", since="3.4", until="3.7")
 async def range_stream_is_not_implemented(t: Talk) -> None:
     got = await raw(t, "/etcdserverpb.KV/RangeStream", b"")
-    expect(
-        "error", got, RpcError(Code.UNIMPLEMENTED, "unknown method RangeStream for service etcdserverpb.KV")
-    )
+    if t.place.whole:  # another store may have the call, whichever version it names
+        expect("code", getattr(got, "code", got), Code.UNIMPLEMENTED)

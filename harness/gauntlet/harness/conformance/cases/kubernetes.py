@@ -13,8 +13,9 @@ from typing import Any
 from gauntlet.api import errors
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb
+from gauntlet.checkers.traits import Trait
 from gauntlet.harness.conformance.case import case
-from gauntlet.harness.conformance.expect import expect, expect_keys, expect_that, expect_values
+from gauntlet.harness.conformance.expect import expect, expect_error, expect_keys, expect_that, expect_values
 from gauntlet.harness.conformance.talk import Talk, Watcher
 
 COMPACT_KEY = b"compact_rev_key"  # where API servers agree on who compacts
@@ -289,7 +290,7 @@ async def progress_is_told_when_asked_for(t: Talk) -> None:
     (last,) = await objects(t, "a")
     answer = await watcher.progress()
     expect_that("revision", answer.header.revision >= last, f"{last} or later", answer.header.revision)
-    expect("events before it", len(await watcher.events(1)), 1)
+    expect("events before it", watcher.arrived, 1)
 
 
 # ---- compaction, leases, the server ----
@@ -333,7 +334,11 @@ async def a_list_from_before_a_compaction_is_refused(t: Talk) -> None:
     """Then a client lists anew, so it must not be told anything else."""
     created = await objects(t, "pods/a", "pods/b", "pods/c")
     await compact(t, created[2])
-    await t.refused(t.range("pods/", "pods0", revision=created[0]), errors.COMPACTED)
+    listed = await t.outcome(t.range("pods/", "pods0", revision=created[0]))
+    if Trait.LATE_COMPACTION in t.traits and not isinstance(listed, errors.RpcError):
+        expect_values(listed, b"pods/a")
+    else:
+        expect_error("a list of a compacted revision", listed, errors.COMPACTED)
     expect("objects that are left", (await t.get("pods/", "pods0")).count, 3)
 
 
@@ -342,6 +347,11 @@ async def a_watch_from_before_a_compaction_ends_and_says_why(t: Talk) -> None:
     created = await objects(t, "a", "b", "c")
     await compact(t, created[2])
     watcher = await watch_all(t, created[0])
+    if Trait.LATE_COMPACTION in t.traits and not isinstance(
+        await t.outcome(t.all(revision=created[0])), errors.RpcError
+    ):
+        expect("mod revisions", [each.kv.mod_revision for each in await watcher.events(3)], created)
+        return
     answer = await watcher.answer()
     expect("canceled", answer.canceled, True)
     found = answer.compact_revision

@@ -1,0 +1,97 @@
+"""How a store differs from etcd: the one file that conformance, runs, hunts and the pytest suites read.
+
+    api = "kubernetes"               # or "etcd"
+    traits = ["late-compaction"]     # of `gauntlet.checkers.traits`
+    lacks = ["Lease/LeaseRevoke"]    # calls that it does not serve
+
+    [accepted]                       # conformance cases that fail
+    "kv.some_case" = "the reason"
+
+    [known]                          # codes of findings that do not count in a run
+    some-code = "the bug"
+
+The name of an API is a profile too.
+"""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import msgspec
+from gauntlet.checkers.traits import MEANINGS, Trait
+from gauntlet.harness.config import ConfigError, read_toml
+from gauntlet.harness.errors import unknown
+
+
+class Api(NamedTuple):
+    """`workload`: takes the place of `mixed`. `traits`: what its clients do not rely on."""
+
+    workload: str = ""
+    traits: tuple[Trait, ...] = ()
+
+
+APIS: Final = {
+    "etcd": Api(),
+    "kubernetes": Api(
+        "kubernetes",
+        (Trait.NO_KEY_VERSIONS, Trait.PREVIOUS_VALUES_ALWAYS, Trait.LEASES_ARE_TTLS, Trait.INEXACT_CONFLICTS),
+    ),
+}
+
+
+class Profile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    api: str = "etcd"
+    traits: tuple[str, ...] = ()
+    lacks: tuple[str, ...] = ()
+    accepted: dict[str, str] = {}
+    known: dict[str, str] = {}
+
+    @property
+    def all_traits(self) -> tuple[str, ...]:
+        """With those of its API."""
+        return tuple(dict.fromkeys(map(str, (*APIS[self.api].traits, *self.traits))))
+
+    @property
+    def workload(self) -> str:
+        return APIS[self.api].workload
+
+    def as_toml(self) -> str:
+        traits = "".join(f"\n    {json.dumps(each)},  # {MEANINGS[Trait(each)]}" for each in self.traits)
+        lacks = "".join(f"\n    {json.dumps(each)}," for each in self.lacks)
+        lines = ["# How this store differs from etcd, for --profile.", f"api = {json.dumps(self.api)}"]
+        lines += (f"{name} = [{items}\n]" for name, items in (("traits", traits), ("lacks", lacks)) if items)
+        for name, table in (("accepted", self.accepted), ("known", self.known)):
+            entries = [f"{_quoted(key)} = {_quoted(reason)}" for key, reason in table.items()]
+            lines += ["", f"[{name}]", *entries] * bool(entries)
+        return "\n".join(lines) + "\n"
+
+
+def _quoted(text: str) -> str:
+    return json.dumps(text, ensure_ascii=False).replace("\x7f", "\\u007f")
+
+
+def read_profile(name: str) -> Profile:
+    """Of an API or a file; an empty name is etcd. ConfigError."""
+    from gauntlet.workloads.client import PATHS  # too slow to load for --help
+
+    if (name or "etcd") in APIS:
+        return Profile(name or "etcd")
+    if not Path(name).is_file():
+        raise ConfigError(f"{unknown('profile', name, APIS)}, and there is no such file")
+    try:
+        profile = msgspec.convert(read_toml(Path(name)), Profile)
+    except msgspec.ValidationError as error:
+        raise ConfigError(f"{name}: {error}") from error
+    for kind, given, known in (
+        ("API", [profile.api], [*APIS]),
+        ("trait", profile.traits, [*map(str, Trait)]),
+        ("call", profile.lacks, [*PATHS]),
+    ):
+        for each in (each for each in given if each not in known):
+            raise ConfigError(f"{name}: {unknown(kind, each, known)}")
+    for entry, reason in (profile.accepted | profile.known).items():
+        if not reason.strip():
+            raise ConfigError(f"{name}: {entry} needs a reason")
+    return profile
