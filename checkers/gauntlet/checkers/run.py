@@ -154,6 +154,8 @@ class Run:
     """From when on the next epoch has every line. This one is cut off a little later."""
     end_revision: int = UNLIMITED
     """After which the next epoch has every revision."""
+    holders: Sequence[Fields] = ()
+    """Of an application's locks before this epoch, as the check `application` of the one before gave them."""
     traits: Collection[str] = ()
     """In which the store may differ from etcd (`traits.apply_traits`)."""
     derived: dict[object, Any] = field(default_factory=dict, init=False, repr=False, compare=False)

@@ -12,6 +12,7 @@ from gauntlet.harness.cli.root import call
 from gauntlet.harness.engine import borders
 from gauntlet.harness.records.rundir import read_lines
 from gauntlet.harness.testing import ClusterUnderTest, HarnessError, PlanError, RunFailed, Settings
+from support.needs import need
 
 pytestmark = pytest.mark.integration
 
@@ -162,3 +163,24 @@ def test_a_large_history_of_an_application_becomes_epochs(cluster, monkeypatch):
     assert (result.exit_code, result.results["stats"]["counts"]["put"]["ok"] >= 80) == (4, True)
     lines = read_lines(result.directory.history_file)
     assert sum("process" in each and each.get("rpc") == "KV/Put" for each in lines) == 80
+
+
+# Takes a lock with a lease, which it lets expire, and writes under it before and after. Argument: the TTL.
+LOSES_ITS_LOCK = """
+lease=$(etcdctl lease grant "$0" | cut -d' ' -f2)
+etcdctl put /leader me --lease "$lease"; etcdctl put /data/x 1
+sleep 4.5
+etcdctl put /data/x 2
+"""
+
+
+@pytest.mark.parametrize(
+    ("ttl", "verdict"), [(2, "invalid"), pytest.param(60, "valid", marks=pytest.mark.nightly)]
+)
+def test_a_lock_is_followed_through_epochs(cluster, ttl, verdict):
+    need("etcdctl")
+    command = ["sh", "-c", LOSES_ITS_LOCK, str(ttl)]
+    result = cluster.run(application=command, locks=["/leader=/data"], epoch=1.8, shared=False)
+    assert len(result.record.epochs) > 2
+    assert result.verdict == verdict
+    assert verdict == "valid" or result.record.explanation["code"] == "write-under-lost-lock"

@@ -5,19 +5,21 @@ from __future__ import annotations
 from typing import Final
 
 from gauntlet.checkers.application import fencing, watch_gaps
+from gauntlet.checkers.application.claims import Lock
 from gauntlet.checkers.application.retries import repeated_writes
 from gauntlet.checkers.application.traffic import Traffic
 from gauntlet.checkers.check import checker
 from gauntlet.checkers.etcd.watches import order
 from gauntlet.checkers.guarantees import Tally
 from gauntlet.checkers.lease.check import check_leases
-from gauntlet.checkers.run import Run
+from gauntlet.checkers.run import UNLIMITED, Run
 from gauntlet.checkers.store.check import check_etcd
 from gauntlet.checkers.verdict import CheckResult
 from gauntlet.checkers.watch.check import check_watch
 from porcupine.search import Verdict
 
 NAME: Final = "application"
+HOLDERS: Final = "holders"  # in the details of an epoch: `Run.holders` of the next
 
 
 @checker(
@@ -29,19 +31,29 @@ NAME: Final = "application"
 def check_application(run: Run, tally: Tally) -> CheckResult:
     """Notes are the result's `remarks`; they do not change the verdict."""
     if not run.processes:
-        return tally.result(NAME, "", {}, nothing="no application was recorded: there is nothing to check")
+        idle = {HOLDERS: list(run.holders)} if run.holders else {}
+        return tally.result(NAME, "", idle, nothing="no application was recorded: there is nothing to check")
     traffic = Traffic(run)
     locks = [(_bytes(name), _bytes(prefix)) for name, prefix in dict.fromkeys(run.locks)]
     for note in repeated_writes(traffic):
         tally.remark(note)
-    findings = [*fencing.unfenced_writes(traffic, locks, tally), *watch_gaps.watch_gaps(traffic, tally)]
+    named = {name: Lock(name, traffic) for name, _ in locks}
+    findings = [
+        *fencing.unfenced_writes(traffic, named, locks, tally),
+        *watch_gaps.watch_gaps(traffic, tally),
+    ]
     doubt = _store_violation(run) if findings else ""
     for finding in findings:
         if doubt:
             tally.doubt(finding.guarantee, f"{finding.brief}, but {doubt}")
         else:
             tally.fail(finding)
-    return _result(run, tally, bool(locks))
+    result = _result(run, tally, bool(locks))
+    if run.end_ns < UNLIMITED:
+        result.details[HOLDERS] = [
+            each for lock in named.values() for each in lock.handed_on(run.end_revision)
+        ]
+    return result
 
 
 def _bytes(value: str | bytes) -> bytes:
@@ -69,6 +81,8 @@ def _result(run: Run, tally: Tally, declared: bool) -> CheckResult:
     result.exercised = True
     if tally.unproven and not tally.findings:
         result.summary = "; ".join(dict.fromkeys(tally.unproven.values()))
+        is_an_epoch = run.continued or run.end_ns < UNLIMITED
+        result.exercised = not (is_an_epoch and all(map(fencing.is_idle, tally.unproven.values())))
     elif not tally.findings and not tally.known_bugs:
         result.verdict, result.summary = Verdict.VALID, f"no mistake found ({subject})"
     return result

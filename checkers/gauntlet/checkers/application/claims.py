@@ -11,14 +11,16 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections import defaultdict
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from operator import attrgetter
 from typing import Any, Final
 
 from gauntlet.checkers.application.traffic import Traffic
 from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.etcd.watches import order, text_of
 from gauntlet.checkers.model.state import Change
-from gauntlet.checkers.run import Process
+from gauntlet.checkers.run import Fields, Process
 from gauntlet.checkers.timeline.known import NEVER
 from porcupine.history import Operation
 
@@ -57,7 +59,32 @@ class Lock:
         self._single = any(kv and kv.lease for kv in (store.get(name, store.first), *held))
         self._replay(traffic)
         self._attribute(traffic)
+        self._inherit(traffic.run.holders)
         self.keys = {claim.key for claim in self.claims}
+
+    def _inherit(self, earlier: Sequence[Fields]) -> None:
+        lost = []
+        for each in (each for each in earlier if order(each["lock"]) == self.name):
+            key, owner, ended = order(each["key"]), Process(each["process"], each["life"]), each["ended"]
+            if ended:
+                lost.append(Claim(key, 0, 0, 0, ended, owners={owner}, cut_short=each["cut_short"]))
+            elif self.holders and self.holders[0].key == key:
+                self.holders[0].owners.add(owner)
+        self.holders[:0] = lost
+
+    def handed_on(self, revision: int) -> Iterator[Fields]:
+        """To the next epoch: who holds it at that revision, and who has lost it without letting go."""
+        for process in sorted({owner for claim in self.holders for owner in claim.owners}):
+            claim = self.last_held(process, revision)
+            if claim is not None and not (claim.ended <= revision and claim.releases):
+                yield {
+                    "lock": text_of(self.name),
+                    "key": text_of(claim.key),
+                    "cut_short": claim.cut_short,
+                    "process": process.name,
+                    "life": process.life,
+                    "ended": claim.ended * (claim.ended <= revision),
+                }
 
     def holder(self, revision: int) -> Claim | None:
         """None while the lock is free."""

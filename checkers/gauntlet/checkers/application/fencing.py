@@ -10,7 +10,7 @@ the same transaction. Otherwise the write is
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -27,6 +27,7 @@ from gauntlet.checkers.run import Process
 from porcupine.history import Operation
 
 GUARANTEE: Final = "fenced"
+_NEVER_HELD, _NEVER_WROTE = "the application never held", "the application wrote no key that begins with"
 FIX: Final = (
     "Usual fix: write in a transaction that compares the lock key's create revision with the one it had when"
     " the lock was taken (Mutex.IsOwner in Go), and stop when that fails. Checking before the write is not"
@@ -35,15 +36,14 @@ FIX: Final = (
 
 
 def unfenced_writes(
-    traffic: Traffic, declared: Sequence[tuple[bytes, bytes]], tally: Tally
+    traffic: Traffic, locks: Mapping[bytes, Lock], declared: Sequence[tuple[bytes, bytes]], tally: Tally
 ) -> Iterator[Finding]:
     """The violations, for (lock name, guarded prefix) pairs. Counts, notes and doubts go to the tally."""
-    locks = {name: Lock(name, traffic) for name, _ in declared}
     lock_keys = {key for lock in locks.values() for key in lock.keys}
     for name, prefix in declared:
         lock = locks[name]
         if not any(claim.owners for claim in lock.holders):
-            tally.doubt(GUARANTEE, f"the application never held {text(name)}; {_leased_keys(traffic)}")
+            tally.doubt(GUARANTEE, f"{_NEVER_HELD} {text(name)}; {_leased_keys(traffic)}")
             continue
         written = False
         for revision, changes in traffic.store.changes.items():
@@ -71,7 +71,12 @@ def unfenced_writes(
             else:
                 tally.remark(writes[-1].finding(excuse))
         if not written:
-            tally.doubt(GUARANTEE, f"the application wrote no key that begins with {text(prefix)}")
+            tally.doubt(GUARANTEE, f"{_NEVER_WROTE} {text(prefix)}")
+
+
+def is_idle(doubt: str) -> bool:
+    """Is it only that the application did not use a lock?"""
+    return doubt.startswith((_NEVER_HELD, _NEVER_WROTE))
 
 
 def _leased_keys(traffic: Traffic) -> str:
@@ -144,6 +149,8 @@ class _Write:
         """A comparison is proven useless only when a takeover has not changed its result."""
         if self.own is None or (compare.result == "=" and within(self.key, compare.key, compare.end)):
             return True
+        if self.own.ended <= self.traffic.store.first:  # in an earlier epoch
+            return True
         if holds(self.before, compare) != holds(self.traffic.store.at(self.own.ended - 1), compare):
             return True
         if self.holder is not None and within(self.holder.key, compare.key, compare.end):
@@ -176,7 +183,8 @@ class _Write:
         )
         sentences = [f"{brief}."]
         if own is not None:
-            when = seconds(self.traffic.seen_ns(own.ended))
+            earlier = own.ended <= self.traffic.store.first
+            when = "in an earlier epoch" if earlier else seconds(self.traffic.seen_ns(own.ended))
             sentences.append(
                 f"It held the lock with the key {text(own.key)} until revision {own.ended} ({when})."
             )

@@ -6,6 +6,7 @@ from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
 
+from gauntlet.checkers.application.check import HOLDERS
 from gauntlet.checkers.registry import UnknownCheck
 from gauntlet.checkers.verdict import EXIT_CODES, CheckResult
 from gauntlet.harness.analysis.totals import added_up
@@ -81,7 +82,7 @@ def summed_up(directory: RunDirectory, plan: Plan, epochs: Sequence[Checked]) ->
         deciding.undecided, reason=f"in epoch {number}, {deciding.undecided.reason}"
     )
     if verdict is not Verdict.INVALID and (not undecided or deciding.state == INTERRUPTED):
-        undecided = _unfinished(directory, [each for each in epochs if each.whole], state)
+        undecided = _unfinished(directory, [each for each in epochs if "load_seconds" in each.plan], state)
         verdict, number = (Verdict.UNKNOWN if undecided else verdict), 0
     return Results(
         verdict,
@@ -97,7 +98,7 @@ def summed_up(directory: RunDirectory, plan: Plan, epochs: Sequence[Checked]) ->
         versions=every[0].versions,
         judged_in_seconds=round(sum(each.judged_in_seconds for each in every), 3),
         parts=_parts([each.parts for _, each in counting if each.parts]),
-        epochs=[_summary(*each) for each in enumerate(epochs, 1)],
+        epochs=[_summary(number, each, number in dict(counting)) for number, each in enumerate(epochs, 1)],
         deciding=number,
         saw_epochs=list(map(str, stored.get("saw_epochs", ()))),
     )
@@ -137,13 +138,12 @@ def _unfinished(directory: RunDirectory, whole: Sequence[Checked], state: str) -
             "the run was interrupted" if state == INTERRUPTED else stored.get("ended_early", "the run ended")
         )
         done = sum(each.plan.get("load_seconds", 0) for each in whole)
-        return Undecided(
-            f"{why} after {counted(len(whole), 'epoch')}, {done:,.0f} of {stored['duration']:,.0f} s"
-        )
+        planned = f" of {stored['duration']:,.0f}" if done <= stored["duration"] else ""  # faults take longer
+        return Undecided(f"{why} after {counted(len(whole), 'epoch')}, {done:,.0f}{planned} s")
     return Undecided(guard.trouble) if guard and guard.trouble else None
 
 
-def _summary(number: int, epoch: Checked) -> EpochSummary:
+def _summary(number: int, epoch: Checked, counts: bool) -> EpochSummary:
     stored, results, why = epoch.plan, epoch.results, epoch.results.explanation or {}
     about = results.undecided.reason if results.undecided else why.get("headline") or why.get("label")
     return EpochSummary(
@@ -156,6 +156,7 @@ def _summary(number: int, epoch: Checked) -> EpochSummary:
         results.faults.get("took_effect", 0),
         results.stats.get("service") or {},
         number > 1 and stored.get("continued") is False,
+        counts,
     )
 
 
@@ -163,11 +164,14 @@ def _parts(epochs: Sequence[Parts]) -> Parts | None:
     """Of each, the first with the gravest verdict. The command ends in the last epoch."""
 
     def gravest(parts: Sequence[Part]) -> Part:
-        return next(each for each in parts if each.verdict is worst(part.verdict for part in parts))
+        verdict = worst(part.verdict for part in parts)
+        return next(each for each in parts if each.verdict is verdict)
 
     if not epochs:
         return None
     store, use = gravest([each.store for each in epochs]), gravest([each.application for each in epochs])
+    if use.verdict is Verdict.VALID:
+        use = Part(use.verdict, f"no mistake found in {counted(len(epochs), 'epoch')}")
     return Parts(store, use, next((each.command for each in reversed(epochs) if each.command), None))
 
 
@@ -186,6 +190,7 @@ def _check(results: Sequence[tuple[int, CheckResult]], settled: bool) -> CheckRe
     verdict = worst(check.verdict for _, check in counting)
     number, check = next(each for each in counting if each[1].verdict is verdict)
     details = added_up([each.details for _, each in results])
+    details.pop(HOLDERS, None)
     if verdict is not Verdict.VALID:
         own = {name: check.details[name] for name in ("findings", "certificate") if name in check.details}
         return replace(check, summary=f"epoch {number}: {check.summary}", details=details | own)

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from gauntlet.checkers import certificates
+from gauntlet.checkers.application.check import HOLDERS
 from gauntlet.checkers.check import Checker
 from gauntlet.checkers.etcd.calls import Range
 from gauntlet.checkers.etcd.watches import Delivery
@@ -43,7 +44,7 @@ from gauntlet.harness.records.rundir import (
     RunDirectoryError,
     reading,
 )
-from gauntlet.harness.records.schema import FaultRecord, Results, Undecided, faults_of, members_of
+from gauntlet.harness.records.schema import FaultRecord, Results, Undecided, faults_of, members_of, results_of
 from gauntlet.harness.records.versions import gauntlet_version
 from gauntlet.harness.spec import Kind
 from gauntlet.workloads.registry import Judged, UnknownWorkload, judged_by
@@ -86,6 +87,12 @@ def planned_checks(directory: RunDirectory) -> tuple[str, ...]:
         watched = directory.watches_file.exists() and directory.watches_file.stat().st_size
         return (*earlier.CHECKS, "watch") if watched else earlier.CHECKS
     return (*judged.checks, *OF_APPLICATIONS * plan.relayed, *plan.checks, *stored.get("also_checked", ()))
+
+
+def required_checks(directory: RunDirectory) -> set[str]:
+    """Those of them that must have had something to look at."""
+    plan, judged = planned(directory, directory.read_plan())
+    return {*judged.subjects, *plan.checks, APPLICATION, "stats"}
 
 
 Tell = Callable[[str], None]  # is told what begins
@@ -232,6 +239,8 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
         rates = (each.params.get("rate", 1) for each in faults if each.name == "clock")
         run.election_ms = round(election_ms / min([1, *rates]))
     run.direct, run.continued = not plan.foreign, stored.get("continued") is True
+    if run.continued and plan.relayed:
+        run.holders = _holders_before(directory, stored)
     if members.border:
         run.end_ns, run.end_revision = members.border.at_ns, members.border.revision
     run.others_compact = plan.others_compact or stored.get("others_compact") is True
@@ -255,6 +264,17 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
         correct_revisions(run)
     apply_traits(run, stored.get("traits", ()))
     return run
+
+
+def _holders_before(epoch: RunDirectory, stored: Mapping[str, Any]) -> list[dict[str, Any]]:
+    """None where the epoch before is not there, or has not been checked."""
+    before = results_of(RunDirectory(epoch.path.parent.parent).epoch(stored[EPOCH_OF][1] - 1)) or Results()
+    return [
+        each
+        for check in before.checks
+        if check.name == APPLICATION
+        for each in check.details.get(HOLDERS, ())
+    ]
 
 
 def _application_was_served(run: Run) -> bool:

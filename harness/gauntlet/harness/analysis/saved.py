@@ -12,7 +12,7 @@ A *model* here is one of three things:
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from operator import attrgetter
@@ -28,7 +28,7 @@ from gauntlet.checkers.registry import CHECKERS, cost, find, installed
 from gauntlet.checkers.robustness import operations, watches
 from gauntlet.checkers.verdict import CheckResult, Explanation, overall
 from gauntlet.harness.analysis.budget import limit
-from gauntlet.harness.analysis.pipeline import applied, planned_checks, read_run
+from gauntlet.harness.analysis.pipeline import applied, planned_checks, read_run, required_checks
 from gauntlet.harness.errors import HarnessError, unknown
 from gauntlet.harness.records.rundir import RunDirectory
 from porcupine import certificate, evidence, loading
@@ -83,6 +83,8 @@ class Saved:
     """Of the formats that porcupine reads."""
     missing: str = ""
     """Which file of a run has lost lines."""
+    required: Container[str] | None = None
+    """The checks that must have had something to look at; None: all."""
 
     @property
     def operations(self) -> Sequence[Operation]:
@@ -175,7 +177,15 @@ def _directory(path: Path, format: str, model: str | None, options: Options) -> 
         raise _unfit(path, RUN_DIRECTORY, model)
     run = read_run(directory)
     checks = (model,) if model else planned_checks(directory)
-    return Saved(path, RUN_DIRECTORY, model or AS_RUN, run, checks, missing=directory.missing_lines())
+    return Saved(
+        path,
+        RUN_DIRECTORY,
+        model or AS_RUN,
+        run,
+        checks,
+        missing=directory.missing_lines(),
+        required=required_checks(directory),
+    )
 
 
 def _report(path: Path, clients: Sequence[Path], model: str | None) -> Saved:
@@ -298,7 +308,7 @@ def judge(saved: Saved, seconds: float | None, kernel: str | None, executor: Exe
                 checks = [applied(find(name), saved.run) for name in dict.fromkeys((*saved.checks, "stats"))]
             else:  # no word of the run as such: only the check that was asked for counts
                 checks = [applied(find(name), saved.run, ValueError) for name in saved.checks]
-            verdict = overall(checks) if saved.model == AS_RUN else checks[0].verdict
+            verdict = overall(checks, saved.required) if saved.model == AS_RUN else checks[0].verdict
         except ValueError as error:
             raise SavedError(f"{saved.path}: {error}") from error
         if verdict is Verdict.VALID and saved.loaded and (reason := saved.loaded.missing_evidence):

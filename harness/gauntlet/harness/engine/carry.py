@@ -2,7 +2,7 @@
 
 - Calls that may still take effect, and revocations, which a late response can overtake.
 - Of each lease, the renewal that keeps it longest, and the last call that may have renewed it.
-- The streams that are open, with the position of each watcher.
+- The streams that are open, with the position of each watcher; an application's that have just ended too.
 
 Each is given as lines of the history. To leave a lease out is always safe: the checks then take it for one
 that is older than the history.
@@ -46,6 +46,7 @@ class Carry:
         self._renewals: dict[int, _Renewal] = {}  # by lease
         self._attempts: dict[int, _Attempt] = {}
         self._streams: dict[int, OpenStream] = {}
+        self._broken: list[tuple[OpenStream, Line]] = []  # an application's watches, which it may resume
         self._members_changed = -LINGER  # when; that may renew all leases, or bring back old ones
 
     def note(self, line: Line) -> None:
@@ -74,6 +75,8 @@ class Carry:
         number = line["stream"]
         if "ended" in line or "closed" in line:
             stream = self._streams.pop(number, None)
+            if stream is not None and "process" in line and line["rpc"] == "Watch/Watch":
+                self._broken.append((stream, line))
             for asked in stream.kept if isinstance(stream, Renewals) else ():
                 self._attempts[asked["request"].get("ID", 0)] = _Attempt(asked["at_ns"], line["at_ns"], asked)
             return
@@ -111,6 +114,7 @@ class Carry:
             for lease, each in self._attempts.items()
             if each.back + LINGER > (self._renewals[lease].called if lease in self._renewals else now)
         }
+        self._broken = [(stream, end) for stream, end in self._broken if end["at_ns"] >= horizon]
         for stream in self._streams.values():
             stream.forget(horizon)
         return min([horizon, *(each.called - LINGER for each in self._renewals.values())])
@@ -125,6 +129,8 @@ class Carry:
             about |= {"rpc": _KEEP_ALIVE, "stream": self._new_id()}
             yield {"id": self._new_id(), **about, "at_ns": called, "request": {"ID": lease}}
             yield {"id": self._new_id(), **about, "at_ns": back, "closed": True}
+        for stream, end in self._broken:
+            yield from (*stream.lines(), end)
         for stream in self._streams.values():
             yield from stream.lines()
 

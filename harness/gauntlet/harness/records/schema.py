@@ -239,6 +239,7 @@ class EpochSummary(Struct):
     faults: int
     service: dict[str, float] = {}
     new_cluster: bool = False
+    counts: bool = True  # not if it gave a check nothing to look at, or ran on a spoiled cluster
 
 
 class Results(Struct):
