@@ -6,6 +6,7 @@ agrees with anything.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Hashable, Iterator
 from dataclasses import replace
 from enum import StrEnum
@@ -91,23 +92,26 @@ def _change_pairs(run: Run, fields: Any) -> None:
 
 
 def _a_lease_for_each_write(run: Run) -> None:
-    """Each write with a lease gets one of its own, which is granted at some moment from the real grant to the
-    end of the write. A pair with another lease than its write's keeps that, and is wrong."""
+    """Where grants share an ID, each write with it gets a lease of its own, which is granted at some moment
+    from the real grant to the end of the write. A pair with another lease than its write's stays wrong."""
+    ids = Counter(each.response.id for each in run.history if isinstance(each.response, c.GrantAnswer))
+    shared = {lease for lease, times in ids.items() if times > 1}
     own: dict[tuple[bytes, bytes | None, int | None], int] = {}
     granted: dict[tuple[Hashable, int], Operation] = {}  # the last, by client and ID
-    grants: list[Operation] = []
+    history: list[Operation] = []
     for operation in run.history:
-        if isinstance(operation.response, c.GrantAnswer):
+        if isinstance(operation.response, c.GrantAnswer) and operation.response.id in shared:
             granted[operation.client, operation.response.id] = operation
-        for put in (each for each in puts(operation.call) if each.lease):
+            continue
+        history.append(operation)
+        for put in (each for each in puts(operation.call) if each.lease in shared):
             lease = own.setdefault((put.key, put.value, put.lease), _OWN_LEASES + len(own))
-            grants += _regranted(granted.pop((operation.client, put.lease), None), lease, operation)
-    others = (each for each in run.history if not isinstance(each.response, c.GrantAnswer))
-    run.history = sorted([*others, *grants], key=lambda each: each.call_time_ns)
+            history += _regranted(granted.pop((operation.client, put.lease), None), lease, operation)
+    run.history = sorted(history, key=lambda each: each.call_time_ns)
 
     def fields(key: bytes, value: bytes | None, lease: int | None) -> dict[str, int | None]:
         """Without its value, as in a list of keys, a pair does not show which write it is from."""
-        return {"lease": own.get((key, value, lease), None if lease and not value else lease)}
+        return {"lease": own.get((key, value, lease), None if lease in shared and not value else lease)}
 
     _change_pairs(run, fields)
     for delivery in (each for watcher in run.watches for each in watcher.deliveries):

@@ -459,3 +459,10 @@ def _tidy(request: pytest.FixtureRequest, members: Path) -> None:
         return
     if policy == "none" or (policy == "failed" and vars(request.node).get(_PASSED, True)):
         remove_data(members)
+
+
+def profile_workload(config: pytest.Config) -> str:
+    """The only workload that the store's profile has; empty if it has all. The suites ask for it."""
+    from gauntlet.harness.profile import read_profile
+
+    return read_profile(configured(config).get("profile", "")).workload

@@ -178,7 +178,7 @@ etcdctl put /data/x 2
     ("ttl", "verdict"), [(2, "invalid"), pytest.param(60, "valid", marks=pytest.mark.nightly)]
 )
 def test_a_lock_is_followed_through_epochs(cluster, ttl, verdict):
-    need("etcdctl")
+    need("etcd 3.4")  # for its etcdctl
     command = ["sh", "-c", LOSES_ITS_LOCK, str(ttl)]
     result = cluster.run(application=command, locks=["/leader=/data"], epoch=1.8, shared=False)
     assert len(result.record.epochs) > 2

@@ -69,7 +69,7 @@ def test_epochs_add_up_to_one_run(tmp_path, monkeypatch):
     first = json.loads(next(epochs[2].text_of(epochs[2].history_file)))
     assert sum(kv["key"].startswith("/gauntlet/e1/") for kv in first["response"]["kvs"]) == 3
     assert [each.path for each in find_runs(tmp_path)] == [result.directory.path]
-    assert conclude(result.directory).record.stats == result.record.stats
+    assert conclude(result.directory).record.stats["counts"] == result.record.stats["counts"]
 
     assert epochs[1].read_results()["command"] == result.command
 

@@ -266,7 +266,7 @@ def test_a_failed_run_with_a_history_stays_and_is_not_judged(
         (tmp_path / "run" / "history.jsonl").touch()
         raise ToolError("the disk is full")
 
-    monkeypatch.setattr("gauntlet.harness.run.Play.run", fail)
+    monkeypatch.setattr("gauntlet.harness.engine.phases.Play.run", fail)
     with pytest.raises(ToolError):
         asyncio.run(record(QUICK, tmp_path / "run"))
     plan = json.loads((tmp_path / "run" / "plan.json").read_text())

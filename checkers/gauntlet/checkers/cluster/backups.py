@@ -43,7 +43,12 @@ def _wrong(run: Run, contents: Fields, due: int) -> tuple[Code, str] | None:
     known, revision = known_store(run), contents["revision"]
     if revision < due:
         return Code.BACKUP_STALE, f"of revision {revision}, after it had acknowledged {due}"
-    if run.private and not run.omitted and known.tells(revision) and known.store.covers(*EVERYTHING):
+    if (
+        run.private
+        and not (run.omitted or run.traits)
+        and known.tells(revision)
+        and known.store.covers(*EVERYTHING)
+    ):
         kvs = known.store.range(*EVERYTHING, revision)
         if digest(kvs) != contents["digest"]:
             keys = f"whose {contents['keys']} keys are not the store's {len(kvs)}"

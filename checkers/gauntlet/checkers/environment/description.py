@@ -14,7 +14,7 @@ from typing import Final
 from gauntlet.checkers.environment.effects import ANY, Cause, Effect, causes_of
 from gauntlet.checkers.environment.leadership import Leadership
 from gauntlet.checkers.environment.windows import Span, Windows
-from gauntlet.checkers.run import UNLIMITED, Run
+from gauntlet.checkers.run import CARRIED, UNLIMITED, Run
 
 SECOND: Final = 1_000_000_000
 ELECTION_MS: Final = 1000  # etcd's default
@@ -61,7 +61,8 @@ class Environment:
         self.settings = Settings.of(run)
         self.leadership = Leadership(run)
         self.causes = [cause for record in run.faults for cause in causes_of(record)]
-        self._direct = run.direct
+        self.own_faults = sum(CARRIED not in record for record in run.faults)  # and no other epoch's
+        self._direct, self._members = run.direct, {each.member for each in run.headers}
         self._windows: dict[tuple[frozenset[Effect], str], Windows] = {}
         self._interruptions: dict[str, Windows] = {}
 
@@ -104,6 +105,12 @@ class Environment:
                 spans += self.leadership.while_leading(link.peer, _until_reconnected(link))
             self._interruptions[member] = Windows(spans)
         return self._interruptions[member]
+
+    def lost_power(self, start: int, end: int) -> bool:
+        """Did every member that the run knows of lose power in that time?"""
+        causes = (each for each in self.of({Effect.RESTART}) if each.fault == "power")
+        struck = {each.member for each in causes if start <= each.end and each.start <= end}
+        return bool(struck) and struck >= self._members
 
     def behind(self, member: str, start: int, end: int) -> str:
         """Why the member may not have applied what others have."""

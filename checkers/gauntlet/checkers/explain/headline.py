@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Any, Final
 
-from gauntlet.checkers.codes import Code
+from gauntlet.checkers.codes import LOST_WITH_THE_POWER, Code
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.words import gap, text
 from gauntlet.checkers.verdict import Explanation
@@ -47,7 +47,8 @@ class _Said:
 def headline(explanation: Explanation, named: Sequence[Operation], history: Iterable[Operation]) -> str:
     """Of an explanation that has its `story`. `named`: its operations, the first called first."""
     said = [found for operation in named if (found := _said(operation)) is not None]
-    for rule in _RULES.get(explanation.get("code", ""), ()):
+    lost = explanation.get("label") == LOST_WITH_THE_POWER  # which the operations alone do not show
+    for rule in () if lost else _RULES.get(explanation.get("code", ""), ()):
         for sentence in rule(said, history):
             return sentence
     return explanation.get("brief") or _plainly(explanation)

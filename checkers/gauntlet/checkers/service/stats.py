@@ -126,7 +126,7 @@ def check_stats(run: Run, tally: Tally) -> CheckResult:
         "elections": _elections(run),
         "outside_faults": clear,
         "inside_faults": faulty,
-        "faults": sum(CARRIED not in each for each in run.faults),
+        "faults": environment(run).own_faults,
         "errors": dict(sorted(errors.items(), key=lambda item: -item[1])[:20]),
     }
     verdict, summary = _judge(clear, faulty, bool(run.faults))

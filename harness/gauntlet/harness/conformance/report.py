@@ -58,11 +58,16 @@ def as_text(outcome: Outcome, passed_over: Sequence[str] = ()) -> str:
     return "\n".join(lines)
 
 
+def cause_of(detail: str) -> str:
+    """What a failed case said, without its keys and numbers."""
+    return _PARTICULAR.sub("", detail)
+
+
 def _by_cause(results: Sequence[Result], in_full: bool) -> Iterator[str]:
-    """Cases that say the same, but for their keys and numbers, stand below one example."""
+    """Cases with one cause stand below one example."""
     alike: dict[str, list[Result]] = defaultdict(list)
     for result in results:
-        alike[_PARTICULAR.sub("", result.detail) if in_full else result.detail].append(result)
+        alike[cause_of(result.detail) if in_full else result.detail].append(result)
     for first, *others in sorted(alike.values(), key=len, reverse=True):
         yield f"  {first.case.name}: {first.detail}"
         names = [each.case.name for each in (others if in_full else others[:NAMED])]

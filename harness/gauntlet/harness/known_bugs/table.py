@@ -417,6 +417,13 @@ KNOWN_BUGS: Final = (
         shows.codes(Code.EMPTY_STORE_HASH_CHANGED, Code.CORRUPT_ALARM_WITHOUT_KEYS),
     ),
     KnownBug(
+        "hash during a snapshot",
+        "Hash reports an old revision while its member installs a snapshot",
+        "3.5-",
+        shows.codes(Code.REVISION_WENT_BACK),
+        trigger=triggers.of_a_hash,
+    ),
+    KnownBug(
         "compaction at 0",
         "compacting at revision 0 freezes the hash, and raises a false CORRUPT alarm",
         "3.5-",

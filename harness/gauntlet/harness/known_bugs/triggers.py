@@ -41,6 +41,12 @@ def cut_log(occasion: Occasion) -> bool:
     return of_it and finding.has(Code.CRASH_IN_LOG, Code.MEMBER_NOT_RECOVERED)
 
 
+def of_a_hash(occasion: Occasion) -> bool:
+    """The revision that went back is in the response to `Hash`."""
+    hashes = (each.id for each, _, _ in occasion.run.answered("Maintenance/Hash"))
+    return occasion.finding.operations[-1] in hashes
+
+
 def leader_lagged(occasion: Occasion) -> bool:
     """The second call came before the leader had had the time to apply the first."""
     first, second = occasion.operations

@@ -10,8 +10,6 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from gauntlet.harness.profile import read_profile
-from gauntlet.harness.pytest_options import configured
 from gauntlet.workloads.registry import BUILT_IN
 
 GROUPS = ("peer", "client", "process", "machine", "admin")  # of faults
@@ -55,7 +53,8 @@ SUITES = {each.__name__: each for each in (smoke, standard, long)}
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     name, workload = _given(metafunc.config, "suite") or "smoke", _given(metafunc.config, "workload")
-    workload = workload or read_profile(configured(metafunc.config).get("profile", "")).workload
+    plugin: Any = metafunc.config.pluginmanager.get_plugin("gauntlet")
+    workload = workload or plugin.profile_workload(metafunc.config)
     if name not in SUITES:
         raise pytest.UsageError(f"--gauntlet-suite is {' or '.join(SUITES)}, not {name}")
     runs = [run for run in SUITES[name]() if not workload or run.get("workload", workload) == workload]

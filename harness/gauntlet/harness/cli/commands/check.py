@@ -23,6 +23,7 @@ from gauntlet.harness.cli.terminal.layout import folded, width_of
 from gauntlet.harness.cli.values import Duration, a_file, at_least_one
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.formats import OUTPUT_FORMAT
+from gauntlet.harness.records.rundir import CARRIED
 from gauntlet.harness.tools.interrupt import EXIT_CODE, ignore
 
 if TYPE_CHECKING:
@@ -277,7 +278,7 @@ def _results(history: Saved, judged: Judged) -> dict[str, Any]:
         "format": history.format,
         "model": history.model,
         "assumptions": history.loaded.assumptions if history.loaded else [],
-        "operations": len(history.operations),
+        "operations": sum(CARRIED not in each.tags for each in history.operations),
         "watchers": len(history.run.watches),
         "explanation": judged.explanation,
         "checks": [check.to_json() for check in judged.checks],

@@ -22,6 +22,7 @@ from gauntlet.harness.engine.observer import Observer, View
 from gauntlet.harness.errors import printable
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.redaction import redact
+from gauntlet.harness.spec import Kind
 from rich.console import Console, Group
 from rich.live import Live
 from rich.progress_bar import ProgressBar
@@ -212,7 +213,8 @@ class LiveDisplay(Display):
 
 def title(plan: Plan) -> str:
     members = f"{plan.nodes} member{'s' if plan.nodes > 1 else ''}"
-    cluster = plan.target if plan.foreign else f"{plan.target}, {members}"
+    alone = plan.spec.kind is Kind.COMMAND and "{cluster}" not in plan.target
+    cluster = plan.target if plan.foreign or alone else f"{plan.target}, {members}"
     if plan.mutant:
         cluster += f", mutant {plan.mutant}"
     return f"{plan.load} on {cluster}; faults {plan.phases or plan.faults}; seed {plan.seed}"
