@@ -366,6 +366,23 @@ def test_so_is_one_by_a_leader_that_was_replaced_while_its_disk_stalled(
     assert label == "TTL too short" + named * " by a member that stood still"
 
 
+@pytest.mark.parametrize(
+    ("moved", "outcome", "seen", "valid"),
+    [
+        (4.5, "unknown", 13, True),
+        (4.5, "unknown", 25, False),
+        (4.5, "ok", 13, False),
+        (11, "unknown", 13, False),  # the lease was late before
+        (-20, "unknown", 13, False),
+    ],
+)
+def test_a_revocation_that_a_failed_transfer_drops_comes_a_request_timeout_later(moved, outcome, seen, valid):
+    more = {"outcome": outcome} if outcome == "unknown" else {"response": answer(0)}
+    move = call("Maintenance/MoveLeader", 30 + moved, {"targetID": 2}, **more)
+    lines = sorted([grant(30), move, left(30 + seen, -8)], key=lambda line: line["call_ns"])
+    assert ("ends" not in broken(judged(lines))) == valid
+
+
 def test_a_change_of_members_is_named_where_a_lease_lives_too_long() -> None:
     update = call("Cluster/MemberUpdate", 3, {"ID": 1}, answer(0))
     too_long = "TTL too long"

@@ -89,6 +89,7 @@ def bounds_of(run: Run) -> Bounds:
     election = election_ms * MS
     return replace(
         usual,
+        retry=5000 * MS + 2 * election,
         linger=max(usual.linger, 5000 * MS + 2 * election),
         settle=max(usual.settle, 3 * election),
         least_ttl=max(usual.least_ttl, math.ceil(1.5 * election_ms / 1000)),
@@ -105,7 +106,7 @@ def timelines(
 ) -> tuple[Evidence, dict[int, Timeline]]:
     """What is known of each lease, by id. run: the one that the first three are from, if there is one."""
     around = environment(run or Run(operations, faults=faults, leader_changes=leader_changes, direct=True))
-    bounds = _under_faults(bounds, around)
+    bounds = replace(_under_faults(bounds, around), transfers=_transfers(operations, bounds, around))
     evidence = gather(operations, around, bounds)
     members = Windows(
         Span(each.call_time_ns, each.return_time_ns or each.call_time_ns)
@@ -126,6 +127,20 @@ def timelines(
         for number, lease in evidence.leases.items()
     }
     return evidence, lines
+
+
+def _transfers(
+    operations: Sequence[Operation], bounds: Bounds, around: Environment
+) -> tuple[tuple[int, int], ...]:
+    """Raft gives a transfer up after an election timeout. One that succeeds is an election like any other."""
+    return tuple(
+        sorted(
+            (each.call_time_ns, around.leader_delays.after(back, bounds.extension))
+            for each in operations
+            if isinstance(each.call, Other) and each.call.rpc == "Maintenance/MoveLeader" and each.is_unknown
+            for back in [each.return_time_ns or each.call_time_ns + bounds.linger]
+        )
+    )
 
 
 def _under_faults(bounds: Bounds, around: Environment) -> Bounds:

@@ -6,7 +6,8 @@ Source: etcd's lease package (release 3.7). With `r` a renewal (a grant or an an
    call and return, so it is wrong only to be gone before r.call + TTL, if nobody revoked it.
 2. ends: it is gone soon after. It may stay until the last renewal's return + TTL + `late` + the wait in
    the leader's backlog; an unanswered keep-alive may have renewed it. A new leader starts the TTL anew, and
-   adds an election timeout. Time in which a fault keeps the leader from its work does not count. Where nobody
+   adds an election timeout. Time in which a fault keeps the leader from its work does not count. A leader
+   that fails to hand over drops a revocation, and repeats it after its timeout of a request. Where nobody
    recorded the leader changes, one more is allowed for. Where the timeout or the backlog is unknown, or
    revocations are under way, a lease that stays is not proven to be wrong.
 3. final: what is gone stays gone, until it is granted again.
@@ -162,7 +163,11 @@ class Timeline:
         return min(NEVER, end + anew * (not self.all_changes))
 
     def _deadline(self, due: int) -> int:
-        return self.delays.after(due, self.bounds.late + self.wait(due))
+        deadline = self.delays.after(due, self.bounds.late + self.wait(due))
+        for start, stop in self.bounds.transfers:
+            if start <= deadline and (again := min(stop, deadline) + self.bounds.retry) > due:
+                deadline = max(deadline, self.delays.after(again, SECOND + self.wait(due)))
+        return deadline
 
     def wait(self, due: int) -> int:
         return self.backlog.wait(due, self.bounds.late) if self.backlog else 0
