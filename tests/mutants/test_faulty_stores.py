@@ -27,7 +27,7 @@ FAILS = {
     "progress_overtakes_events": ("progress_is_told_when_asked_for", "events before it"),
     "a_watch_is_cancelled_twice": ("object_absent", "canceled"),
     "a_watch_skips_what_is_compacted": ("compaction_ends_and_says_why", "expected"),
-    "a_watch_starts_one_revision_late": ("object_live", "next event"),
+    "a_watch_starts_one_revision_late": ("object_live", "events before"),
     "a_key_is_watched_as_a_prefix": ("object_live", "event"),
     "no_start_after_a_compaction": ("compacted_and_restarted", "a restart"),
 }

@@ -82,7 +82,7 @@ def read_profile(name: str) -> Profile:
         raise ConfigError(f"{unknown('profile', name, APIS)}, and there is no such file")
     try:
         profile = msgspec.convert(read_toml(Path(name)), Profile)
-    except msgspec.ValidationError as error:
+    except (OSError, ValueError, msgspec.ValidationError) as error:
         raise ConfigError(f"{name}: {error}") from error
     for kind, given, known in (
         ("API", [profile.api], [*APIS]),

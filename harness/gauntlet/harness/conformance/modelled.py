@@ -120,7 +120,7 @@ class Modelled:
 
     async def _catch_up(self) -> None:
         for change in self._keys.log[self._seen :]:
-            self._compare(await self._watcher.event(), *change)
+            await self._next(self._watcher, *change)
             self._seen += 1
 
     async def progress(self) -> None:
@@ -139,18 +139,21 @@ class Modelled:
         watcher = await t.watch(key, end, start_revision=revision, prev_kv=True)
         for at, change in self._keys.log:
             if at >= revision and within(change.key, *span):
-                self._compare(await watcher.event(), at, change)
+                await self._next(watcher, at, change)
         await _cancelled_once(watcher, t)
 
     async def cancel(self) -> None:
         await _cancelled_once(self._watcher, self.talk)
 
+    async def _next(self, watcher: Watcher, revision: int, change: Change) -> None:
+        try:
+            event = await watcher.event()
+        except Mismatch as error:
+            raise Mismatch("next event", f"the {_words(revision, change)}", error.got) from error
+        self._compare(event, revision, change)
+
     def _compare(self, event: Any, revision: int, change: Change) -> None:
-        kind = "put" if change.kv else "delete"
-        due, got = (
-            f"{kind} of {text(change.key)} at revision {revision}",
-            self._known(kv_of(self._plain(event.kv))),
-        )
+        due, got = _words(revision, change), self._known(kv_of(self._plain(event.kv)))
         same = (got.key, got.mod_revision, event.type == event.DELETE) == (
             change.key,
             revision,
@@ -165,6 +168,10 @@ class Modelled:
         else:  # a compaction takes it away
             right = before is None or revision <= self.compacted
         expect_that(f"previous value of the {due}", right, words(before), event.prev_kv)
+
+
+def _words(revision: int, change: Change) -> str:
+    return f"{'put' if change.kv else 'delete'} of {text(change.key)} at revision {revision}"
 
 
 async def _cancelled_once(watcher: Watcher, t: Talk) -> None:

@@ -66,6 +66,8 @@ class Kind:
             if revision:
                 await self.store.replays(self.begin, self.end, revision)
                 await self.store.replays(self.key, "", revision)
+        if (neighbour := self.store.revision_of(self.key + "-2")) > self.store.compacted:
+            await self.store.replays(self.key, "", neighbour)
         await ask(range_of(self.key, limit=1))
         await ask(range_of(self.begin, self.end, keys_only=True))
         await ask(range_of(self.begin, self.end, count_only=True))
