@@ -31,7 +31,6 @@ class Bounds:
 
     late: how long after its end a lease may still be there: the leader looks twice a second, and its
         revocation must be committed. Its backlog comes on top.
-    retry: after how long the leader proposes a revocation again: its own timeout of a request.
     linger: how long an operation without an answer may still take effect.
     settle: how long a deposed leader may go on answering from memory.
     drift: by how much the clocks of client and member may run apart, as a share of the time.
@@ -41,12 +40,12 @@ class Bounds:
     least_ttl: in seconds, the most to which servers raise a shorter TTL: one and a half election time-outs.
     extension: what a new leader adds to every lease: an election timeout.
     unknown_extension: how much more it may add, where that timeout is unknown.
-    transfers: from when to when a leader may have dropped proposals, as it tried in vain to hand over.
     begin: from when on the history has every call.
+    retry: after how long the leader proposes a revocation again: its own timeout of a request.
+    transfers: from when to when a leader may have dropped proposals, as it tried in vain to hand over.
     """
 
     late: int = 5_000_000_000
-    retry: int = 7_000_000_000
     linger: int = 10_000_000_000
     settle: int = 5_000_000_000
     least_ttl: int = 5
@@ -56,8 +55,9 @@ class Bounds:
     stalled: tuple[tuple[str, int, int], ...] = ()
     extension: int = 5_000_000_000
     unknown_extension: int = 0
-    transfers: tuple[tuple[int, int], ...] = ()
     begin: int = 0
+    retry: int = 7_000_000_000
+    transfers: tuple[tuple[int, int], ...] = ()
 
 
 @dataclass(slots=True)
