@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -139,6 +140,11 @@ def test_a_violation_has_its_name_and_its_operations(case: str) -> None:
     assert result.explanation["label"] == LABELS[case]
     assert set(result.explanation["operations"]) == set(operations), result.explanation["text"]
     assert CheckResult.from_json(json.loads(json.dumps(result.to_json()))) == result
+
+
+def test_an_explanation_says_what_was_expected():
+    run = replace(run_of("set", add(1, 0, 9, 1), read(2, 10, 19)), locate=True)
+    assert by_name("set")(run).explanation["expectations"]
 
 
 GOOD: dict[str, tuple[str, list[Line]]] = {

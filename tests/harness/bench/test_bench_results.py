@@ -251,6 +251,14 @@ def test_errors_where_there_were_none_are_worse() -> None:
     assert [each.figure for each in regressions(before, now, 0.1)] == ["errors"]
 
 
+def test_a_load_of_other_sizes_is_not_called_missing(tmp_path, capsys):
+    for name, keys in (("old", 10), ("new", 20)):
+        resized = {Cell("range", 1, (("keys", keys),), callers=1): {"rate": (5, 5, 5)}}
+        results({"a": rates(1, 1, 1) | resized}).save(tmp_path / name)
+    assert cli.call(["bench", "--show", str(tmp_path / "new"), "--baseline", str(tmp_path / "old")]) == 0
+    assert "its sizes changed: a, range, 10 keys, 1 in flight; now range, 20 keys" in capsys.readouterr().out
+
+
 def test_a_target_that_the_baseline_lacks_does_not_pass(tmp_path: Path) -> None:
     for name in "ab":
         results({name: rates(100)}).save(tmp_path / name)

@@ -70,6 +70,7 @@ def test_a_long_violation_is_cut_unless_verbose(invalid):
 def test_json_is_all_of_standard_output(invalid, tmp_path, capsys):
     assert call(["recheck", str(invalid.directory.path), "--json"]) == 1
     rechecked = json.loads(capsys.readouterr().out)
+    assert rechecked["format_version"] == invalid.directory.read_results()["format_version"]
     assert (rechecked["verdict"], rechecked["report"]) == ("invalid", str(invalid.directory.report_file))
     options = "--target simulated -w register --faults none --duration 1 --rate 50 --seed 1 --json"
     assert call(["run", *options.split(), "--out", str(tmp_path / "run")]) == 0

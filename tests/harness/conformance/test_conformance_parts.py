@@ -68,6 +68,7 @@ def test_selection_by_area_and_name() -> None:
     assert {item.area for item in REGISTRY.select(["lock", "http"])} == {"lock", "http"}
     assert [item.name for item in REGISTRY.select(globs=["kv.put_then_get"])] == ["kv.put_then_get"]
     assert REGISTRY.select(["lock"], ["put_then_get"]) == []
+    assert len(REGISTRY.select(globs=["txn.a_put_behind_a_delete_from_key_is_not_noticed"])) == 1  # 00ec67c's
 
 
 @pytest.mark.parametrize(
