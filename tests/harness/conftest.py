@@ -228,6 +228,7 @@ def fakes(monkeypatch: pytest.MonkeyPatch) -> list[FakeTarget]:
             return create_target(spec, options)
         if spec == "fake:refuses":  # waiting longer cannot change its response
             monkeypatch.setattr("gauntlet.harness.engine.liveness.PATIENCE", (0.25,))
+            monkeypatch.setattr("gauntlet.harness.engine.phases.OVERTIME", 0.0)
         made.append(FakeTarget(spec, options))
         return made[-1]
 
