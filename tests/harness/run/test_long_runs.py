@@ -110,6 +110,18 @@ def test_a_users_check_sees_only_its_epoch_and_needs_only_one(tmp_path, monkeypa
     assert result.directory.read_results()["verdict"] == "valid"
 
 
+def test_an_epoch_counts_if_a_known_bug_hides_its_findings(tmp_path):
+    result = run(
+        tmp_path, duration=12, epoch=6, workload="set", checks=[Written], nodes=1, rate=20, unattended=False
+    )
+    result.check()
+    results = (idle := result.directory.epoch(2)).read_results()
+    results["checks"][0]["details"]["known_bugs"] = {"damage taken for the end of the log": {"times": 1}}
+    idle.write_results(results)
+    again = conclude(result.directory, just_recorded=True)
+    assert (again.verdict, again.record.deciding) == ("unknown", 2)
+
+
 class Mine(Register):
     """It has not said that it can start again in each epoch."""
 

@@ -11,6 +11,7 @@ from gauntlet.checkers.registry import UnknownCheck
 from gauntlet.checkers.verdict import EXIT_CODES, CheckResult
 from gauntlet.harness.analysis.totals import added_up
 from gauntlet.harness.errors import counted
+from gauntlet.harness.known_bugs.table import SPOILS_THE_RUN
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import (
     COMPLETE,
@@ -128,6 +129,7 @@ def _is_idle(epoch: Checked, settled: Container[str]) -> bool:
     be valid together."""
     open_checks = [each for each in epoch.results.checks if each.verdict is not Verdict.VALID]
     excused = all(_saw_nothing(each) and each.name in settled for each in open_checks)
+    excused &= all(SPOILS_THE_RUN.isdisjoint(each.known_bugs) for each in epoch.results.checks)
     return epoch.whole and epoch.results.verdict is Verdict.UNKNOWN and bool(open_checks) and excused
 
 
