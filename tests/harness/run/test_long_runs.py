@@ -116,7 +116,8 @@ def test_an_epoch_counts_if_a_known_bug_hides_its_findings(tmp_path):
     )
     result.check()
     results = (idle := result.directory.epoch(2)).read_results()
-    results["checks"][0]["details"]["known_bugs"] = {"damage taken for the end of the log": {"times": 1}}
+    met = {"times": 1, "first": {"label": "stale response"}}
+    results["checks"][0]["details"]["known_bugs"] = {"damage taken for the end of the log": met}
     idle.write_results(results)
     again = conclude(result.directory, just_recorded=True)
     assert (again.verdict, again.record.deciding) == ("unknown", 2)
