@@ -228,6 +228,14 @@ def test_a_standing_cluster_takes_long_runs(tmp_path):
         cluster.assert_valid()
 
 
+def test_no_delete_covers_the_keys_of_an_epoch_to_come(monkeypatch):
+    monkeypatch.setattr(old_keys, "KEPT_KEYS", 0)
+    keys = sorted(b"/p/e%d/%s" % (number, name) for number in range(1, 22) for name in (b"a", b"z"))
+    ranges = list(old_keys.surplus([mvccpb.KeyValue(key=key) for key in keys], "/p"))
+    others = [b"/p/e%d/a" % number for number in range(22, 300)]
+    assert [key for key in (*keys, *others) if any(begin <= key < end for begin, end in ranges)] == keys
+
+
 def test_what_goes_beyond_the_budget_is_deleted_in_ranges_that_spare_other_keys(monkeypatch):
     monkeypatch.setattr(old_keys, "KEPT_KEYS", 16)
     ours = [b"/p/e%d/%s/%03d" % (epoch, name, n) for epoch in (1, 2) for name in (b"a",) for n in range(50)]

@@ -55,7 +55,12 @@ def surplus(kvs: Sequence[Any], prefix: str) -> Iterator[tuple[bytes, bytes]]:
             keys, size = keys + 1, size + kv.ByteSize()
         else:
             doomed.add(kv.key)
-    for goes, run in groupby((kv.key for kv in kvs), doomed.__contains__):
+
+    def doomed_epoch(key: bytes) -> bytes | None:
+        """A range stays within one epoch's keys: those that the new one writes may sort between two."""
+        return found[0] if key in doomed and (found := ours(key)) else None
+
+    for goes, run in groupby((kv.key for kv in kvs), doomed_epoch):
         if goes:
             together = list(run)
             yield together[0], together[-1] + b"\0"
