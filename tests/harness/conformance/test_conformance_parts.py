@@ -69,6 +69,8 @@ def test_selection_by_area_and_name() -> None:
     assert [item.name for item in REGISTRY.select(globs=["kv.put_then_get"])] == ["kv.put_then_get"]
     assert REGISTRY.select(["lock"], ["put_then_get"]) == []
     assert len(REGISTRY.select(globs=["txn.a_put_behind_a_delete_from_key_is_not_noticed"])) == 1  # 00ec67c's
+    for glob in ("kubernetes.update_by_revision", "a_stale_*"):  # 820defb's
+        assert [item.title for item in REGISTRY.select(globs=[glob])] == ["requests_for_an_object_live"]
 
 
 @pytest.mark.parametrize(

@@ -106,25 +106,11 @@ class Arena:
             raise NotPossible(f"needs {needs.nodes} members")
         assert self.version is not None
         await self._log_in(target)
+        place = partial(Place, target.tested_endpoints, self.version, traits=self._traits)
         if self.confined:
             claim = self._claim = self._claim or await self._claimed(target)
-            return Place(
-                target.tested_endpoints,
-                self.version,
-                claim.connect,
-                self._token,
-                guard=claim.guard,
-                traits=self._traits,
-            )
-        return Place(
-            target.tested_endpoints,
-            self.version,
-            target.connect,
-            self._token,
-            whole=self.whole,
-            traits=self._traits,
-            restart=partial(_restart, target),
-        )
+            return place(claim.connect, self._token, guard=claim.guard)
+        return place(target.connect, self._token, whole=self.whole, restart=partial(_restart, target))
 
     async def _log_in(self, target: Target) -> None:
         """Again and again, because tokens expire; but not for every case, which would keep a member busy."""

@@ -47,8 +47,28 @@ PROFILES = {
     "kubernetes": ("kubernetes",),  # what an API server needs of its store
 }
 
-_RENAMED = {  # the names that a release had
-    "a_put_behind_a_delete_from_key_is_not_noticed": "txn.refuses_to_put_what_is_deleted_from_a_key_on"
+_REPLACES = {  # a case -> the titles of those that a release had in its place
+    "refuses_to_put_what_is_deleted_from_a_key_on": ("a_put_behind_a_delete_from_key_is_not_noticed",),
+    "requests_for_an_object_absent": (
+        "an_object_that_is_not_there_is_an_empty_answer",
+        "an_update_from_revision_0_creates",
+    ),
+    "requests_for_an_object_live": (
+        "an_object_that_exists_is_not_created_again",
+        "update_by_revision",
+        "a_stale_update_changes_nothing_and_shows_the_object",
+        "delete_by_revision",
+        "a_stale_delete_changes_nothing_and_shows_the_object",
+        "a_list_as_of_a_revision",
+        "events_tell_the_revisions_of_the_objects",
+    ),
+    "requests_for_an_object_deleted": (
+        "an_update_of_a_deleted_object_shows_none",
+        "objects_are_counted",
+        "keys_are_listed_without_values",
+    ),
+    "requests_for_an_object_created_again": ("a_deleted_object_can_be_created_again",),
+    "requests_for_an_object_large": ("large_objects_come_back_whole",),
 }
 
 
@@ -83,6 +103,12 @@ class Case:
     def name(self) -> str:
         return f"{self.area}.{self.title}"
 
+    def matches(self, glob: str) -> bool:
+        titles = (self.title, *_REPLACES.get(self.title, ()))
+        return any(
+            fnmatch.fnmatchcase(area + title, glob) for title in titles for area in (f"{self.area}.", "")
+        )
+
     def offered_by(self, version: Version) -> bool:
         return self.since <= version and (self.until is None or version < self.until)
 
@@ -110,18 +136,11 @@ class Registry:
 
     def select(self, areas: Iterable[str] = (), globs: Iterable[str] = ()) -> list[Case]:
         """Those of any of the areas and with a name that any of the patterns matches; none given: all."""
-        wanted, patterns = set(areas), tuple(_RENAMED.get(glob.removeprefix("txn."), glob) for glob in globs)
+        wanted, patterns = set(areas), tuple(globs)
         return [
             case
             for case in self.all()
-            if (not wanted or case.area in wanted)
-            and (
-                not patterns
-                or any(
-                    fnmatch.fnmatchcase(case.name, glob) or fnmatch.fnmatchcase(case.title, glob)
-                    for glob in patterns
-                )
-            )
+            if (not wanted or case.area in wanted) and (not patterns or any(map(case.matches, patterns)))
         ]
 
 

@@ -19,7 +19,6 @@ from gauntlet.harness.conformance.expect import expect, expect_error, expect_key
 from gauntlet.harness.conformance.talk import Talk, Watcher
 
 COMPACT_KEY = b"compact_rev_key"  # where API servers agree on who compacts
-LARGE = 1_400_000  # bytes; objects may have 1.5 MiB as requests
 SEMANTIC_VERSION = re.compile(
     r"v?(0|[1-9]\d*)\.(0|[1-9]\d*)\.(0|[1-9]\d*)(-[-.0-9A-Za-z]+)?(\+[-.0-9A-Za-z]+)?"
 )
@@ -64,88 +63,6 @@ async def create_and_get(t: Talk) -> None:
     expect_values(found, b"1")
     expect("mod_revision", found.kvs[0].mod_revision, answer.header.revision)
     expect("create_revision", found.kvs[0].create_revision, answer.header.revision)
-
-
-@case("kubernetes")
-async def an_object_that_exists_is_not_created_again(t: Talk) -> None:
-    await create(t, "a", b"1")
-    expect("succeeded", (await create(t, "a", b"2")).succeeded, False)
-    expect_values(await t.get("a"), b"1")
-
-
-@case("kubernetes")
-async def an_object_that_is_not_there_is_an_empty_answer(t: Talk) -> None:
-    (last,) = await objects(t, "b")
-    found = await t.get("a")
-    expect_keys(found)
-    expect_that("revision", found.header.revision >= last, f"{last} or later", found.header.revision)
-
-
-@case("kubernetes")
-async def update_by_revision(t: Talk) -> None:
-    (created,) = await objects(t, "a")
-    answer = await update(t, "a", b"2", created)
-    expect("succeeded", answer.succeeded, True)
-    expect_that("revision", answer.header.revision > created, f"above {created}", answer.header.revision)
-    kv = (await t.get("a")).kvs[0]
-    found = kv.value, kv.mod_revision, kv.create_revision
-    expect("value and revisions", found, (b"2", answer.header.revision, created))
-
-
-@case("kubernetes")
-async def a_stale_update_changes_nothing_and_shows_the_object(t: Talk) -> None:
-    (created,) = await objects(t, "a")
-    updated = (await update(t, "a", b"2", created)).header.revision
-    shown = current(await update(t, "a", b"3", created))
-    expect_values(shown, b"2")
-    expect("mod_revision", shown.kvs[0].mod_revision, updated)
-    expect_values(await t.get("a"), b"2")
-
-
-@case("kubernetes")
-async def an_update_of_a_deleted_object_shows_none(t: Talk) -> None:
-    (created,) = await objects(t, "a")
-    await remove(t, "a", created)
-    expect_keys(current(await update(t, "a", b"2", created)))
-
-
-@case("kubernetes")
-async def an_update_from_revision_0_creates(t: Talk) -> None:
-    expect("succeeded", (await update(t, "a", b"1", 0)).succeeded, True)
-    expect_values(current(await update(t, "a", b"2", 0)), b"1")
-
-
-@case("kubernetes")
-async def delete_by_revision(t: Talk) -> None:
-    (created,) = await objects(t, "a")
-    answer = await remove(t, "a", created)
-    expect("succeeded", answer.succeeded, True)
-    expect_that("revision", answer.header.revision > created, f"above {created}", answer.header.revision)
-    expect_keys(await t.get("a"))
-
-
-@case("kubernetes")
-async def a_stale_delete_changes_nothing_and_shows_the_object(t: Talk) -> None:
-    (created,) = await objects(t, "a")
-    await update(t, "a", b"2", created)
-    expect_values(current(await remove(t, "a", created)), b"2")
-    expect_values(await t.get("a"), b"2")
-
-
-@case("kubernetes")
-async def a_deleted_object_can_be_created_again(t: Talk) -> None:
-    (created,) = await objects(t, "a")
-    await remove(t, "a", created)
-    again = await create(t, "a", b"2")
-    expect("succeeded", again.succeeded, True)
-    expect("create_revision", (await t.get("a")).kvs[0].create_revision, again.header.revision)
-
-
-@case("kubernetes")
-async def large_objects_come_back_whole(t: Talk) -> None:
-    value = bytes(range(256)) * (LARGE // 256)
-    await create(t, "a", value)
-    expect("whole", (await t.get("a")).kvs[0].value == value, True)
 
 
 # ---- lists ----
@@ -196,35 +113,9 @@ async def later_pages_are_as_old_as_the_first(t: Talk) -> None:
 
 
 @case("kubernetes")
-async def a_list_as_of_a_revision(t: Talk) -> None:
-    revisions = await objects(t, "pods/a", "pods/b", "pods/c")
-    expect_values(await t.get("pods/", "pods0", revision=revisions[1]), b"pods/a", b"pods/b")
-
-
-@case("kubernetes")
 async def a_list_of_the_future_is_refused(t: Talk) -> None:
     (last,) = await objects(t, "pods/a")
     await t.refused(t.range("pods/", "pods0", revision=last + 1000), errors.FUTURE_REV)
-
-
-@case("kubernetes")
-async def objects_are_counted(t: Talk) -> None:
-    created = await objects(t, "pods/a", "pods/b", "pods/c")
-    await remove(t, "pods/b", created[1])
-    found = await t.get("pods/", "pods0", count_only=True)
-    expect("count", found.count, 2)
-    expect_keys(found)
-
-
-@case("kubernetes")
-async def keys_are_listed_without_values(t: Talk) -> None:
-    """Since Kubernetes 1.34 an API server counts objects this way."""
-    created = await objects(t, "pods/c", "pods/b", "pods/a", "pods0")
-    await remove(t, "pods/b", created[1])
-    found = await t.get("pods/", "pods0", keys_only=True)
-    expect_keys(found, t.k("pods/a"), t.k("pods/c"))
-    expect_values(found, b"", b"")
-    expect("more and count", (found.more, found.count), (False, 2))
 
 
 # ---- watches ----
@@ -250,18 +141,6 @@ async def a_watch_goes_on_where_the_list_ends(t: Talk) -> None:
     await remove(t, "b", created[1])
     events = await watcher.events(2)
     expect("events", [told(event) for event in events], [("put", b"a", b"a"), ("delete", b"b", b"b")])
-
-
-@case("kubernetes")
-async def events_tell_the_revisions_of_the_objects(t: Talk) -> None:
-    start = await t.revision()
-    watcher = await watch_all(t, start + 1)
-    created = (await create(t, "a", b"1")).header.revision
-    updated = (await update(t, "a", b"2", created)).header.revision
-    deleted = (await remove(t, "a", updated)).header.revision
-    events = await watcher.events(3)
-    expect("mod revisions", [each.kv.mod_revision for each in events], [created, updated, deleted])
-    expect("create revisions", [each.kv.create_revision for each in events[:2]], [created, created])
 
 
 @case("kubernetes", timeout=60.0)
