@@ -201,7 +201,7 @@ def conclude(directory: RunDirectory, tell: Tell = quietly, just_recorded: bool 
     )
     tell("writing the report")
     with gc_paused():  # the history is millions of objects, and no garbage
-        write_report(directory.path, read.pop() if read else None)
+        write_report(directory.path, read.pop() if read else None, keep_epochs=just_recorded)
     return RunResult(directory, results)
 
 

@@ -11,8 +11,8 @@ import gc
 from collections.abc import Callable
 
 from gauntlet.api.memory import return_free_memory
-from gauntlet.harness.analysis.apart import judge_apart, names_a_class
 from gauntlet.harness.analysis.pipeline import judge
+from gauntlet.harness.apart import judge_apart, names_a_class
 from gauntlet.harness.engine.epoch import Epoch, Epochs
 from gauntlet.harness.engine.epoch import NewLogs as NewLogs
 from gauntlet.harness.engine.epochs import needs_new_clusters

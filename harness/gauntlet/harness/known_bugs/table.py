@@ -67,15 +67,6 @@ KEEPS_ABANDONED_KEY: Final = KnownBug(
 )
 
 KNOWN_BUGS: Final = (
-    # It stands first: what a store does that has forgotten its last entries looks like many another bug.
-    KnownBug(
-        "damage taken for the end of the log",
-        "a damaged record length truncates the WAL, and the member serves without the later writes",
-        "3.4-",
-        shows.lost_entries,
-        trigger=triggers.cut_log,
-        spoils=True,
-    ),
     KnownBug(
         "CVE-2026-33343",
         "nested transactions bypass permission checks",
@@ -503,10 +494,19 @@ KNOWN_BUGS: Final = (
         "3.5-3.6",
         cases=("v2.a_directory_is_given_a_ttl_and_expires_whole",),
     ),
+    # It stands last: it explains nearly any finding, and makes the run unknown.
+    KnownBug(
+        "damage taken for the end of the log",
+        "a damaged record length truncates the WAL, and the member serves without the later writes",
+        "3.4-",
+        shows.lost_entries,
+        trigger=triggers.cut_log,
+        spoils=True,
+    ),
 )
 
 BY_REFERENCE: Final = {bug.reference: bug for bug in KNOWN_BUGS}
 SPOILING: Final = tuple(bug.reference for bug in KNOWN_BUGS if bug.asks is not None)
 """Those that end or spoil a cluster, by requests that can be left out."""
-LASTING: Final = frozenset({*SPOILING, *(bug.reference for bug in KNOWN_BUGS if bug.lasts)})
+LASTING: Final = frozenset({*SPOILING, *(bug.reference for bug in KNOWN_BUGS if bug.lasts or bug.spoils)})
 SPOILS_THE_RUN: Final = frozenset(bug.reference for bug in KNOWN_BUGS if bug.spoils)

@@ -31,24 +31,27 @@ from gauntlet.harness.report.words import clock, lead
 MOST_SPANS = 2_000
 
 
-def write_report(run_dir: Path, history: Log | None = None) -> Path:
+def write_report(run_dir: Path, history: Log | None = None, keep_epochs: bool = False) -> Path:
     """Write report.html of a run directory, in one step; gives its path. history: if it has been read.
+    keep_epochs: the reports that epochs have already are not written again.
 
     RunDirectoryError, in one line, for a directory that is not a readable run.
     """
     directory = RunDirectory(Path(run_dir))
     if directory.plan_file.exists() and directory.is_long:
-        _write_long(directory)
+        _write_long(directory, keep_epochs)
     else:
         write_page(load_run(directory.path, history), directory.report_file)
     return directory.report_file
 
 
-def _write_long(directory: RunDirectory) -> None:
+def _write_long(directory: RunDirectory, keep_epochs: bool) -> None:
     run = long_run.without_history(directory, results_of(directory) or Results())
     for epoch in run.results.epochs:
-        if epoch.verdict != "valid" and epoch.started:  # else it cannot be read
-            write_report(directory.epoch(epoch.number).path)
+        own = directory.epoch(epoch.number)
+        readable = bool(epoch.started)
+        if epoch.verdict != "valid" and readable and not (keep_epochs and own.report_file.exists()):
+            write_report(own.path)
     write_lines(directory.report_file, [_document("long", run, long_run.body(run))])
 
 

@@ -1,11 +1,12 @@
 """Checks a run in a process of its own. A history is millions of small objects, and a process that has held
 many histories in turn keeps more and more of their memory.
 
-    python -m gauntlet.harness.analysis.apart DIRECTORY
+    python -m gauntlet.harness.apart DIRECTORY
 """
 
 from __future__ import annotations
 
+import gc
 import os
 import sys
 from pathlib import Path
@@ -13,6 +14,7 @@ from pathlib import Path
 from gauntlet.harness.analysis.pipeline import judge, planned_checks
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import faults_of
+from gauntlet.harness.report import write_report
 from gauntlet.harness.tools.python import python_command
 from gauntlet.harness.tools.spawn import spawn
 
@@ -26,9 +28,12 @@ def names_a_class(directory: RunDirectory) -> bool:
 
 
 async def judge_apart(directory: RunDirectory) -> int:
-    """Like `judge`. Gives the exit code, which is 0 once the results are written, whatever the verdict."""
+    """Like `judge`, with a report unless the verdict is valid. Gives the exit code, which is 0 once they are
+    written, whatever the verdict."""
     return await spawn(python_command("-m", __name__, str(directory.path)), Path(os.devnull)).ended
 
 
 if __name__ == "__main__":
-    judge(RunDirectory(Path(sys.argv[1])))
+    if judge(RunDirectory(path := Path(sys.argv[1])))["verdict"] != "valid":
+        gc.collect()  # the report reads the history again
+        write_report(path)
