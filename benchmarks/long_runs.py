@@ -30,7 +30,7 @@ from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
 
 import psutil
-from gauntlet.harness.analysis import apart
+from gauntlet.harness import apart
 from gauntlet.harness.bench.results import Spread
 from gauntlet.workloads.registry import BUILT_IN, MIXED
 

@@ -103,7 +103,7 @@ class Modelled:
 
     async def until_expired(self, key: str) -> None:
         await self._catch_up()
-        while (await self.talk.client().range(self.talk.range(key))).kvs:  # noqa: ASYNC110
+        while (await self.talk.client().range(self.talk.range(key))).kvs:  # noqa: ASYNC110 - polls
             await asyncio.sleep(_LOOK_AGAIN)
         event = await self._watcher.event()
         self.revision = max(self.revision + 1, event.kv.mod_revision)

@@ -42,7 +42,8 @@ class DurableState:
 
     async def _read(self, member: str) -> None:
         """A member that does not serve is left alone."""
-        self._load.hidden.append(etcd := self._clients.connect(member))
+        etcd = self._clients.connect(member)
+        self._load.hidden.append(etcd.number)
         judged = {*checks(self._run.workloads), *self._run.plan.checks}
         with suppress(RpcError, Avoided):
             await etcd.call("Cluster/MemberList", pb.MemberListRequest(linearizable=True))

@@ -24,7 +24,7 @@ from gauntlet.workloads.long_lived import LongLived
 from gauntlet.workloads.maintenance import Maintenance
 from gauntlet.workloads.probe import Probe
 from gauntlet.workloads.registry import BUILT_IN, MIXED, checks
-from gauntlet.workloads.workload import Place, Settings, Workload
+from gauntlet.workloads.workload import Place, Settings, Swarm, Workload
 
 
 class Load:
@@ -36,15 +36,16 @@ class Load:
     def __init__(self, run: PreparedRun, clients: ClientPool, guard: Guard | None) -> None:
         plan = run.plan
         self._run, self._clients, self._guard = run, clients, guard
-        self.probes: list[Client] = []
-        self.hidden: list[Client] = []  # the harness's own, whose calls users' checks do not see
+        self.probes: list[int] = []  # the numbers of clients, which must not outlive their use
+        self.hidden: list[int] = []  # the harness's own, whose calls users' checks do not see
         self.tasks: list[asyncio.Task[None]] = []
         self.usage = Usage()
         self._only = frozenset(filter(None, plan.calls.split(",")))
         self.evidence = Evidence(self._only)
         self._mixed = plan.workload == MIXED  # which is one workload, whose clients need not all get a turn
         self._prompt: list[int] = []
-        self._own: list[Client] = []  # not the harness's, nor the administrator's
+        self._own: list[int] = []  # not the harness's, nor the administrator's
+        self._unanswered: list[Client] | None = []  # those, until one of them has had a response
         self._kinds = [*run.workloads, *_beside(run)]
         self._again = {kind for kind in dict.fromkeys(self._kinds) if starts_again(kind, plan)}
         self._places = [number for number, kind in enumerate(self._kinds) if kind in self._again]
@@ -104,7 +105,9 @@ class Load:
     def begin_generation(self, epoch: int) -> None:
         self._resting = False
         for kind in self._again:
-            self._shared[kind] = {name: held for name, held in self._shared[kind].items() if name == "swarm"}
+            self._shared[kind] = {
+                name: held for name, held in self._shared[kind].items() if isinstance(held, Swarm)
+            }
         for number in self._places:
             self.workloads[number] = self._new(number, epoch)
             self.tasks[number] = self._start(self.workloads[number])
@@ -126,12 +129,14 @@ class Load:
         if kind in self._again:
             self._generation.append(client)
         if probe or kind is Probe:
-            self.probes.append(client)
+            self.probes.append(client.number)
         elif kind is LongLived:
-            self.probes.append(client)
+            self.probes.append(client.number)
             self._prompt.append(client.number)
         elif kind is not Maintenance:
-            self._own.append(client)
+            self._own.append(client.number)
+            if self._unanswered is not None:
+                self._unanswered.append(client)
             self.usage.clients.add(client.number)
             self.evidence.expect(client.number, self._name(kind))
             self._prompt += [client.number] * (kind in BUILT_IN)
@@ -154,11 +159,12 @@ class Load:
         return dict.fromkeys(changed + [USERS for each in self.workloads if each.makes_users], "the workload")
 
     def record(self) -> Clients:
-        own, probes, hidden = (
-            [client.number for client in each] for each in (self._own, self.probes, self.hidden)
+        if any(client.answered for client in self._unanswered or ()):
+            self._unanswered = None
+        answered, hidden = self._unanswered is None, [*self.hidden]
+        return Clients(
+            [*self._own], answered, self.probes + hidden, self._prompt, hidden, self.evidence.missing
         )
-        answered = any(client.answered for client in self._own)
-        return Clients(own, answered, probes + hidden, self._prompt, hidden, self.evidence.missing)
 
 
 def _needs(kind: type[Workload]) -> tuple[str, ...]:

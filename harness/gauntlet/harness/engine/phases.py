@@ -261,7 +261,7 @@ class Play:
         if not self._started.others_compact:
             return ended
         readers = [self._clients.of(each, name) for name, each in (await self._direct_connections()).items()]
-        self._load.probes += readers
+        self._load.probes += (reader.number for reader in readers)
         probe = CompactionProbe(readers, probe_key(self.plan.prefix))
         await self.stop.unless(probe.look())
         looking = asyncio.create_task(probe.run(), name="compaction probe")
@@ -329,7 +329,7 @@ class Play:
             if self._loading:
                 await context.load.wait()
                 await pace.wait()
-            while self._loading and self._is_ahead():  # noqa: ASYNC110
+            while self._loading and self._is_ahead():  # noqa: ASYNC110 - nothing announces that
                 await asyncio.sleep(_LOOK_AGAIN)
             return self._loading
 
@@ -371,7 +371,7 @@ class Play:
         readers = {
             name: self._clients.of(each, name) for name, each in (await self._direct_connections()).items()
         }
-        self._load.hidden += readers.values()
+        self._load.hidden += (reader.number for reader in readers.values())
         examined = self.members.examined
         stage = Stage(
             *(self.prepared, self.view, self._recorder, self._clients, self._load, self._store, readers),
@@ -485,7 +485,7 @@ class Play:
         one, other = [await self._direct_connections(self.target.tested_endpoints) for _ in range(2)]
         new = partial(self._clients.of, timeout=TRIAL_SECONDS)
         clients = {name: (new(one[name], name), new(other[name], name)) for name in one}
-        self._load.hidden += (client for pair in clients.values() for client in pair)
+        self._load.hidden += (client.number for pair in clients.values() for client in pair)
         self.members.workload = self._load.record()
         services = Services(self.prepared, self._load.usage, clients, self._store)
         trials = await Liveness(
@@ -504,7 +504,8 @@ class Play:
         self.phase("letting leases run out")
         if listable and not simulated:
             member, connection = next(iter((await self._direct_connections()).items()))
-            self._load.hidden.append(client := self._clients.of(connection, member))
+            client = self._clients.of(connection, member)
+            self._load.hidden.append(client.number)
             self.members.workload = self._load.record()
             await self.stop.unless(until_leases_end(client, self._load.usage.short_leases, EXPIRY_SECONDS))
         elif simulated or self.plan.workload == "lease":
@@ -522,7 +523,7 @@ class Play:
         await self.stop.unless(final_reads(writers, through, attempts))
         if self._epochs.count > 1 and not self._found_down:  # the keys of earlier epochs too
             readers = {name: self._clients.connect(name) for name in there}
-            self._load.hidden += readers.values()
+            self._load.hidden += (reader.number for reader in readers.values())
             self.members.workload = self._load.record()
             await self.stop.unless(final_reads([self._store], readers))
         if self.plan.others_write and self._scope()[1] != ALL:
