@@ -208,6 +208,10 @@ RIGHT = {
         members("MemberList", 2, ONE, VOTER),
     ],
     "promotions whose answers were lost once": [ignored(0), ignored(2), ignored(4), *puts(0, 2, 4), PROMOTED],
+    "a few puts among many got no response": [
+        *({**ignored(at), "rpc": "KV/Put", "request": {"key": "a"}} for at in (0, 2, 4)),
+        *puts(0, 2, 4),
+    ],
     "a member that answers nobody": [ignored(0), ignored(2), ignored(4), *puts(0, 2)],
     "the hash that a compaction found": [call("KV/Compact", 0, {"revision": 9}, answer(9)), hashed(1, 7, 3)],
     "a hash of the newest compaction": [COMPACTED, hashed(1, 7, 5)],

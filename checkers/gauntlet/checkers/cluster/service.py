@@ -74,9 +74,8 @@ def judge_service(run: Run, tally: Tally) -> None:
         member, call = operation.tags.get("member"), operation.call
         if isinstance(call, Put) and operation.is_ok:
             writes.setdefault(member, []).append(operation)
-        else:
-            kind = call.rpc if isinstance(call, Other) else type(call).__name__
-            kinds.setdefault((member, kind), []).append(operation)
+        kind = call.rpc if isinstance(call, Other) else type(call).__name__
+        kinds.setdefault((member, kind), []).append(operation)
 
     _gateway(kinds, tally)
 
