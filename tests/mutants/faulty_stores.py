@@ -6,6 +6,7 @@ Each is Gauntlet's node with a patch. A docstring begins with the report that it
 """
 
 import asyncio
+import os
 import sys
 from types import SimpleNamespace
 
@@ -211,6 +212,12 @@ def no_start_after_a_compaction():
         service.when_linearizable(context, check, reply)
 
     KvService.range = unless_compacted
+
+
+@store
+def a_plain_delete_crashes():
+    """An API server deletes only in txns, so only the tidying between cases meets this."""
+    KvService.delete_range = lambda *_: os._exit(2)
 
 
 if __name__ == "__main__":

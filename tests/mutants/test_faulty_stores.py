@@ -30,6 +30,7 @@ FAILS = {
     "a_watch_starts_one_revision_late": ("object_live", "events before"),
     "a_key_is_watched_as_a_prefix": ("object_live", "event"),
     "no_start_after_a_compaction": ("compacted_and_restarted", "a restart"),
+    "a_plain_delete_crashes": ("create_and_get", "died with exit code 2"),
 }
 
 

@@ -442,6 +442,14 @@ def test_a_slow_grant_may_come_after_a_whole_life_of_its_id() -> None:
     assert not broken(judged([slow, grant(1, ttl=2)]))
 
 
+@pytest.mark.parametrize(("until", "named"), [(5, True), (2.5, False)])
+def test_a_deposed_leader_wakes_when_its_disk_does(until, named):
+    stall = {"name": "stalled-disk", "targets": ["m2"], "start_ns": SECOND, "end_ns": int(until * SECOND)}
+    lines = operations(grant(0, 60), revoke(5.2 if named else 20, error=GONE))
+    (label,) = judge_leases(lines, [stall], [2 * SECOND]).details["labels"]
+    assert ("after a leader's pause" in label) == named
+
+
 def test_a_member_that_recovers_has_woken_before_its_fault_ends() -> None:
     recovery = {"kind": "recovery", "paused": ["m2"], "start_ns": SECOND, "end_ns": 9 * SECOND}
     lines = operations(grant(0), keep(2), keep(4), revoke(5.2, error=GONE))

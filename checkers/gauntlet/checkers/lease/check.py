@@ -147,7 +147,7 @@ def _under_faults(bounds: Bounds, around: Environment) -> Bounds:
     def deposals(cause: Cause) -> list[Span]:
         return [each for each in around.leadership.elections if cause.start < each.end < cause.end]
 
-    clocks, pauses, stalls = (around.of({each}) for each in (Effect.CLOCK, Effect.PAUSE, Effect.STALL))
+    clocks, pauses, stalls = ([*around.of({each})] for each in (Effect.CLOCK, Effect.PAUSE, Effect.STALL))
     return replace(
         bounds,
         leaps=tuple(
@@ -155,7 +155,7 @@ def _under_faults(bounds: Bounds, around: Environment) -> Bounds:
         ),
         woken=tuple(
             (each.end if each.exact else deposed[0].end, each.end)
-            for each in pauses
+            for each in (*pauses, *stalls)
             if (deposed := deposals(each))
         ),
         stalled=tuple(

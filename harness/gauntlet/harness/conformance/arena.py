@@ -41,6 +41,7 @@ from gauntlet.workloads.client import OLD_TOKEN
 from gauntlet.workloads.logins import LOGIN_SECONDS
 
 NEWEST = Version(99)  # of a target that tells no version: it is held to every promise
+_EXITED = 0.2  # seconds from a broken connection until the end of its process is known
 _THERE = 10.0  # seconds that somebody's cluster is given to answer: it runs already or it does not
 _TOKEN_SECONDS = 15.0  # for which cases begin with the same token, unless it is refused
 _PATIENT = ("--election-timeout=3000",)  # no case expects an election, and a busy machine would bring one
@@ -182,15 +183,18 @@ class Arena:
         except (OSError, ValueError):
             return await self.has_pages()  # if so, the case tells what is wrong
 
-    async def after(self, needs: Needs, place: Place) -> None:
-        """Tidies up behind a case, by throwing the cluster away where that is needed."""
+    async def after(self, needs: Needs, place: Place) -> str:
+        """Tidies up behind a case, by throwing the cluster away where that is needed. Gives the `crash` of a
+        member that did not survive the tidying."""
         if self._claim is not None:
             with contextlib.suppress(RpcError):  # `close` tries again
                 await self._claim.clear()
-        if not self.ours:
-            return
-        if needs.fresh or not await self._serves(place, needs):
-            await self.discard(needs)
+        if not self.ours or (not needs.fresh and await self._serves(place, needs)):
+            return ""
+        await asyncio.sleep(0 if needs.fresh else _EXITED)
+        crash = "" if needs.fresh else self.crash(needs)
+        await self.discard(needs)
+        return crash
 
     async def discard(self, needs: Needs) -> None:
         target = self._clusters.pop(needs, None)

@@ -160,8 +160,10 @@ async def _run_once(case: Case, arena: Arena, nonce: str, compared: bool, last: 
     except RpcError as error:
         detail = f"the target does not respond: {error}"
     crash = arena.crash(case.needs)
-    await arena.after(case.needs, place)
+    later = await arena.after(case.needs, place)
     seconds = time.monotonic() - started
+    if later and not (crash or detail):
+        return Result(case, Status.FAIL, f"while its keys were deleted, {later}", seconds, record)
     if not arena.whole:
         if crash:
             return Result(case, Status.FAIL, crash, seconds, record)

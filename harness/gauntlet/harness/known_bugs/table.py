@@ -183,7 +183,7 @@ KNOWN_BUGS: Final = (
     ),
     KnownBug(
         "revoked by a deposed leader",
-        "a leader that resumes after a pause revokes leases that its successor renewed",
+        "a leader that resumes after a pause or a stalled sync revokes leases that its successor renewed",
         "3.4.31-3.5 3.5.13-",
         shows.codes(*ENDED_AFTER_A_PAUSE),
     ),
