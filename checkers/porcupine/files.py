@@ -13,6 +13,7 @@ import sys
 import zlib
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import ExitStack
+from itertools import chain
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
@@ -25,6 +26,7 @@ MIB: Final = 1 << 20
 MAX_FILE: Final = 16_384 * MIB  # characters, after decompression
 MAX_LINE: Final = 256 * MIB
 MAX_DEPTH: Final = 100
+_BLOCK: Final = 8192  # characters
 TOO_DEEP: Final = f"values are nested deeper than the limit of {MAX_DEPTH} levels"
 TOO_MANY_DIGITS: Final = f"a number is longer than the limit of {sys.get_int_max_str_digits():,} digits"
 
@@ -53,7 +55,7 @@ class _Peeked(io.RawIOBase):
 def read_lines(path: Path | str, limit: int = MAX_FILE, *, strict: bool = True) -> Generator[str]:
     """The lines of a file of at most `limit` characters. Unless `strict`, bytes that are not UTF-8 become
     lone surrogates, which suits logs."""
-    lines = _lines(path, limit)
+    lines = chain.from_iterable(_blocks(path, limit))
     yield from only_utf8(lines) if strict else lines
 
 
@@ -103,7 +105,8 @@ def only_utf8(lines: Iterable[str]) -> Iterator[str]:
         yield line
 
 
-def _lines(path: Path | str, limit: int) -> Iterator[str]:
+def _blocks(path: Path | str, limit: int) -> Iterator[list[str]]:
+    """Of whole lines."""
     with ExitStack() as opened:
         source = _Peeked(sys.stdin.buffer if str(path) == STDIN else opened.enter_context(open(path, "rb")))
         try:
@@ -112,13 +115,17 @@ def _lines(path: Path | str, limit: int) -> Iterator[str]:
             text = io.TextIOWrapper(io.BufferedReader(source), _encoding(source.head), "surrogateescape")
             size = number = 0
             longest = min(limit, MAX_LINE)
-            while line := text.readline(longest + 1):
-                size, number = size + len(line), number + 1
+            while block := text.read(min(_BLOCK, longest)):
+                lines = io.StringIO(block).readlines()
+                if not block.endswith("\n"):
+                    lines[-1] += text.readline(longest + 1 - len(lines[-1]))
+                size, number = size + sum(map(len, lines)), number + len(lines)
                 if size > limit:
                     raise HistoryError(f"the file is larger than the limit of {limit // MIB:,} MiB")
-                if len(line) > longest:
+                if len(lines[-1]) > longest:
                     raise HistoryError(f"the line is longer than the limit of {longest // MIB} MiB", number)
-                yield line.lstrip("\ufeff")  # concatenated files have a mark each
+                # Concatenated files have a mark each.
+                yield [line.lstrip("\ufeff") for line in lines] if "\ufeff" in block else lines
         except (EOFError, zlib.error, gzip.BadGzipFile) as error:
             raise HistoryError(f"the gzip data is damaged or cut off: {error}") from error
         except UnicodeDecodeError as error:

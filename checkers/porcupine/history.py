@@ -14,7 +14,7 @@ count as concurrent, which never accuses a system of more than the clock can sho
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from operator import attrgetter
 from types import MappingProxyType
@@ -61,6 +61,15 @@ class Operation:
     def is_unknown(self) -> bool:
         """True if the operation may or may not have taken effect, as after a timeout."""
         return self.outcome is _UNKNOWN
+
+
+def with_call(operation: Operation, call: Hashable) -> Operation:
+    """`dataclasses.replace`, which is several times slower."""
+    if type(old := operation) is not Operation:
+        return replace(old, call=call)
+    return Operation(
+        old.client, call, old.call_time_ns, old.return_time_ns, old.outcome, old.response, old.id, old.tags
+    )
 
 
 class HistoryError(ValueError):
@@ -119,7 +128,7 @@ def validate(operations: Sequence[Operation]) -> None:
             raise HistoryError(f"{what}: {error}; give tuples for lists, and frozensets for sets") from error
         if returned is not None and returned < operation.call_time_ns:
             raise HistoryError(f"{_where(operation)} returned before it was called")
-        if returned is None and operation.outcome is Outcome.OK:
+        if returned is None and operation.outcome is _OK:
             raise HistoryError(f"{_where(operation)} is ok but has no return time")
         before = busy_until.get(operation.client)
         if (

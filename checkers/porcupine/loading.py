@@ -14,7 +14,7 @@ from porcupine.checking import Result, check
 from porcupine.files import only_utf8, plain_or_gzip, read_lines
 from porcupine.formats import detect, edn, signatures
 from porcupine.formats.independent import Exchange, is_transaction
-from porcupine.formats.jepsen import has_versions
+from porcupine.formats.jepsen import Event, has_versions
 from porcupine.gc_paused import gc_paused
 from porcupine.history import History, HistoryError, Operation
 from porcupine.jsonl import Record, frozen, read_operations
@@ -214,15 +214,14 @@ def _objects(history: History, name: str) -> History:
     return History(operations)
 
 
+def _jepsen_function(event: Event) -> str:
+    nested = type(value := event.value) is tuple and value and type(value[0]) is tuple
+    return TXN if nested and is_transaction(value) else event.function
+
+
 def _jepsen_model(exchanges: list[Exchange], name: str | None, options: Options) -> str:
     """The model, or the variant of it that the values call for."""
-    name = name or signatures.infer(
-        (
-            TXN if (value := each.invocation.value) and is_transaction(value) else each.invocation.function,
-            each.result,
-        )
-        for each in exchanges
-    )
+    name = name or signatures.infer((_jepsen_function(each.invocation), each.result) for each in exchanges)
     if name in ("register", "cas-register") and has_versions(exchanges):
         return "versioned-register"
     values = (each.invocation.value for each in exchanges)

@@ -29,6 +29,7 @@ from gauntlet.checkers.guarantees import Guarantee, Tally
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.verdict import CheckResult
 
+GROUP = "gauntlet.checks"  # of entry points
 STRICT = "etcd ensures durability and strict serializability for all KV api calls"
 
 Judge = Callable[Concatenate[Run, Tally, ...], CheckResult]

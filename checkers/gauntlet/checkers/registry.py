@@ -7,16 +7,21 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import partial
 from importlib.metadata import entry_points
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 from gauntlet.checkers import known_bugs
 from gauntlet.checkers.application.check import check_application
 from gauntlet.checkers.auth.check import check_auth
+from gauntlet.checkers.check import GROUP as GROUP
 from gauntlet.checkers.check import Check, Checker, of_class
 from gauntlet.checkers.cluster.check import check_cluster
 from gauntlet.checkers.compat.format1.names import REGISTER_CHECKS, check_registers, check_store
+from gauntlet.checkers.cost import PYTHON as PYTHON
+from gauntlet.checkers.cost import cost as cost
 from gauntlet.checkers.election.check import check_elections
+from gauntlet.checkers.etcd.calls import Range
+from gauntlet.checkers.etcd.watches import Delivery
 from gauntlet.checkers.explain.story import tell
 from gauntlet.checkers.lease.check import check_leases
 from gauntlet.checkers.lock.check import check_locks
@@ -24,19 +29,15 @@ from gauntlet.checkers.objects.counter import check_counters
 from gauntlet.checkers.objects.queue import check_queues
 from gauntlet.checkers.objects.sets import check_sets
 from gauntlet.checkers.responses.check import check_responses
-from gauntlet.checkers.run import Run
+from gauntlet.checkers.run import CARRIED, Load, Run
 from gauntlet.checkers.service.stats import check_stats
+from gauntlet.checkers.timeline.known import known_store
 from gauntlet.checkers.txn.checking import check_txn
 from gauntlet.checkers.verdict import CheckResult, overall
 from gauntlet.checkers.watch.check import check_watch
-from porcupine.history import HistoryError
+from porcupine.history import HistoryError, Operation
 from porcupine.names import imported, unknown, where
 from porcupine.search import Verdict
-
-PYTHON = "python"  # the kernel of checks that search nothing
-
-GROUP: Final = "gauntlet.checks"  # of entry points
-
 
 FAILED: Final = "failed"  # in the details of a check that raised an exception: which
 
@@ -112,6 +113,35 @@ def apply(check: Checker, run: Run, refusal: type[Exception] = HistoryError) -> 
     return result
 
 
+def applied(check: Checker, run: Run, refusal: type[Exception] = HistoryError) -> CheckResult:
+    """A user's check may expect only the workload's writes, so it does not see the liveness trials, nor what
+    the harness reads and deletes of earlier epochs."""
+    if not check.module:
+        return apply(check, run, refusal)
+    load = run.load or Load("", (), False)
+    triers = set(map(str, load.triers))
+
+    def hidden(operation: Operation) -> bool:
+        wide = isinstance(operation.call, Range) and operation.call.key == b"\0"
+        inherited = run.continued and wide and operation.client not in load.clients
+        return inherited or CARRIED in operation.tags or str(operation.client).partition("/")[0] in triers
+
+    def is_earlier(delivery: Delivery) -> bool:
+        return delivery.kind != "created" and delivery.at_ns < run.begin_ns
+
+    history = [operation for operation in run.history if not hidden(operation)]
+    watches = [
+        replace(watcher, deliveries=[each for each in watcher.deliveries if not is_earlier(each)])
+        for watcher in run.watches
+        if str(watcher.client) not in triers
+    ]
+    shown = replace(run, history=history, watches=watches)
+    if run.continued:
+        known_store(run)
+    shown.derived.update(run.derived)  # the store follows only from the whole history
+    return apply(check, shown, refusal)
+
+
 def _isolated(check: Checker, run: Run, refusal: type[Exception]) -> CheckResult:
     """A check that fails or runs out of time is unknown, and the results of the others are not lost."""
 
@@ -145,23 +175,6 @@ def _incomplete(result: CheckResult, run: Run) -> CheckResult:
     return CheckResult(
         result.name, Verdict.UNKNOWN, summary, result.details if result.name == "stats" else {}
     )
-
-
-def cost(result: CheckResult, run: Run, seconds: float | None) -> dict[str, Any]:
-    """What a check took: the same fields for each. None: not measured, or (steps, search_bytes) no search.
-
-    steps: of the model. search_bytes: an estimate of what the search held at once. peak_memory_bytes: of the
-    whole process, up to the end of this check.
-    """
-    found = result.details.get("certificate") or {}
-    return {
-        "kernel": found.get("kernel", PYTHON),
-        "operations": result.details.get("operations", len(run.history)),
-        "steps": found.get("steps"),
-        "search_bytes": found.get("peak_bytes"),
-        "peak_memory_bytes": run.memory() if run.memory is not None else None,
-        "seconds": None if seconds is None else round(seconds, 3),
-    }
 
 
 def _without_order(result: CheckResult) -> dict[str, str]:

@@ -99,78 +99,94 @@ def read_lines(lines: Iterable[str]) -> Iterator[tuple[int, object]]:
 
 
 def _values(lines: Iterable[str], unwrap: bool) -> Iterator[tuple[int, int, object]]:
-    """(first line, column after its end, value)."""
-    stack: list[tuple[str, list[object]]] = []  # open collections and discards
-    around = ""
-    begun = number = 0
-    value: object
-    try:
-        for number, end, token in _tokens(lines):
-            if not stack:
-                begun = number
-            first = token[0]
-            if first not in '[](){}"#':
-                value = _atom(token)
-            elif token in _CLOSING or token == _DISCARD:
-                if unwrap and not stack and first in "[(":
-                    around, unwrap = token, False
-                elif len(stack) == MAX_DEPTH:
-                    raise EdnError(TOO_DEEP)
-                else:
-                    stack.append((token, []))
-                continue
-            elif first == '"':
-                value = _ESCAPE.sub(_unescaped, token[1:-1]) if "\\" in token else token[1:-1]
-            elif first == "#":
-                if not token.startswith(("##", "#'", "#<")):  # else a constant, a variable or a Java object
-                    continue
-                value = _atom(token)
-            elif stack:
-                value = _collection(*stack.pop(), token)
-            elif token == _CLOSING.get(around):
-                around = ""
-                continue
-            else:
-                raise EdnError(f"{token!r} closes nothing")
-            if not stack:
-                unwrap = False
-                yield begun, end, value
-            elif stack[-1][0] == _DISCARD:
-                stack.pop()
-            else:
-                stack[-1][1].append(value)
-    except LineError:
-        raise
-    except EdnError as error:
-        raise LineError(str(error), begun) from error
-    if stack:
-        raise LineError(f"{stack[-1][0]!r} is never closed", begun)
-    if around:
-        raise LineError(f"{around!r} is never closed", number)
-
-
-def _tokens(lines: Iterable[str]) -> Iterator[tuple[int, int, str]]:
-    """(first line, column after its end, token), without comments."""
-    string: list[str] = []  # the lines so far of one that is open
-    begun = 0
+    reader, number = Reader(unwrap), 0
     for number, line in enumerate(lines, start=1):
+        yield from reader.read(number, line)
+    reader.finish(number)
+
+
+class Reader:
+    """Takes one line after the other. unwrap: as in `read_lines`. Raises LineError."""
+
+    def __init__(self, unwrap: bool) -> None:
+        self._unwrap = unwrap
+        self._stack: list[tuple[str, list[object]]] = []  # open collections and discards
+        self._around = ""
+        self._begun = 0  # the line of the outermost value
+        self._string: list[str] = []  # the lines so far of one that is open
+        self._string_begun = 0
+
+    @property
+    def is_between_values(self) -> bool:
+        """Then a line with whole values may be left out, and nothing else changes."""
+        return not (self._unwrap or self._stack or self._string)
+
+    def finish(self, last: int) -> None:
+        if self._string:
+            raise LineError("a string is never closed", self._string_begun)
+        if self._stack:
+            raise LineError(f"{self._stack[-1][0]!r} is never closed", self._begun)
+        if self._around:
+            raise LineError(f"{self._around!r} is never closed", last)
+
+    def read(self, number: int, line: str) -> Iterator[tuple[int, int, object]]:
+        """(first line, column after its end, value) of those that end on this line."""
+        stack = self._stack
+        value: object
+        try:
+            for begun, end, token in self._tokens(number, line):
+                if not stack:
+                    self._begun = begun
+                first = token[0]
+                if first not in '[](){}"#':
+                    value = atom(token)
+                elif token in _CLOSING or token == _DISCARD:
+                    if self._unwrap and not stack and first in "[(":
+                        self._around, self._unwrap = token, False
+                    elif len(stack) == MAX_DEPTH:
+                        raise EdnError(TOO_DEEP)
+                    else:
+                        stack.append((token, []))
+                    continue
+                elif first == '"':
+                    value = _ESCAPE.sub(_unescaped, token[1:-1]) if "\\" in token else token[1:-1]
+                elif first == "#":
+                    if not token.startswith(("##", "#'", "#<")):  # else a constant, variable or Java object
+                        continue
+                    value = atom(token)
+                elif stack:
+                    value = _collection(*stack.pop(), token)
+                elif token == _CLOSING.get(self._around):
+                    self._around = ""
+                    continue
+                else:
+                    raise EdnError(f"{token!r} closes nothing")
+                if not stack:
+                    self._unwrap = False
+                    yield self._begun, end, value
+                elif stack[-1][0] == _DISCARD:
+                    stack.pop()
+                else:
+                    stack[-1][1].append(value)
+        except EdnError as error:
+            raise LineError(str(error), self._begun) from error
+
+    def _tokens(self, number: int, line: str) -> Iterator[tuple[int, int, str]]:
+        """(first line, column after its end, token), without comments."""
         start = 0
-        if string:
+        if self._string:
             rest = _STRING_END.match(line)
             if rest is None:
-                string.append(line)
-                continue
-            start = rest.end()
-            yield begun, start, "".join(string) + rest[0]
-            string = []
+                self._string.append(line)
+                return
+            start, whole, self._string = rest.end(), "".join(self._string) + rest[0], []
+            yield self._string_begun, start, whole
         for match in _TOKEN.finditer(line, start):
             token = match[0]
             if token[0] == '"' and not _STRING_END.match(token, 1):
-                string, begun = [token], number
+                self._string, self._string_begun = [token], number
             elif token[0] != ";":
                 yield number, match.end(), token
-    if string:
-        raise LineError("a string is never closed", begun)
 
 
 def _unescaped(match: re.Match[str]) -> str:
@@ -196,7 +212,10 @@ def _collection(opening: str, items: list[object], closing: str) -> object:
 
 
 @lru_cache(maxsize=4096)
-def _atom(token: str) -> object:
+def atom(token: str) -> object:
+    """A number, keyword, symbol, character or constant. Raises EdnError."""
+    if token.isdecimal() and len(token) <= 20:
+        return int(token)
     if token in _CONSTANTS:
         return _CONSTANTS[token]
     if number := _NUMBER.fullmatch(token):

@@ -15,8 +15,17 @@ from types import MappingProxyType
 from porcupine.history import History, HistoryError, Operation, Outcome
 
 TIMES = "times"  # the tag that says what an operation's times count; without it, nanoseconds
-_LINES: Mapping[str, object] = MappingProxyType({TIMES: "line"})
-_EVENTS: Mapping[str, object] = MappingProxyType({TIMES: "event"})
+UNTIMED = "untimed"  # a tag: the history has no invocations, so its times only order each process
+LINES: Mapping[str, object] = MappingProxyType({TIMES: "line"})
+EVENTS: Mapping[str, object] = MappingProxyType({TIMES: "event"})
+
+
+def never_called(process: Hashable, line: int) -> HistoryError:
+    return HistoryError(f"process {process} ends an operation that it never called", line)
+
+
+def called_again(process: Hashable, line: int, hint: str = "") -> HistoryError:
+    return HistoryError(f"process {process} calls again before its operation has ended{hint}", line)
 
 
 @dataclass(slots=True)
@@ -29,9 +38,9 @@ class Pairing:
 
     def invoke(self, process: Hashable, call: Hashable, line: int) -> None:
         if process in self._open:
-            raise HistoryError(f"process {process} calls again before its operation has ended", line)
+            raise called_again(process, line)
         now = self._tick(line)
-        tags = _LINES if now == line else _EVENTS
+        tags = LINES if now == line else EVENTS
         operation = Operation(process, call, now, None, Outcome.UNKNOWN, None, len(self.operations), tags)
         self._open[process] = operation
         self.operations.append(operation)
@@ -39,7 +48,7 @@ class Pairing:
     def end(self, process: Hashable, outcome: Outcome, response: Hashable, line: int) -> None:
         operation = self._open.pop(process, None)
         if operation is None:
-            raise HistoryError(f"process {process} ends an operation that it never called", line)
+            raise never_called(process, line)
         now = self._tick(line)
         operation.outcome = outcome
         if outcome is not Outcome.UNKNOWN:
@@ -50,7 +59,7 @@ class Pairing:
     def running(self, process: Hashable, line: int) -> Operation:
         operation = self._open.get(process)
         if operation is None:
-            raise HistoryError(f"process {process} ends an operation that it never called", line)
+            raise never_called(process, line)
         return operation
 
     def history(self) -> History:

@@ -32,7 +32,8 @@ class Exchange:
 
     @property
     def result(self) -> Any:
-        return self.completion.value if self.completion is not None and self.ok else None
+        completion = self.completion
+        return completion.value if completion is not None and completion.kind == "ok" else None
 
 
 def is_pair(value: object) -> bool:
@@ -65,6 +66,7 @@ def split_keys(exchanges: Sequence[Exchange]) -> None:
         if lacking := next((each.invocation for each in exchanges if each.invocation.key is None), None):
             raise HistoryError(f":{lacking.function} has no :key, but other operations do", lacking.line)
         return
+    _nest_flat_swaps(exchanges)
     first = next((key for each in exchanges if (key := key_of(each.invocation)) is not None), None)
     if first is None or _is_set_of_pairs(exchanges) or _is_register_of_pairs(exchanges):
         return
@@ -84,6 +86,20 @@ def split_keys(exchanges: Sequence[Exchange]) -> None:
                 raise HistoryError(reason, each.completion.line)
         value = each.invocation.value
         each.invocation = each.invocation._replace(key=key, value=value and value[1])
+
+
+def _nest_flat_swaps(exchanges: Sequence[Exchange]) -> None:
+    """``cas [key old new]`` is ``cas [key [old new]]``."""
+
+    def nested(event: Event) -> Event:
+        flat = isinstance(value := event.value, tuple) and len(value) == 3
+        return event._replace(value=(value[0], value[1:])) if flat else event
+
+    for each in (each for each in exchanges if each.invocation.function == "cas"):
+        each.invocation, each.completion = (
+            nested(each.invocation),
+            each.completion and nested(each.completion),
+        )
 
 
 def _key(exchange: Exchange, any_key: Hashable) -> Hashable:

@@ -15,7 +15,7 @@ from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from typing import Any
 
 from porcupine.formats import lookalikes
-from porcupine.formats.events import Pairing
+from porcupine.formats.events import EVENTS, LINES, UNTIMED, called_again, never_called
 from porcupine.formats.independent import (
     MICRO_OPERATIONS,
     READS,
@@ -28,12 +28,14 @@ from porcupine.formats.independent import (
 from porcupine.formats.jepsen_events import Event as Event
 from porcupine.formats.jepsen_events import from_edn as from_edn
 from porcupine.formats.jepsen_events import logged as logged
-from porcupine.history import History, HistoryError, Outcome
+from porcupine.history import History, HistoryError, Operation, Outcome
 from porcupine.models.keyed import On
 
 COMPARISON_ERRORS = ("precondition-failed", "key-does-not-exist")
 EMPTY_ERRORS = ("empty", "exhausted")
 _OUTCOMES = {"ok": Outcome.OK, "fail": Outcome.FAILED, "info": Outcome.UNKNOWN}
+_KINDS = frozenset(("invoke", *_OUTCOMES))
+_OK, _FAILED, _UNKNOWN = _OUTCOMES.values()  # a member costs more to look up through its class
 _ERROR_NAME = re.compile(r"\[:([\w-]+)[\s\]]|:?([\w-]+)$")
 
 Call = Callable[[Event], Hashable]
@@ -53,6 +55,8 @@ def exchanges_of(events: Iterable[Event]) -> list[Exchange]:
 def history_of(exchanges: Sequence[Exchange], model: str) -> History:
     """The history for a model of `VOCABULARIES`. HistoryError for an operation that it does not have."""
     call, end = VOCABULARIES[model]
+    if model != "txn" and exchanges and UNTIMED in exchanges[0].operation.tags:
+        raise HistoryError(f"it has no invocations, and the model {model} needs their times")
     if call is register_call:
         if has_versions(exchanges):
             raise HistoryError("the values are [version value] pairs: use the model versioned-register")
@@ -65,9 +69,9 @@ def keyed_history(exchanges: Sequence[Exchange], call: Call, end: End) -> Histor
     _translate(exchanges, call, end)
     if call not in (map_call, _txn_call):
         for each in exchanges:
-            if each.invocation.key is not None:
-                each.operation.call = On(each.invocation.key, each.operation.call)
-    return History(each.operation for each in exchanges)
+            if (key := each.invocation.key) is not None:
+                each.operation.call = tuple.__new__(On, (key, each.operation.call))
+    return History([each.operation for each in exchanges])
 
 
 def read_events(events: Iterable[Event], call: Call, end: End) -> History:
@@ -88,32 +92,67 @@ def has_versions(exchanges: Sequence[Exchange]) -> bool:
 
 
 def _paired(events: Iterable[Event]) -> list[Exchange]:
-    pairing = Pairing()
-    exchanges = []
+    """As `events.Pairing` does it, in one loop."""
+    exchanges: list[Exchange] = []
     running: dict[Hashable, Exchange] = {}
-    for event in events:
-        process, line = event.process, event.line
-        if event.kind == "invoke":
-            pairing.invoke(process, None, line)
-            running[process] = Exchange(pairing.operations[-1], event)
-            exchanges.append(running[process])
-            continue
-        if event.kind not in _OUTCOMES:
-            raise HistoryError(f"unknown kind of event :{event.kind}", line)
-        if event.kind == "info" and process not in running and not str(process).isdecimal():
-            continue  # a nemesis under another name
-        pairing.end(process, _OUTCOMES[event.kind], None, line)
-        exchange = running.pop(process)
-        if event.kind != "info":
-            invoked = exchange.invocation.function
-            if event.function != invoked:
-                raise HistoryError(f"process {process} invoked :{invoked}, not :{event.function}", line)
-            key = exchange.invocation.key
-            if key is not None and event.key is None:
-                event = event._replace(key=key)
-            if key not in (None, event.key):
-                raise HistoryError(f"process {process} invoked on key {key!r}, not {event.key!r}", line)
-            exchange.completion = event
+    now, rest = 0, iter(events)
+    for event in rest:
+        line, process, kind, function, _, key, _ = event
+        if kind not in _KINDS:
+            event = event._replace(kind=kind.lower(), function=function.lower())  # the names of Java's enums
+            if event.kind not in _KINDS:
+                raise HistoryError(f"unknown kind of event :{kind}", line)
+            kind, function = event.kind, event.function
+        exchange = running.pop(process, None)
+        if exchange is None and kind != "invoke":
+            if kind == "info" and not str(process).isdecimal():
+                continue  # a nemesis under another name
+            if not exchanges and _has_transaction(event):
+                return _without_invocations([event, *rest])
+            raise never_called(process, line)
+        now = line if line > now else now + 1
+        if exchange is None:
+            operation = Operation(
+                process, None, now, None, _UNKNOWN, None, len(exchanges), LINES if now == line else EVENTS
+            )
+            running[process] = exchange = Exchange(operation, event)
+            exchanges.append(exchange)
+        elif kind == "invoke":
+            alone = process == 0 and all(each.operation.client == 0 for each in exchanges)
+            raise called_again(
+                process, line, ': events without a field "process" are all of process 0' * alone
+            )
+        elif kind != "info":
+            _, _, _, invoked, _, own_key, _ = exchange.invocation
+            if function != invoked:
+                raise HistoryError(f"process {process} invoked :{invoked}, not :{function}", line)
+            if own_key is not None and own_key != key:
+                if key is not None:
+                    raise HistoryError(f"process {process} invoked on key {own_key!r}, not {key!r}", line)
+                event = event._replace(key=own_key)
+            exchange.completion, exchange.operation.return_time_ns = event, now
+    return exchanges
+
+
+def _has_transaction(event: Event) -> bool:
+    value = event.value if key_of(event) is None else event.value[1]
+    return event.function == "txn" or (bool(value) and is_transaction(value))
+
+
+def _without_invocations(events: Sequence[Event]) -> list[Exchange]:
+    """Elle takes transactions by their completions alone."""
+    if any(each.kind.lower() == "invoke" for each in events):
+        raise never_called(events[0].process, events[0].line)
+    exchanges = []
+    for event in (each for each in events if each.kind != "info" or _has_transaction(each)):
+        invocation = event._replace(kind="INVOKE" if event.kind.isupper() else "invoke")
+        exchanges += _paired((invocation, event))
+    now = 0
+    for number, each in enumerate(exchanges):
+        operation, now = each.operation, max(now + 1, each.invocation.line)
+        operation.id, operation.call_time_ns = number, now
+        operation.return_time_ns = now if each.completion else None
+        operation.tags = {**(LINES if now == each.invocation.line else EVENTS), UNTIMED: True}
     return exchanges
 
 
@@ -121,12 +160,12 @@ def _translate(exchanges: Iterable[Exchange], call: Call, end: End) -> None:
     for each in exchanges:
         operation, event = each.operation, each.invocation
         try:
-            operation.call = call(event)
+            operation.call = asked = call(event)
             if each.completion is not None:
                 event = each.completion
-                operation.outcome, response = end(event, operation.call)
-                operation.response = response if operation.is_ok else None
-                if operation.is_unknown:
+                outcome, response = end(event, asked)
+                operation.outcome, operation.response = outcome, response if outcome is _OK else None
+                if outcome is _UNKNOWN:
                     operation.return_time_ns = None
         except HistoryError:
             raise
@@ -140,6 +179,8 @@ def _unknown(event: Event, what: str) -> ValueError:
 
 def _error_name(error: object) -> str:
     """Of ``:name``, ``[:name details]`` or ``{:type :name}``; the first two also as the text of a log."""
+    if error is None:
+        return ""
     if isinstance(error, tuple) and error:
         error = error[0]
     elif isinstance(error, dict):
@@ -172,14 +213,14 @@ def register_end(event: Event, call: Any) -> tuple[Outcome, Hashable]:
         call, value = call.call, value[1] if is_pair(value) else value
     if event.kind == "ok":
         if call[0] == "read":
-            return Outcome.OK, value
+            return _OK, value
         asked = call[1:] if call[0] == "cas" else call[1]
         if value != asked and (asked is None or type(value) is type(asked)):  # another type is a status
             raise ValueError(f":{call[0]} of {reprlib.repr(asked)} completes with {reprlib.repr(value)}")
-        return Outcome.OK, (value is not False) if call[0] == "cas" else None
+        return _OK, (value is not False) if call[0] == "cas" else None
     # A store may refuse to compare an absent key with nil, which says nothing against the comparison.
     compared = call[0] == "cas" and call[1] is not None and _error_name(event.error) in COMPARISON_ERRORS
-    return (Outcome.OK, False) if compared else (Outcome.FAILED, None)
+    return (_OK, False) if compared else (_FAILED, None)
 
 
 def _versioned_call(event: Event) -> Hashable:

@@ -16,8 +16,13 @@ _STATUS = ("write", "cas", "add", "remove", "enqueue", "push")  # may complete w
 
 def separate(exchanges: Sequence[Exchange]) -> None:
     found: Typed = set()
-    for each in exchanges:
-        _collect((each.invocation.value, None if _has_status(each) else each.result), found)
+    values = [each.invocation.value for each in exchanges]
+    values += [
+        result
+        for each in exchanges
+        if (result := each.result) is not None and (type(result) is not bool or not _has_status(each))
+    ]
+    _collect(dict(zip(map(id, values), values, strict=True)).values(), found)  # readers share equal values
     twins: dict[type, type] = {bool: int, str: Keyword}
     clashing = {(kind, value) for kind, value in found if (twins.get(kind), value) in found}
     for each in exchanges if clashing else ():

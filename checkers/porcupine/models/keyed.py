@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Hashable, Mapping, Sequence
-from dataclasses import replace
 from typing import Any, NamedTuple
 
-from porcupine.history import Operation
+from porcupine.history import Operation, with_call
 from porcupine.model import Model, Shortcut
 
 
@@ -30,7 +29,7 @@ class Keyed(Model[Any]):
             if not isinstance(operation.call, On):
                 raise ValueError(f"a call without a key among others that have one: {operation.call!r}")
             key, call = operation.call
-            parts.setdefault(key, []).append(replace(operation, call=call))
+            parts.setdefault(key, []).append(with_call(operation, call))
         return parts
 
     def for_part(self, operations: Sequence[Operation]) -> Model[Any]:

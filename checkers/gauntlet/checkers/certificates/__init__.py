@@ -148,5 +148,7 @@ def _again(name: str, verdict: Verdict, head: Line, run: Run) -> str:
         )  # old ones have none
         if same and head.get("operations") == found["operations"]:
             return f"{found['label']} of {len(found['operations'])} operations was found again"
+    if name == "txn" and txn.still_shows(head, run):
+        return f"{label} of {len(head['operations'])} operations was found again"
     told = _told(result.explanation)
     raise CertificateError(f"checked again, the broken rule is {told['label']} of {told['operations']}")

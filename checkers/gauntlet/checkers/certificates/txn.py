@@ -23,7 +23,7 @@ from typing import Any, Final
 
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.txn.analysis import Findings
-from gauntlet.checkers.txn.anomalies import WRONG_REVISION, forbidden
+from gauntlet.checkers.txn.anomalies import NO_ORDER, WRONG_REVISION, forbidden
 from gauntlet.checkers.txn.checking import check_transactions, model_of
 from gauntlet.checkers.txn.cycles import Step, classify
 from gauntlet.checkers.txn.graph import (
@@ -34,7 +34,7 @@ from gauntlet.checkers.txn.graph import (
     WW_TIME,
     Graph,
 )
-from gauntlet.checkers.txn.order import find_order
+from gauntlet.checkers.txn.order import find_order, refutes
 from gauntlet.checkers.txn.proof import BY_PROCESS, BY_TIME, MASKS, NOTHING, Order, needed, refusal, shows
 from gauntlet.checkers.txn.readings import BY_VALUE
 from gauntlet.checkers.txn.readings import read as readings
@@ -73,6 +73,15 @@ def recheck(head: Line, lines: Sequence[Line], run: Run) -> str:
     if again.verdict is Verdict.INVALID or not again.exercised:
         raise CertificateError(f"checked again, it is {again.verdict.value}")
     return how
+
+
+def still_shows(head: Line, run: Run) -> bool:
+    """Do the operations that it names refute the model, whatever the check would name today?"""
+    txns, model, name = read_txns(run.objects), model_of(run), str(head.get("code"))
+    found, named = readings(txns), head.get("operations") or ()
+    if name in forbidden(model) and _finds(found[BY_VALUE].findings, name, named):
+        return True
+    return name in (NO_ORDER, *forbidden(model)) and refutes(found, txns, named, model)
 
 
 def _check_order(head: Line, lines: Iterable[Line], txns: Txns, model: str) -> str:

@@ -14,6 +14,7 @@ from operator import attrgetter
 from typing import Any
 
 from gauntlet.checkers.codes import Code
+from gauntlet.checkers.explain.object_words import WORDS as WORDS
 from gauntlet.checkers.guarantees import KEPT, Finding, Tally
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.timeline.known import watched_store
@@ -73,25 +74,6 @@ class Report:
         self.labels[str(label)] += 1
         if self.labels[label] <= KEPT:
             self.violations.append(Finding.of("", label, text(), *dict.fromkeys(operations)))
-
-
-class _Words(Model[None]):
-    def describe(self, operation: Operation) -> str:
-        call = operation.call
-        if isinstance(operation.response, frozenset | tuple):
-            return f"{call[0] if isinstance(call, tuple) else call}() -> {_short(operation.response)}"
-        return super().describe(operation)
-
-
-WORDS = _Words()
-
-
-def _short(value: object) -> str:
-    if isinstance(value, frozenset | tuple) and len(value) > 8:
-        return f"{len(value)} elements"
-    if isinstance(value, frozenset):
-        return "{" + ", ".join(sorted(map(repr, value))) + "}"
-    return repr(value)
 
 
 def say(operation: Operation) -> str:

@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from importlib import import_module
+from typing import TYPE_CHECKING, Any
+
 from gauntlet.checkers.txn.anomalies import MODELS, STRICT_SERIALIZABLE, forbidden, refuted
-from gauntlet.checkers.txn.checking import check_transactions
 from gauntlet.checkers.txn.jepsen import read as read_jepsen
 from gauntlet.checkers.txn.jepsen import read_objects as read_jepsen_objects
+
+if TYPE_CHECKING:
+    from gauntlet.checkers.txn.checking import check_transactions
 
 __all__ = [
     "MODELS",
@@ -16,3 +22,11 @@ __all__ = [
     "read_jepsen_objects",
     "refuted",
 ]
+
+
+def __getattr__(name: str) -> Callable[..., Any]:
+    """The words for a transaction are needed far more often than the check."""
+    if name != "check_transactions":
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    check: Callable[..., Any] = import_module(f"{__name__}.checking").check_transactions
+    return check

@@ -23,6 +23,11 @@ class Read(NamedTuple):
     position: int  # of the micro-operation
     first: bool  # before any write of the transaction to the key
 
+    @property
+    def is_overwritten(self) -> bool:
+        """By its own transaction."""
+        return any(f != READ and key == self.key for f, key, _ in self.txn.micro[self.position :])
+
 
 @dataclass(slots=True)
 class Findings:
@@ -95,6 +100,15 @@ class Analysis:
         known = self.writers.of.get(key)
         return None if known is None else known.get(self.source(key, value))
 
+    def shown_writers(self, read: Read) -> Iterator[Txn]:
+        """Those of whom it shows a write."""
+        values = read.value if isinstance(read.value, tuple) else (read.value,)
+        return filter(None, map(self.writers.of.get(read.key, {}).get, values))
+
+    def known_order(self) -> Iterator[tuple[Key, Txn, Txn, Txn]]:
+        """(key, the writer of a version, that of a later one, whose read shows this), at any level."""
+        raise NotImplementedError
+
     def explain_ww(self, before: Txn, after: Txn) -> str | None:
         """Why `after` replaced what `before` wrote; None where that is not so."""
         raise NotImplementedError
@@ -111,7 +125,7 @@ class Analysis:
         return None
 
     def reads_of(self, txn: Txn) -> Iterator[Read]:
-        """Built at the first question: only stories ask."""
+        """Built at the first question."""
         if not hasattr(self, "_by_reader"):
             self._by_reader: dict[int, list[Read]] = {}
             for read in self.reads:
@@ -123,9 +137,7 @@ class Analysis:
         in a serial order would have read what the first had written."""
         updates: dict[tuple[Key, int, Value], list[Read]] = {}
         for read in self.reads:
-            if read.first and any(
-                f != READ and key == read.key for f, key, _ in read.txn.micro[read.position :]
-            ):
+            if read.first and read.is_overwritten:
                 length = len(read.value) if isinstance(read.value, tuple) else 0
                 case = read.key, length, self.source(read.key, read.value)
                 same = updates.setdefault(case, [])

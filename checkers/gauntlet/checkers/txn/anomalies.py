@@ -20,6 +20,7 @@ from gauntlet.checkers.txn.records import Txn
 G1A, G1B = "G1a", "G1b"
 INTERNAL = "internal"
 LOST_UPDATE = "lost-update"
+FRACTURED_READ = "fractured-read"
 DIRTY_UPDATE = "dirty-update"
 INCOMPATIBLE_ORDER = "incompatible-order"
 DUPLICATE_ELEMENTS = "duplicate-elements"
@@ -41,6 +42,7 @@ TITLES = {
     G1B: "intermediate read",
     INTERNAL: "a transaction contradicts itself",
     LOST_UPDATE: "lost update",
+    FRACTURED_READ: "a transaction sees only a part of another",
     DIRTY_UPDATE: "dirty update",
     INCOMPATIBLE_ORDER: "incompatible orders of one list",
     DUPLICATE_ELEMENTS: "an element appended once is there twice",
@@ -69,9 +71,9 @@ SERIALIZABLE = ("serializable", "strong-session-serializable", STRICT_SERIALIZAB
 _MODELS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
     "read-uncommitted": ((), (G0, DUPLICATE_ELEMENTS, GARBAGE_READ, CYCLIC_VERSIONS)),
     "read-committed": (("read-uncommitted",), (G1A, G1B, G1C, DIRTY_UPDATE, INCOMPATIBLE_ORDER)),
-    "read-atomic": (("read-committed",), (INTERNAL,)),
+    "read-atomic": (("read-committed",), (INTERNAL, FRACTURED_READ)),
     "cursor-stability": (("read-committed",), (LOST_UPDATE,)),
-    "consistent-view": (("read-committed",), (G_SINGLE,)),
+    "consistent-view": (("cursor-stability",), (G_SINGLE,)),
     "repeatable-read": (("cursor-stability", "read-atomic"), (G2_ITEM, G_SINGLE, G_NONADJACENT)),
     "parallel-snapshot-isolation": (("read-atomic", "cursor-stability", "consistent-view"), ()),
     "snapshot-isolation": (("parallel-snapshot-isolation",), (G_NONADJACENT,)),
@@ -137,6 +139,12 @@ class Anomaly:
     text: str
     txns: list[Txn]
     steps: list[dict[str, Any]] = field(default_factory=list)
+
+    @property
+    def counts_as(self) -> str:
+        """That a later read saw the later version holds only where reads are never stale."""
+        by_time = any(step["by_time"] for step in self.steps)
+        return f"{G_SINGLE}-realtime" if by_time and self.name.startswith((G0, G1C)) else self.name
 
     def to_json(self) -> dict[str, Any]:
         return {

@@ -16,8 +16,9 @@ from gauntlet.checkers.check import STRICT, checker
 from gauntlet.checkers.guarantees import Finding, Tally
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.txn.anomalies import (
+    FRACTURED_READ,
+    MODELS,
     NO_ORDER,
-    SERIALIZABLE,
     STRICT_SERIALIZABLE,
     WRONG_REVISION,
     Anomaly,
@@ -29,7 +30,7 @@ from gauntlet.checkers.txn.anomalies import (
 from gauntlet.checkers.txn.cycles import Cycles, find_cycles
 from gauntlet.checkers.txn.graph import NAMES, RW
 from gauntlet.checkers.txn.order import NoOrder, find_order
-from gauntlet.checkers.txn.proof import Order, part_of
+from gauntlet.checkers.txn.proof import BY_TIME, Order, needed, part_of
 from gauntlet.checkers.txn.readings import Reading, read
 from gauntlet.checkers.txn.records import Txn, Txns, Unsuitable, is_txn, read_txns
 from gauntlet.checkers.txn.stories import tell
@@ -58,9 +59,8 @@ class Pass:
 def check_transactions(run: Run, model: str | None = None) -> CheckResult:
     """Does the history refute the consistency model (default: strict-serializable, or the run's note)?
 
-    Valid means that no anomaly that the model forbids can be inferred from the operations, not that there is
-    none: see the modules' rules for what is inferred. ValueError for what are no transactions, and for a
-    model that is not in `anomalies.MODELS`.
+    Unknown where no anomaly is found and the search for an order gives up. ValueError for what are no
+    transactions, and for a model that is not in `anomalies.MODELS`.
     """
     return check_txn(run, model)
 
@@ -71,6 +71,11 @@ def check_txn(run: Run, tally: Tally, model: str | None = None) -> CheckResult:
     against = forbidden(asked)
     with gc_paused():
         txns = read_txns(filter(is_txn, run.objects))
+    if not txns.timed and needed(asked) == BY_TIME:
+        raise ValueError(
+            f"it has no invocations, and {asked} needs their times: give --isolation serializable,"
+            " strong-session-serializable, or another level without real time"
+        )
     if not any(txn.ok for txn in txns.real):
         why = "no transaction succeeded: there is nothing to check"
         return CheckResult(NAME, Verdict.UNKNOWN, why, exercised=False)
@@ -85,7 +90,7 @@ def check_txn(run: Run, tally: Tally, model: str | None = None) -> CheckResult:
         if worst is not None:
             _prove_anomaly(result, worst, passes, txns)
         elif not tally.known_bugs:  # after one of those there is no order
-            _prove_order(result, find_order(found, txns, asked, run.clock, run.seconds), asked, txns, tally)
+            _prove_order(result, find_order(found, txns, asked, run.clock, run.seconds), asked, tally)
     return result
 
 
@@ -94,37 +99,38 @@ def model_of(run: Run) -> str:
     return run.isolation or str(run.notes.get("consistency_model", STRICT_SERIALIZABLE))
 
 
-def _prove_order(
-    result: CheckResult, order: Order | NoOrder | None, asked: str, txns: Txns, tally: Tally
-) -> None:
-    """What no rule contradicts is valid only with an order, where the model promises one."""
+def _prove_order(result: CheckResult, order: Order | NoOrder | None, asked: str, tally: Tally) -> None:
+    """What no rule contradicts is valid only with an order: of the transactions, or of the versions."""
     if isinstance(order, Order):
         count = len(order.txns)
         text = f"an order of {count} transactions, executed serially by the verifier"
         result.details["certificate"] = {"kind": "order", "operations": count, "text": text}
-    elif asked not in SERIALIZABLE:
-        text = f"nothing that {asked} forbids can be inferred; it allows cycles, so there is no order to show"
+    elif order is None:
+        text = f"an order of each key's versions that has nothing that {asked} forbids"
         result.details["certificate"] = {"kind": "rules", "text": text}
+    elif order.refuted:
+        _refute(result, order, tally)
     else:
-        assert order is not None, "cycles are anomalies of these models"
-        _without_order(result, order, asked, txns, tally)
-
-
-def _without_order(result: CheckResult, order: NoOrder, asked: str, txns: Txns, tally: Tally) -> None:
-    if not order.refuted:
         result.verdict = Verdict.UNKNOWN
         result.summary = f"no anomaly was found, but not proven: {order.why}"
-        return
-    ids = {operation.id for operation in order.refuted}
-    named = [txn for txn in txns.real if txn.operation.id in ids]
+
+
+def _refute(result: CheckResult, order: NoOrder, tally: Tally) -> None:
+    named, least = list(order.refuted), ", ".join(weakest(order.models))
     told = " ".join(f"{full(txn)}." for txn in named)
-    text = f"No order of these transactions explains what they read: {told}"
-    if tally.excuses(_finding(Anomaly(NO_ORDER, text, named))):
+    if "read-atomic" in order.models:
+        text = "In any order of the versions, one of these sees a write of another and misses a second"
+        anomaly = Anomaly(FRACTURED_READ, f"{text}: {told}", named)
+    else:
+        text = f"No order of the versions that these transactions wrote explains their reads at {least}"
+        anomaly = Anomaly(NO_ORDER, f"{text}: {told}", named)
+    if tally.excuses(_finding(anomaly)):
         return
-    result.verdict = Verdict.INVALID
-    result.summary = f"{NO_ORDER}: not {asked}"
+    broken = [each for each in MODELS if each in (*order.models, *result.details["refuted_models"])]
+    result.details |= {"refuted_models": broken, "weakest_refuted_models": weakest(broken)}
+    result.verdict, result.summary = Verdict.INVALID, f"{anomaly.name}: not {least}"
     result.details["certificate"] = {"kind": "contradiction", "operations": len(named), "text": order.why}
-    result.explanation = _explanation(Anomaly(NO_ORDER, text, named), "")
+    result.explanation = _explanation(anomaly, "")
 
 
 def _prove_anomaly(result: CheckResult, worst: Anomaly, passes: dict[str, Pass], txns: Txns) -> None:
@@ -160,9 +166,10 @@ def _result(
     asked: str, against: set[str], txns: Txns, passes: dict[str, Pass]
 ) -> tuple[CheckResult, Anomaly | None]:
     """The verdict, and the anomaly that it is told by."""
-    names = {name for each in passes.values() for name in each.anomalies}
-    bad = {name for name in names if name in against or name == WRONG_REVISION}
-    broken = refuted(names)
+    every = [found for each in passes.values() for kept in each.anomalies.values() for found in kept]
+    names = {found.counts_as for found in every}
+    wrong = [found for found in every if found.counts_as in against or found.name == WRONG_REVISION]
+    bad, broken = {found.name for found in wrong}, refuted(names)
     details: dict[str, Any] = {
         "model": asked,
         "transactions": sum(1 for txn in txns.real if txn.ok),
@@ -181,16 +188,7 @@ def _result(
         also = f"; {asked} allows {', '.join(sorted(names))}" if names else ""
         summary = f"{count} transactions do not contradict {asked}{also}"
         return CheckResult(NAME, Verdict.VALID, summary, details), None
-    first = min(
-        (
-            found
-            for each in passes.values()
-            for name, kept in each.anomalies.items()
-            if name in bad
-            for found in kept
-        ),
-        key=lambda anomaly: (_rank(anomaly), len(anomaly.txns), _finding(anomaly).at_ns),
-    )
+    first = min(wrong, key=lambda anomaly: (_rank(anomaly), len(anomaly.txns), _finding(anomaly).at_ns))
     not_kept = ", ".join(weakest(broken)) or "etcd's guarantee of revisions"
     summary = f"{', '.join(sorted(bad))}: not {not_kept}" + (f"; {disagreement}" if disagreement else "")
     return CheckResult(NAME, Verdict.INVALID, summary, details, _explanation(first, disagreement)), first

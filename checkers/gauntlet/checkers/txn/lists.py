@@ -11,7 +11,8 @@ Rules (Alvaro and Kingsbury, "Elle: Inferring Isolation Anomalies from Experimen
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from itertools import pairwise, product
 
 from gauntlet.checkers.txn.analysis import Analysis, Read
 from gauntlet.checkers.txn.anomalies import (
@@ -182,6 +183,13 @@ class Lists(Analysis):
             else:
                 text = f"{full(read.txn)} read {element} in {read.key}, which was never appended."
                 self.findings.add(Anomaly(GARBAGE_READ, text, [read.txn]))
+
+    def known_order(self) -> Iterator[tuple[Key, Txn, Txn, Txn]]:
+        for key, reads in self._by_key.items():
+            witness, known = max(reads, key=_length).txn, self.writers.of.get(key, {})
+            writers = [known[element] for element in self.order[key] if element in known]
+            for first, second in (*pairwise(writers), *product(writers[-1:], self.unobserved.get(key, ()))):
+                yield key, first, second, witness
 
     def add_edges(self, graph: Graph) -> None:
         for key, order in self.order.items():

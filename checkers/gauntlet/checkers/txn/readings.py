@@ -46,5 +46,6 @@ def _reading(
     for source in sources:
         source.add_edges(graph)
     add_process(graph, txns.real)
-    add_time(graph, txns.real)
+    if txns.timed:
+        add_time(graph, txns.real)
     return Reading(graph, findings, sources)

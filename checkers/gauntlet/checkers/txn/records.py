@@ -26,6 +26,7 @@ from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from porcupine.formats.events import UNTIMED
 from porcupine.history import Operation
 
 Key = Hashable
@@ -72,6 +73,11 @@ class Txns:
     lists: bool
     registers: bool
     happened: set[int] = field(default_factory=set)
+
+    @property
+    def timed(self) -> bool:
+        """Is it known when they were called?"""
+        return not (self.real and UNTIMED in self.real[0].operation.tags)
 
     @property
     def has_revisions(self) -> bool:

@@ -17,6 +17,7 @@ they stay linear; those next to a version's own place go around it.
 from __future__ import annotations
 
 from bisect import bisect_right
+from collections.abc import Iterator
 
 from gauntlet.checkers.txn.analysis import Analysis, Read
 from gauntlet.checkers.txn.anomalies import CYCLIC_VERSIONS, G1A, G1B, GARBAGE_READ, INTERNAL, Anomaly
@@ -132,7 +133,14 @@ class Registers(Analysis):
                 del self._before[key]
                 return
 
+    def known_order(self) -> Iterator[tuple[Key, Txn, Txn, Txn]]:
+        for read in self.reads:
+            if read.is_overwritten and (writer := self.writer(read.key, read.value)):
+                yield read.key, writer, read.txn, read.txn
+
     def add_edges(self, graph: Graph) -> None:
+        for _, first, second, _ in self.known_order():
+            graph.add(first.index, second.index, WW)
         for key, readers in self._readers.items():
             for value, txns in readers.items():
                 writer = self.writers.of.get(key, {}).get(value)
@@ -142,7 +150,8 @@ class Registers(Analysis):
         for key, versions in self.versions.items():
             self._from_initial(graph, key, versions)
             self._by_writes(graph, key)
-            self._by_time(graph, key, versions)
+            if self.txns.timed:
+                self._by_time(graph, key, versions)
 
     def _from_initial(self, graph: Graph, key: Key, versions: dict[Value, Txn]) -> None:
         readers = self._readers.get(key, {}).get(None)
@@ -160,12 +169,9 @@ class Registers(Analysis):
             if before is not None:
                 followers.setdefault(before, []).append(txn)
         for value, txns in followers.items():
-            writer = self.writers.of[key].get(value)
             node = graph.auxiliary()
             for txn in txns:
                 graph.successors[node][txn.index] = FREE
-                if writer is not None:
-                    graph.add(writer.index, txn.index, WW)
             for reader in self._readers[key][value]:
                 graph.add(reader.index, node, RW)
 
@@ -204,8 +210,9 @@ class Registers(Analysis):
         """Why version `before` is the earlier one."""
         if before is None:
             return f"{name(writer)} wrote {after} to {key}"
-        step = self._before.get(key, {}).get(after)
-        if step is not None and step[0] == before:
+        if any(
+            (read.key, read.value) == (key, before) and read.is_overwritten for read in self.reads_of(writer)
+        ):
             return f"{name(writer)} replaced it with {after}"
         readers = self._readers.get(key, {})
         old = [

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TypeVar
 
-from gauntlet.checkers.history import Run
+from gauntlet.checkers.run import Run
 
 T = TypeVar("T")
 

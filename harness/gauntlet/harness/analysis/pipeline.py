@@ -5,7 +5,6 @@ from __future__ import annotations
 import gc
 import time
 from collections.abc import Callable, Mapping
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -13,13 +12,11 @@ from typing import Any
 from gauntlet.checkers import certificates
 from gauntlet.checkers.application.check import HOLDERS
 from gauntlet.checkers.check import Checker
-from gauntlet.checkers.etcd.calls import Range
-from gauntlet.checkers.etcd.watches import Delivery
 from gauntlet.checkers.guarantees import Known
 from gauntlet.checkers.history import Run, read
-from gauntlet.checkers.registry import BESIDE, UnknownCheck, apply, find
-from gauntlet.checkers.run import CARRIED, Load
-from gauntlet.checkers.timeline.known import known_store
+from gauntlet.checkers.registry import BESIDE, UnknownCheck, find
+from gauntlet.checkers.registry import applied as applied
+from gauntlet.checkers.run import Load
 from gauntlet.checkers.timeline.misreported import correct_revisions
 from gauntlet.checkers.traits import apply_traits
 from gauntlet.checkers.verdict import EXIT_CODES, CheckResult, first_explanation, overall
@@ -52,7 +49,7 @@ from msgspec import ValidationError, convert, to_builtins
 from porcupine.certificate import FORMAT as CERTIFICATE_FORMAT
 from porcupine.files import read_lines
 from porcupine.gc_paused import gc_paused
-from porcupine.history import HistoryError, Operation
+from porcupine.history import HistoryError
 from porcupine.kernel import choose
 from porcupine.search import Verdict
 
@@ -281,35 +278,6 @@ def _application_was_served(run: Run) -> bool:
     calls = (each.is_ok for each in run.history if each.client in run.processes)
     watches = (each.deliveries for each in run.watches if each.client in run.processes)
     return any(calls) or any(watches)
-
-
-def applied(check: Checker, run: Run, refusal: type[Exception] = HistoryError) -> CheckResult:
-    """A user's check may expect only the workload's writes, so it does not see the liveness trials, nor what
-    the harness reads and deletes of earlier epochs."""
-    if not check.module:
-        return apply(check, run, refusal)
-    load = run.load or Load("", (), False)
-    triers = set(map(str, load.triers))
-
-    def hidden(operation: Operation) -> bool:
-        wide = isinstance(operation.call, Range) and operation.call.key == b"\0"
-        inherited = run.continued and wide and operation.client not in load.clients
-        return inherited or CARRIED in operation.tags or str(operation.client).partition("/")[0] in triers
-
-    def is_earlier(delivery: Delivery) -> bool:
-        return delivery.kind != "created" and delivery.at_ns < run.begin_ns
-
-    history = [operation for operation in run.history if not hidden(operation)]
-    watches = [
-        replace(watcher, deliveries=[each for each in watcher.deliveries if not is_earlier(each)])
-        for watcher in run.watches
-        if str(watcher.client) not in triers
-    ]
-    shown = replace(run, history=history, watches=watches)
-    if run.continued:
-        known_store(run)
-    shown.derived.update(run.derived)  # the store follows only from the whole history
-    return apply(check, shown, refusal)
 
 
 def _known(plan: Plan, versions: list[str], faults: list[FaultRecord], logs: Path, run: Run) -> Known:

@@ -7,6 +7,8 @@ A *model* here is one of three things:
 - any other model of `porcupine.models`, or anybody's: searched, with an order or a contradiction as
   certificate;
 - ``run``: the checkers that a run's own workload names. Only for run directories.
+
+The checks of runs take longer to import than most files take to check, so each function imports its own.
 """
 
 from __future__ import annotations
@@ -19,16 +21,14 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Any, Final
 
-from gauntlet.checkers import certificates, history, txn
-from gauntlet.checkers.compat.format1.names import ALIASES, REGISTER_CHECKS
+from gauntlet.checkers.check import GROUP as CHECKS_GROUP
+from gauntlet.checkers.cost import cost
 from gauntlet.checkers.etcd.watches import Watcher
-from gauntlet.checkers.explain.story import explained, tell
-from gauntlet.checkers.history import Run
-from gauntlet.checkers.registry import CHECKERS, cost, find, installed
-from gauntlet.checkers.robustness import operations, watches
+from gauntlet.checkers.run import Run
+from gauntlet.checkers.txn.anomalies import MODELS as LEVELS
+from gauntlet.checkers.txn.anomalies import STRICT_SERIALIZABLE
 from gauntlet.checkers.verdict import CheckResult, Explanation, overall
 from gauntlet.harness.analysis.budget import limit
-from gauntlet.harness.analysis.pipeline import applied, planned_checks, read_run, required_checks
 from gauntlet.harness.errors import HarnessError, unknown
 from gauntlet.harness.records.rundir import RunDirectory
 from porcupine import certificate, evidence, loading
@@ -57,11 +57,10 @@ FORMATS: Final = {
     RUN_DIRECTORY: "a run directory",
 }
 GIVEN: Final = ("auto", *detect.FORMATS, ROBUSTNESS)
-CHECKS: Final = tuple(name for name in CHECKERS if name != "stats")
 OBJECTS: Final = loading.OBJECTS
-SEARCHED: Final = tuple(name for name in MODELS if name not in CHECKS)
+SEARCHED: Final = tuple(name for name in MODELS if name not in OBJECTS)
 AS_RUN: Final = "run"
-_ISOLATION_ALIASES: Final = {"strong-serializable": txn.STRICT_SERIALIZABLE}  # Elle has both names
+_ISOLATION_ALIASES: Final = dict.fromkeys(("strong-serializable", "linearizable"), STRICT_SERIALIZABLE)
 
 
 class SavedError(HarnessError, ValueError):
@@ -99,23 +98,42 @@ class Saved:
         return str(first.tags.get(TIMES, "")) if first is not None else ""
 
 
+def built_in_checks() -> tuple[str, ...]:
+    from gauntlet.checkers.registry import CHECKERS
+
+    return tuple(name for name in CHECKERS if name != "stats")
+
+
+def __getattr__(name: str) -> tuple[str, ...]:
+    if name != "CHECKS":
+        raise AttributeError(name)
+    return built_in_checks()
+
+
 def known_models() -> list[str]:
-    return sorted({*MODELS, *CHECKS, *installed()})
+    from gauntlet.checkers.registry import installed
+
+    return sorted({*MODELS, *built_in_checks(), *installed()})
 
 
 def check_names(format: str, model: str | None, options: Options) -> None:
     """SavedError for a format, model or isolation level that does not exist."""
     if format not in GIVEN:
         raise SavedError(unknown("format", format, GIVEN))
-    if options.isolation is not None and options.isolation not in (*txn.MODELS, *_ISOLATION_ALIASES):
-        raise SavedError(unknown("isolation level", options.isolation, txn.MODELS))
+    if options.isolation is not None and options.isolation not in (*LEVELS, *_ISOLATION_ALIASES):
+        raise SavedError(unknown("isolation level", options.isolation, LEVELS))
+    if model is None or model in MODELS:
+        return
+    from gauntlet.checkers.compat.format1.names import ALIASES, REGISTER_CHECKS
+    from gauntlet.checkers.registry import find
+
     names = [*known_models(), *loading.ALIASES]
-    if model is not None and ":" in model:
+    if ":" in model:
         try:
             (by_name if _is_searched(model) else find)(model)
         except ValueError as error:
             raise SavedError(str(error)) from error
-    elif model is not None and model not in (*names, *ALIASES, *REGISTER_CHECKS):
+    elif model not in (*names, *ALIASES, *REGISTER_CHECKS):
         raise SavedError(unknown("model", model, names, "gauntlet checks"))
 
 
@@ -123,7 +141,9 @@ def read(path: Path, format: str = "auto", model: str | None = None, options: Op
     """The history, ready to be judged. SavedError or RunDirectoryError in one line."""
     options = options or Options()
     check_names(format, model, options)
-    if model is not None and model not in known_models():
+    if model is not None and model not in MODELS and model not in known_models():
+        from gauntlet.checkers.compat.format1.names import ALIASES
+
         if model in ALIASES:
             return replace(read(path, format, ALIASES[model], options), model=model)
         if model == "long-fork" and options.isolation is None:
@@ -161,7 +181,9 @@ def reading(path: Path) -> Iterator[None]:
 def _is_searched(model: str) -> bool:
     if ":" in model:
         return issubclass(imported("check or model", model, object), Model)
-    return model in SEARCHED and model not in installed()
+    from importlib.metadata import entry_points
+
+    return model in SEARCHED and model not in entry_points(group=CHECKS_GROUP).names
 
 
 def _directory(path: Path, format: str, model: str | None, options: Options) -> Saved:
@@ -172,6 +194,8 @@ def _directory(path: Path, format: str, model: str | None, options: Options) -> 
                 return _file(file, format, model, options)
         if clients := sorted(path.glob("client-*")):
             return _report(path, clients, model)
+    from gauntlet.harness.analysis.pipeline import planned_checks, read_run, required_checks
+
     directory = RunDirectory.open(path)
     if model is not None and _is_searched(model):
         raise _unfit(path, RUN_DIRECTORY, model)
@@ -189,6 +213,8 @@ def _directory(path: Path, format: str, model: str | None, options: Options) -> 
 
 
 def _report(path: Path, clients: Sequence[Path], model: str | None) -> Saved:
+    from gauntlet.checkers.robustness import operations, watches
+
     if model not in (None, "etcd", "watch"):
         raise _unfit(path, REPORT, str(model))
     asked: list[Operation] = []
@@ -213,14 +239,14 @@ def _file(path: Path, format: str, model: str | None, options: Options) -> Saved
     of_etcd = fields & {"Request", "Responses", "Input", "Output"} and not fields & {"call", "type"}
     if format == ROBUSTNESS or (format == "auto" and of_etcd):
         return _of_one_client(path, source, model or ("etcd" if "Input" in fields else "watch"))
-    of_a_run = fields & {"rpc", "object"} or history.is_format_1(dict.fromkeys(fields))
+    of_a_run = fields & {"rpc", "object"} or (fields & {"op", "watcher"} and "call" not in fields)
     if format in ("auto", detect.JSONL) and of_a_run and "f" not in fields:
         if model is not None and not _is_searched(model):
             return _of_a_run(path, source, WATCHES if "watcher" in fields else detect.JSONL, model)
         if model is None or "call" not in fields:
             raise SavedError(
                 f"{path} holds the history of a run: check its directory, or give --model with one of"
-                f" {', '.join(CHECKS)}"
+                f" {', '.join(built_in_checks())}"
             )
     format = source.format(format)
     if model is not None and model not in OBJECTS and not _is_searched(model):
@@ -236,6 +262,8 @@ def _file(path: Path, format: str, model: str | None, options: Options) -> Saved
 
 
 def _of_one_client(path: Path, source: Source, model: str) -> Saved:
+    from gauntlet.checkers.robustness import operations, watches
+
     if model == "watch":
         run = Run(watches=watches.read(source.lines(), path.parent.name or path.stem))
     elif model == "etcd":
@@ -252,6 +280,8 @@ def _of_one_client(path: Path, source: Source, model: str) -> Saved:
 
 
 def _of_a_run(path: Path, source: Source, format: str, model: str) -> Saved:
+    from gauntlet.checkers import history
+
     run = history.read(source.lines())
     if model == TXN:
         require_fit([each for each in run.objects if each.tags.keys().isdisjoint(("object", "op"))], TXN)
@@ -303,6 +333,8 @@ def judge(saved: Saved, seconds: float | None, kernel: str | None, executor: Exe
     if missing := saved.missing:
         return Judged(Verdict.UNKNOWN, [CheckResult(saved.checks[0], Verdict.UNKNOWN, missing)], 0.0)
     if saved.searched is None or saved.loaded is None:
+        from gauntlet.checkers.registry import applied, find
+
         try:
             if saved.model == AS_RUN:
                 checks = [applied(find(name), saved.run) for name in dict.fromkeys((*saved.checks, "stats"))]
@@ -351,6 +383,8 @@ def _as_check(saved: Saved, result: Result, seconds: float) -> CheckResult:
             f"{found.label if found else 'no order'} in {len(result.failed)} of {len(result.parts)} parts"
         )
         if found is not None:
+            from gauntlet.checkers.explain.story import explained, tell
+
             explanation = explained(found)
             if saved.model == Bank.name and found.expectations:  # one read is wrong, whatever the order
                 wrong = found.expectations[0]
@@ -366,6 +400,8 @@ def _as_check(saved: Saved, result: Result, seconds: float) -> CheckResult:
 
 def proof(saved: Saved, judged: Judged) -> Iterator[dict[str, Any]]:
     """The lines of the certificate; none where nothing is proven."""
+    from gauntlet.checkers import certificates
+
     if judged.result is None or saved.searched is None:
         if any(each.verdict is not Verdict.UNKNOWN for each in judged.checks):
             yield from certificates.lines(judged.checks, saved.run)
@@ -376,6 +412,8 @@ def proof(saved: Saved, judged: Judged) -> Iterator[dict[str, Any]]:
 def verify(saved: Saved, lines: Iterable[str]) -> tuple[Verdict, list[str]]:
     """Judge a certificate: the verdict it proves, and how. CertificateError for one that proves nothing,
     HistoryError for a broken line."""
+    from gauntlet.checkers import certificates
+
     records = [record for _, record in read_records(lines)]
     if records and "check" not in records[0]:
         saved = for_search(saved)

@@ -8,43 +8,43 @@ does not start, an interrupted run). Wrong usage is 3 and not 2, as elsewhere, b
 from __future__ import annotations
 
 import re
+from collections import UserDict
 from collections.abc import Sequence
+from importlib import import_module
 
 import click
 from click.core import ParameterSource
-from gauntlet.harness.cli.commands.bench import bench
-from gauntlet.harness.cli.commands.check import check
-from gauntlet.harness.cli.commands.cleanup import cleanup
-from gauntlet.harness.cli.commands.completion import complete
-from gauntlet.harness.cli.commands.conformance import conformance
-from gauntlet.harness.cli.commands.ctl import ctl
-from gauntlet.harness.cli.commands.hunt import hunt
-from gauntlet.harness.cli.commands.init import init
-from gauntlet.harness.cli.commands.lists import checks, faults, workloads
-from gauntlet.harness.cli.commands.recheck import recheck
-from gauntlet.harness.cli.commands.replay import replay
-from gauntlet.harness.cli.commands.report import report
-from gauntlet.harness.cli.commands.run import run
-from gauntlet.harness.cli.commands.runs import runs
-from gauntlet.harness.cli.commands.simulate import simulate
-from gauntlet.harness.cli.commands.tools import tools
-from gauntlet.harness.cli.commands.ui import ui
-from gauntlet.harness.cli.commands.up import up
-from gauntlet.harness.cli.commands.utl import utl
 from gauntlet.harness.cli.help import COMPLETE, PROGRAM, Group, fail
 from gauntlet.harness.config import read_config
 from gauntlet.harness.engine.blame import in_a_line
 from gauntlet.harness.errors import unknown
 from gauntlet.harness.tools.interrupt import EXIT_CODE
 
+_NAMES = (
+    *("run", "up", "cleanup", "recheck", "report", "runs", "init", "hunt", "simulate", "replay", "check"),
+    *("conformance", "bench", "faults", "workloads", "checks", "tools", "ctl", "utl", "ui", "completion"),
+)
+_IN_LISTS = ("faults", "workloads", "checks")  # the others have a module each
+_NOT_LOADED = click.Command(None)
+
+
+class _Commands(UserDict[str, click.Command]):
+    """Each is imported when it is asked for."""
+
+    def __init__(self) -> None:
+        self.data = dict.fromkeys(_NAMES, _NOT_LOADED)
+
+    def __getitem__(self, name: str) -> click.Command:
+        if self.data[name] is _NOT_LOADED:
+            module = import_module(f"gauntlet.harness.cli.commands.{'lists' if name in _IN_LISTS else name}")
+            self.data[name] = getattr(module, "complete" if name == "completion" else name)
+        return self.data[name]
+
 
 @click.group(
     PROGRAM,
     cls=Group,
-    commands=[
-        *(run, up, cleanup, recheck, report, runs, init, hunt, simulate, replay, check, conformance, bench),
-        *(faults, workloads, checks, tools, ctl, utl, ui, complete),
-    ],
+    commands=_Commands(),
     invoke_without_command=True,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
 )

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from gauntlet.checkers.verdict import CheckResult
+from gauntlet.checkers.cost import in_words
 from gauntlet.harness.report.data import Record, RunFiles
 from gauntlet.harness.report.html import text
+
+cost = in_words
 
 
 def drawn(run: RunFiles, around: Record) -> str:
@@ -48,20 +50,3 @@ def about(run: RunFiles) -> str:
     ]
     listed = "".join(f"<li>{text(item)}</li>" for item in items)
     return f'<section><h2>What this page shows</h2><ul class="about">{listed}</ul></section>'
-
-
-def cost(check: CheckResult) -> str:
-    """Kernel, operations, steps, time and memory of a check."""
-    spent = check.details.get("cost") or {}
-    said = [f"{spent['kernel']} kernel"] if spent.get("kernel") else []
-    if isinstance(spent.get("operations"), int):
-        said.append(f"{spent['operations']:,} operations")
-    if spent.get("steps") is not None:
-        said.append(f"{spent['steps']:,} steps")
-    if spent.get("search_bytes"):
-        said.append(f"{spent['search_bytes'] / 1e6:.1f} MB of search")
-    if isinstance(spent.get("seconds"), int | float):
-        said.append(f"{spent['seconds']:.3f} s")
-    if spent.get("peak_memory_bytes"):
-        said.append(f"peak memory {spent['peak_memory_bytes'] / 1e6:.0f} MB")
-    return ", ".join(said)

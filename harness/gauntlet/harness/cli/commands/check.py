@@ -27,6 +27,8 @@ from gauntlet.harness.records.rundir import CARRIED
 from gauntlet.harness.tools.interrupt import EXIT_CODE, ignore
 
 if TYPE_CHECKING:
+    from concurrent.futures import Executor
+
     from gauntlet.harness.analysis.saved import Judged, Saved
     from gauntlet.harness.report.data import RunFiles
     from porcupine.loading import Options
@@ -160,12 +162,15 @@ def _laid_out(words: _Words) -> list[str]:
 
 
 def _within_memory(file: Path, asked: _Request) -> Output:
+    from porcupine.gc_paused import gc_paused
     from porcupine.progress import OUT_OF_MEMORY
     from porcupine.search import Verdict
 
     with suppress(MemoryError):  # leaving the block frees the history
-        epochs = _epochs(file, asked)
-        return _check_epochs(file, epochs, asked) if epochs else _check_one(file, asked)
+        if epochs := _epochs(file, asked):
+            return _check_epochs(file, epochs, asked)
+        with nullcontext() if ":" in (asked.model or "") else gc_paused():  # a user's code may make cycles
+            return _check_one(file, asked)
     return _verdict_only(Verdict.UNKNOWN, OUT_OF_MEMORY)
 
 
@@ -178,13 +183,14 @@ def _verdict_only(verdict: Verdict, reason: str, *details: str) -> Output:
 
 def _epochs(file: Path, asked: _Request) -> list[Path]:
     """Those of a long run, to be checked one by one. None for anything else, or where the whole is needed."""
-    from gauntlet.checkers.registry import UnknownCheck, find
     from gauntlet.harness.records.rundir import RunDirectory
 
     if not os.path.isfile(RunDirectory(file).epoch(1).plan_file):  # which hides every error
         return []
     if asked.html or asked.certificate or asked.verify_certificate:
         return []
+    from gauntlet.checkers.registry import UnknownCheck, find
+
     run = RunDirectory.open(file)
     epochs = run.epochs()
     with suppress(UnknownCheck):
@@ -215,9 +221,6 @@ def _check_epochs(file: Path, epochs: Sequence[Path], asked: _Request) -> Output
 
 
 def _check_one(file: Path, asked: _Request) -> Output:
-    from concurrent.futures import ProcessPoolExecutor
-    from multiprocessing import get_context
-
     from gauntlet.checkers.verdict import first_explanation
     from gauntlet.harness.analysis import saved
     from porcupine.files import read_lines, refuse_overwrite
@@ -234,8 +237,7 @@ def _check_one(file: Path, asked: _Request) -> Output:
         history = saved.for_search(history)
     if history.searched is None and asked.jobs > 1:
         raise HarnessError(f"--jobs is for the models of porcupine; {history.model} is none of them")
-    forking = get_context("fork")  # the other methods start Python with the working directory on its path
-    with ProcessPoolExecutor(asked.jobs, forking, ignore) if asked.jobs > 1 else nullcontext() as pool:
+    with _workers(asked.jobs) if asked.jobs > 1 else nullcontext() as pool:
         if pool is not None:
             pool.submit(int).result()  # forks the workers before there is a second thread
         with progress(len(history.operations), asked.budget):
@@ -247,6 +249,14 @@ def _check_one(file: Path, asked: _Request) -> Output:
     if asked.html is not None:
         _write_html(asked.html, history, judged, results)
     return results, _words(history, judged, results)
+
+
+def _workers(count: int) -> Executor:
+    from concurrent.futures import ProcessPoolExecutor
+    from multiprocessing import get_context
+
+    forking = get_context("fork")  # the other methods start Python with the working directory on its path
+    return ProcessPoolExecutor(count, forking, ignore)
 
 
 def _write_certificate(path: Path, history: Saved, judged: Judged) -> None:
@@ -290,8 +300,8 @@ def _results(history: Saved, judged: Judged) -> dict[str, Any]:
 
 
 def _words(history: Saved, judged: Judged, results: dict[str, Any]) -> _Words:
+    from gauntlet.checkers.cost import in_words as cost
     from gauntlet.harness.analysis.saved import FORMATS
-    from gauntlet.harness.report.about import cost
 
     count = len(history.operations)
     what = f"{count:,} operations" if count else f"{len(history.run.watches):,} watchers"
@@ -315,23 +325,29 @@ def _words(history: Saved, judged: Judged, results: dict[str, Any]) -> _Words:
 
 def _why(judged: Judged) -> list[str]:
     """The reason in a line, and what is behind it."""
-    from gauntlet.checkers.explain.story import in_words
     from porcupine.search import Verdict
 
     if judged.explanation is not None:
+        from gauntlet.checkers.explain.story import in_words
+
         return in_words(judged.explanation)
     if judged.verdict is Verdict.VALID:
-        return ["every response is correct"]
+        level = judged.checks[0].details.get("model") if len(judged.checks) == 1 else None
+        return [
+            f"the transactions have no anomaly that {level} forbids"
+            if level and level != "strict-serializable"
+            else "every response is correct"
+        ]
     return [next(check.summary for check in judged.checks if check.verdict is judged.verdict)]
 
 
 def _undecided(history: Saved, judged: Judged) -> list[str]:
     """The operations that blew up."""
-    from gauntlet.checkers.explain.story import describe
-
     crowd = {number for each in judged.checks for number in each.details.get("crowded") or ()}
     if not crowd:
         return []
+    from gauntlet.checkers.explain.story import describe
+
     named = [operation for operation in history.operations if operation.id in crowd][:10]
     said = ["", "most alternatives lay among these concurrent operations:"]
     return said + [f"  #{each.id}  {describe(each)}, client {each.client}" for each in named]

@@ -1,0 +1,107 @@
+"""Reads the lines of an EDN history that look like earlier ones, with one regular expression each.
+
+It never refuses anything. What it is not sure of it leaves to `edn`, which has the rules and the errors.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from contextlib import suppress
+from operator import itemgetter
+from typing import Any, Final
+
+from porcupine.files import MAX_DEPTH
+from porcupine.formats import edn
+
+_MOST_SHAPES: Final = 12
+_MOST_TRIES: Final = 200  # to learn one
+_MOST_TEXTS: Final = 50_000  # whose values are remembered
+_LONGEST_TEXT: Final = 40
+
+_NAME: Final = r"[\w-]++"
+_SCALAR: Final = rf'-?\d{{1,20}}+|:{_NAME}|nil|true|false|"[^"\\]*"'
+_VALUE: Final = rf"{_SCALAR}|\[.*\]|#\{{.*\}}"
+_FIELDS: Final = {
+    "process": r"(?P<process>\d{1,20})",
+    **{name: rf":(?P<{name}>{_NAME})" for name in ("type", "f")},
+    **{name: rf"(?P<{name}>{_VALUE})" for name in ("value", "key", "error")},
+}
+_TOKEN: Final = re.compile(
+    r'(\[[-\w:, ]*\])|([-\w:]+)(?![^ ,\]])|("[^"\\]*")|(#\{[-\w:, ]*\})|([^ ,])', re.ASCII
+)
+
+Shape = tuple[Callable[[str], re.Match[str] | None], Callable[[tuple[Any, ...]], Any]]
+"""Matches a line; and picks the texts of process, type, f, value, key and error from the groups."""
+
+
+class Irregular(Exception):
+    """The text is for `edn` to read."""
+
+
+def value_of(text: str) -> object:
+    """Of integers, names, plain strings, flat sets, and vectors of those; a flat collection at a time."""
+    items: list[object] = []
+    outer: list[list[object]] = []
+    atom = edn.atom
+    try:
+        for vector, word, string, elements, other in _TOKEN.findall(text):
+            if vector:
+                items.append(tuple(map(atom, vector[1:-1].replace(",", " ").split())))
+            elif word:
+                items.append(atom(word))
+            elif other == "[" and len(outer) < MAX_DEPTH - 2:
+                outer.append(items)
+                items = []
+            elif other == "]" and outer:
+                outer[-1].append(tuple(items))
+                items = outer.pop()
+            elif string:
+                items.append(string[1:-1])
+            elif elements:
+                items.append(frozenset(map(atom, elements[2:-1].replace(",", " ").split())))
+            else:
+                raise Irregular
+    except edn.EdnError:
+        raise Irregular from None
+    if outer or len(items) != 1:
+        raise Irregular
+    return items[0]
+
+
+class Values(dict[str | None, Any]):
+    """`value_of` each text, remembered if it is short."""
+
+    def __missing__(self, text: str) -> object:
+        value = int(text) if text.isdecimal() else value_of(text)
+        if len(text) <= _LONGEST_TEXT and len(self) < _MOST_TEXTS:
+            self[text] = value
+        return value
+
+
+class Shapes(dict[tuple[str, ...], Shape]):
+    """Of one file, by the names of the fields."""
+
+    _tries = 0
+
+    def learn(self, line: str) -> None:
+        self._tries += 1
+        if self._tries <= _MOST_TRIES and len(self) < _MOST_SHAPES and (names := _names(line)):
+            pattern = _shape(names)
+            self[names] = pattern.fullmatch, itemgetter(*(pattern.groupindex[name] - 1 for name in _FIELDS))
+
+
+def _names(line: str) -> tuple[str, ...]:
+    """Of the fields, if the line is an event."""
+    with suppress(edn.EdnError):
+        fields = edn.read(line)
+        if isinstance(fields, dict) and fields.keys() >= {"process", "type", "f"}:
+            plain = all(isinstance(name, edn.Keyword) and re.fullmatch(_NAME, name) for name in fields)
+            return tuple(fields) * plain
+    return ()
+
+
+def _shape(names: tuple[str, ...]) -> re.Pattern[str]:
+    fields = "[, ]++".join(f":{name} {_FIELDS.get(name) or f'(?:{_SCALAR})'}" for name in names)
+    absent = "".join(f"(?P<{name}>(?!))?" for name in _FIELDS if name not in names)
+    return re.compile(rf"[ \t]*(?:#[a-z][\w.]* ?)?\{{{fields}\}}[, \r\n]*{absent}", re.ASCII)
