@@ -4,9 +4,11 @@ not."""
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Any, cast
 
+from porcupine.exhaustive import has_order
 from porcupine.explain import Explanation, explain
 from porcupine.history import History, Operation
 from porcupine.kernel import Kernel, choose
@@ -152,12 +154,24 @@ def check(
     if explained:
         for part in result.failed[:EXPLAINED_PARTS]:
             seconds = SHRINK_SECONDS / EXPLAINED_PARTS if clock is not None else None
-            if not part.found.contradiction and isinstance(part.model, LastWriter):
-                part.found.contradiction = contradiction(part.operations, part.model)
-            shrinker = Shrinker(part.operations, model, seconds=seconds, clock=clock, search=chosen.search)
-            part.shrunk = shrinker.shrink(part.found)
+            with suppress(MemoryError):  # the verdict is certain without this
+                if not part.found.contradiction and isinstance(part.model, LastWriter):
+                    part.found.contradiction = contradiction(part.operations, part.model)
+                shrinker = Shrinker(
+                    part.operations, model, seconds=seconds, clock=clock, search=chosen.search
+                )
+                part.shrunk = shrinker.shrink(part.found)
             part.explanation = explain(part.operations, part.model, part.found, part.shrunk, part.key)
+            _name_enough(part.explanation, model)
     return result
+
+
+def _name_enough(explanation: Explanation, model: Model[Any]) -> None:
+    """The model of a part may know things from operations that a label does not name."""
+    named, small = explanation.operations, explanation.shrunk
+    if small and named != small and has_order(named, model.for_part(named)):
+        both = sorted(dict.fromkeys((*named, *small)), key=lambda each: each.call_time_ns)
+        explanation.operations = small if has_order(both, model.for_part(both)) else both
 
 
 def _contradicted(

@@ -9,10 +9,12 @@ from __future__ import annotations
 from collections.abc import Hashable, Sequence
 from typing import Any
 
+from porcupine.footprint import Footprint
 from porcupine.history import Operation
 from porcupine.model import Model, OneOf, Rejected
 
 LIMIT = 50_000  # configurations
+MEMORY = 128 << 20  # bytes of states
 
 
 def has_order(operations: Sequence[Operation], model: Model[Any], limit: int = LIMIT) -> bool | None:
@@ -27,7 +29,7 @@ def has_order(operations: Sequence[Operation], model: Model[Any], limit: int = L
             ends.append((1 << number, operation.return_time_ns))
             needed |= 1 << number
     start: tuple[int, Hashable] = (0, model.init())
-    reached, work = {start}, [start]
+    reached, work, footprint = {start}, [start], Footprint()
     while work:
         placed, state = work.pop()
         if placed & needed == needed:
@@ -42,8 +44,9 @@ def has_order(operations: Sequence[Operation], model: Model[Any], limit: int = L
             for after in answer.states if isinstance(answer, OneOf) else (answer,):
                 following = (placed | bit, after)
                 if following not in reached:
+                    footprint.add(after, state)
                     reached.add(following)
                     work.append(following)
-        if len(reached) > limit:
+        if len(reached) > limit or footprint.bytes > MEMORY:
             return None
     return False

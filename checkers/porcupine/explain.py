@@ -170,7 +170,7 @@ def _no_order(
         others = [describe(operation, model) for operation in named if operation is not blocked]
         sentences.append("It contradicts " + ", and ".join(others))
     text = ". ".join(sentences) or "No order explains the operations"
-    return Finding("no order", text + ".", named)
+    return Finding("no order", text + ".", list(dict.fromkeys((*small, *named))))
 
 
 name = describe_fully  # an alias

@@ -9,6 +9,7 @@ from collections.abc import Callable, Hashable, Sequence
 from functools import cache
 from typing import Any
 
+from porcupine.footprint import Footprint
 from porcupine.history import Operation, Outcome
 from porcupine.model import LastWriter, Model, OneOf, Rejected
 
@@ -31,6 +32,7 @@ class Interned:
         "_may_be_none",
         "_model",
         "_plain_identity",
+        "footprint",
         "kinds",
         "limit",
         "rows",
@@ -38,7 +40,9 @@ class Interned:
         "steps",
     )
 
-    def __init__(self, model: Model[Any], limit: int = 2_000_000) -> None:
+    def __init__(self, model: Model[Any], limit: int = 2_000_000, memory: int | None = None) -> None:
+        """memory: bytes of states, at which a step raises `footprint.Full`."""
+        self.footprint = Footprint(memory)
         self._model = model
         self._plain_identity = type(model).identity is Model.identity and not model.uses_client
         self._kinds: dict[Hashable, int] = {}
@@ -105,6 +109,8 @@ class Interned:
         if isinstance(answer, Rejected):
             following = REJECTED
         elif isinstance(answer, OneOf):
+            for value in (value for value in answer.states if value not in self._ids):
+                self.footprint.add(value, self.states[state])
             numbers = tuple(self.state(value) for value in answer.states)
             following = numbers if len(numbers) > 1 else (numbers[0] if numbers else REJECTED)
         elif answer is None and (not self._may_be_none or _may_forget(type(self._model).step)):
@@ -118,6 +124,7 @@ class Interned:
             except TypeError as error:
                 raise TypeError(f"{self._said(kind)} gave a state that cannot be hashed: {error}") from error
             if following is None:
+                self.footprint.add(answer, self.states[state])
                 following = self.state(answer)
         row[kind] = following
         return following

@@ -38,7 +38,7 @@ from porcupine.models import (
 )
 from porcupine.models.kv import UNSEEN
 from porcupine.problem import ALL, Reductions
-from porcupine.search import Budget, Clock, DeadEnd, SearchResult, Stats, Verdict
+from porcupine.search import Budget, Clock, DeadEnd, SearchResult, Stats, Verdict, within_memory
 from porcupine.search import search as search_in_python
 from porcupine.tighten import tighten
 
@@ -84,7 +84,9 @@ class Kernel:
                 if type(model) in _BUILT_IN and not getattr(model, "learned", None) and not listed:
                     columns = self.native.Columns(list(operations))
                     return self._judge(columns, model, False, {**limits, "quick": quick})[0][0][2]
-                return self._search_foreign(operations, model, reductions, limits)
+                return within_memory(
+                    lambda: self._search_foreign(operations, model, reductions, limits), operations
+                )
             except (NotImplementedError, OverflowError):
                 pass  # calls, times or concurrency beyond what the native kernel takes
         return search_in_python(operations, model, reductions, budget, clock, quick)
@@ -151,7 +153,7 @@ class Kernel:
         """Lay the operations out for `porcupine_native.search`."""
         candidates = [operation for operation in operations if operation.is_ok or operation.is_unknown]
         narrowed = tighten(candidates, model) if reductions.tighten else plain(candidates)
-        interned, kinds = Interned(model), dict[Hashable, int]()
+        interned, kinds = Interned(model, memory=limits["memory"]), dict[Hashable, int]()
         tokens, token = _Numbers(), None
         if isinstance(model, LastWriter):
             token = _token_of(model, interned, tokens)

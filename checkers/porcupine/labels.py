@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from porcupine.dependence import returned
+from porcupine.exhaustive import has_order
 from porcupine.history import Operation
 from porcupine.model import ANYTHING, NOTHING, LastWriter, Model
 from porcupine.shrink import writers_by_token
@@ -92,18 +93,19 @@ def classify(
     model: LastWriter[Any],
     describe: Describe = describe_fully,
 ) -> Finding | None:
-    """The first rule that fits the small history; None when none does."""
+    """The first rule that fits the small history, and whose operations have no order; or None."""
     facts = _Facts(operations, model, describe)
     readers = [
         operation
         for operation in small
         if operation.is_ok and model.reads(operation) not in (NOTHING, ANYTHING)
     ]
-    rules = (_garbage, _future, _misplaced, _lost_update, _overwritten, _went_back, _gone)
-    for rule in rules:
+    for rule in (_garbage, _future, _misplaced, _lost_update, _overwritten, _went_back, _gone, _refusals):
         for finding in rule(facts, small, readers):
-            return finding
-    return next(_refusals(facts, small), None)
+            finding.operations = list(dict.fromkeys(finding.operations))
+            if has_order(finding.operations, model) is False:
+                return finding
+    return None
 
 
 def _garbage(facts: _Facts, _small: Sequence[Operation], readers: Sequence[Operation]) -> Iterator[Finding]:
@@ -251,7 +253,7 @@ def _follows(facts: _Facts, newer: Operation, source: Operation | None) -> bool:
     if source is None or returned(source) < newer.call_time_ns:
         return True
     written = facts.model.writes(source)
-    if facts.model.reads(newer) == written and len(facts.writers.get(written, ())) == 1:
+    if facts.model.reads(newer) == written and len(_sources(facts, written)) == 1:
         return True
     first, second = facts.model.sequence(source), facts.model.sequence(newer)
     return first is not None and second is not None and first < second
@@ -362,7 +364,7 @@ def _certainly_before(
     return True
 
 
-def _refusals(facts: _Facts, small: Sequence[Operation]) -> Iterator[Finding]:
+def _refusals(facts: _Facts, small: Sequence[Operation], _readers: Sequence[Operation]) -> Iterator[Finding]:
     for operation in small:
         if operation.is_ok and facts.model.reads(operation) is ANYTHING:
             others = [other for other in small if other is not operation][:2]

@@ -3,6 +3,8 @@ both go through here, so that they agree."""
 
 from __future__ import annotations
 
+import json
+import shlex
 from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from itertools import chain, islice
@@ -18,6 +20,7 @@ from porcupine.formats.jepsen import Event, has_versions
 from porcupine.gc_paused import gc_paused
 from porcupine.history import History, HistoryError, Operation
 from porcupine.jsonl import Record, frozen, read_operations
+from porcupine.labels import FUTURE_READ, GARBAGE_READ
 from porcupine.model import Model
 from porcupine.models import Bank, MultiRegister, Register, by_name
 from porcupine.models.bank import total_of
@@ -122,6 +125,10 @@ class Loaded:
         result = check(self.history, self.searched(), **options)
         if result and (reason := self.missing_evidence):
             result.verdict, result.reason = Verdict.UNKNOWN, reason
+        if initial := _other_initial(result):
+            self.assumptions.append(
+                f"registers start at nil, which no read returned: try --initial {initial}"
+            )
         return result
 
     def recheck(self, certificate: Iterable[Record]) -> tuple[Verdict, str]:
@@ -129,6 +136,22 @@ class Loaded:
         if self.missing_evidence:
             raise CertificateError(f"it is inconclusive: {self.missing_evidence}")
         return recheck_lines(iter(certificate), self.history, self.searched())
+
+
+def _other_initial(result: Result) -> str:
+    """As an argument: a value that was read before anybody wrote it, in registers that never showed nil."""
+    found = result.explanation
+    if found is None or found.label not in (GARBAGE_READ, FUTURE_READ):
+        return ""
+    model, operations = result.failed[0].model, result.failed[0].operations
+    if not isinstance(model, Register) or model.initial is not None:
+        return ""
+    if any(each.is_ok and model.reads(each) is None for each in operations):
+        return ""
+    value = model.reads(found.operations[0])
+    if isinstance(value, edn.Keyword):
+        return f":{value}"
+    return shlex.quote(json.dumps(value)) if isinstance(value, int | float | str) else "VALUE"
 
 
 def history_in(directory: Path) -> Path | None:

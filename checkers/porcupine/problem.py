@@ -63,7 +63,13 @@ _BY_RETURN = attrgetter("return_time_ns")
 class Problem:
     """See the module's text. `required[i]` and `pool.operations[j]` are the operations by number."""
 
-    def __init__(self, operations: Sequence[Operation], model: Model[Any], reductions: Reductions) -> None:
+    def __init__(
+        self,
+        operations: Sequence[Operation],
+        model: Model[Any],
+        reductions: Reductions,
+        memory: int | None = None,
+    ) -> None:
         self.model = model
         self.reductions = reductions
         self.contradiction: tuple[Operation, ...] = ()
@@ -72,7 +78,7 @@ class Problem:
         else:
             optional, calls = self._as_recorded(operations)
         self.blocked = self._blocked() if reductions.tighten else -1
-        self.interned = Interned(model)
+        self.interned = Interned(model, memory=memory)
         self._reads: dict[int, bool] = {}  # by kind: it never changes any state
         self.hinted = type(model).hint is not Model.hint or type(model).sequence is not Model.sequence
         self.hint = [model.hint(operation) for operation in self.required] if self.hinted else []

@@ -38,20 +38,22 @@ Frame = tuple[int, int, int, Order, int, list[int] | None, float, list[Branch]]
 returned, branches not tried). Without those operations its unknown ones are among the branches already."""
 
 
-def quick(operations: Sequence[Operation], model: Model[Any], most: int = CONFIGURATIONS) -> SearchResult:
+def quick(
+    operations: Sequence[Operation], model: Model[Any], most: int = CONFIGURATIONS, memory: int | None = None
+) -> SearchResult:
     """An order, or that there is none; unknown when that takes more than `most` configurations.
 
-    For up to `OPERATIONS` operations.
+    For up to `OPERATIONS` operations. memory: as for `Interned`.
     """
-    return _Quick(operations, model).run(most)
+    return _Quick(operations, model, memory).run(most)
 
 
 class _Quick:
-    def __init__(self, operations: Sequence[Operation], model: Model[Any]) -> None:
+    def __init__(self, operations: Sequence[Operation], model: Model[Any], memory: int | None) -> None:
         ordered = sorted(operations, key=_BY_CALL)
         self.model = model
         self.required = [operation for operation in ordered if operation.outcome is _OK]
-        self.interned = Interned(model)
+        self.interned = Interned(model, memory=memory)
         self.interned.kinds += self.required  # each its own kind: most are met only once
         unknown = [operation for operation in ordered if operation.outcome is _UNKNOWN]
         self.pool = Pool(unknown, map(_BY_CALL, unknown), model, self.interned)
@@ -165,7 +167,7 @@ class _Quick:
 
     def _finish(self, verdict: Verdict, visited: int, order: Order) -> SearchResult:
         required, unknown, states = self.required, self.pool.operations, self.interned.states
-        size = (self.remembered + len(states)) * BYTES_PER_CONFIGURATION
+        size = (self.remembered + len(states)) * BYTES_PER_CONFIGURATION + self.interned.footprint.bytes
         count = len(required) + len(unknown)
         stats = Stats(visited, self.interned.steps, self.remembered, self.width, count, size)
         placed = []

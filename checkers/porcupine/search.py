@@ -36,13 +36,14 @@ later.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from heapq import heappop, heappush
 from itertools import count
 from typing import Any
 
 from porcupine import quick as as_recorded
+from porcupine.footprint import Full
 from porcupine.history import Operation
 from porcupine.interned import REJECTED
 from porcupine.intervals import NEVER
@@ -63,6 +64,7 @@ from porcupine.tokens import Tokens
 __all__ = ["Budget", "Clock", "DeadEnd", "Outcome", "SearchResult", "Stats", "Verdict", "search"]
 
 CHECK_EVERY = 512
+_FULL = "gave up: the states of the model fill the memory allowed"
 STAY = 1 << 62  # the number of a branch that places nothing
 
 
@@ -99,16 +101,40 @@ def search(
     reductions = reductions or ALL
     if budget.seconds is not None and clock is None:
         raise ValueError("a budget of seconds needs a clock, for example time.monotonic")
+    return within_memory(lambda: _search(operations, model, reductions, budget, clock, quick), operations)
+
+
+def within_memory(searching: Callable[[], SearchResult], operations: Sequence[Operation]) -> SearchResult:
+    """Unknown if it runs out, so that what other searches have found is not lost."""
+    try:
+        return searching()
+    except Full:
+        reason = _FULL
+    except MemoryError:
+        reason = "gave up: out of memory"
+    return SearchResult(Verdict.UNKNOWN, [], Stats(operations=len(operations)), reason=reason)
+
+
+def _search(
+    operations: Sequence[Operation],
+    model: Model[Any],
+    reductions: Reductions,
+    budget: Budget,
+    clock: Clock | None,
+    quick: bool,
+) -> SearchResult:
     spent = 0
     if quick and reductions.as_recorded and len(operations) <= as_recorded.OPERATIONS:
         most = as_recorded.CONFIGURATIONS
-        found = as_recorded.quick(operations, model, min(most, budget.configurations or most))
+        found = as_recorded.quick(
+            operations, model, min(most, budget.configurations or most), budget.memory_bytes
+        )
         if found.verdict is not Verdict.UNKNOWN:
             return found
         spent = found.stats.configurations
         if budget.configurations is not None:
             budget = replace(budget, configurations=max(1, budget.configurations - spent))
-    found = _Search(Problem(operations, model, reductions), budget, clock).run()
+    found = _Search(Problem(operations, model, reductions, budget.memory_bytes), budget, clock).run()
     found.stats.configurations += spent
     return found
 
@@ -147,6 +173,13 @@ class _Search:
         self.ends: list[_Branching] = []
 
     def run(self) -> SearchResult:
+        try:
+            return self._run()
+        except Full:  # where a contradiction is known, that is still the verdict
+            self.interned.footprint.limit = NEVER
+            return self._finish(Verdict.UNKNOWN, self.remembered, None, _FULL)
+
+    def _run(self) -> SearchResult:
         problem, stack, seen, count = self.problem, self.stack, self.seen, self.count
         pooled, blocked = bool(problem.pool.groups), problem.blocked
         frontier = mask = state = used = 0
@@ -372,7 +405,11 @@ class _Search:
         problem = self.problem
         wide = (problem.width + len(problem.pool.operations)) // 8
         configurations = remembered * (BYTES_PER_CONFIGURATION + wide)
-        return configurations + len(self.interned.states) * BYTES_PER_CONFIGURATION
+        return (
+            configurations
+            + len(self.interned.states) * BYTES_PER_CONFIGURATION
+            + self.interned.footprint.bytes
+        )
 
     def _exhausted(self, visited: int) -> str:
         if self.limit is not None and visited >= self.limit:

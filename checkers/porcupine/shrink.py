@@ -24,7 +24,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from porcupine.dependence import Dependence
-from porcupine.exhaustive import has_order
+from porcupine.exhaustive import MEMORY, has_order
 from porcupine.history import Operation, Outcome
 from porcupine.model import NOTHING, LastWriter, Model
 from porcupine.problem import Reductions
@@ -62,6 +62,7 @@ class Shrinker:
         self.operations = [operation for operation in operations if operation.outcome is not Outcome.FAILED]
         self.checks_left = checks
         self.checks = 0
+        self._as_recorded = False  # must what is left fail with its recorded responses too?
         self.clock = clock
         self.deadline = clock() + seconds if clock is not None and seconds is not None else None
         self.recorded: dict[int, Operation] = {}
@@ -70,8 +71,11 @@ class Shrinker:
     def shrink(self, found: SearchResult) -> Shrunk | None:
         """None when nothing smaller than the whole could be confirmed within the bounds."""
         kept = self._minimise(self._core(found) or self._prefix(found))
+        if self._agree_as_recorded(kept):
+            self._as_recorded = True
+            kept = self._minimise(self._prefix(found))
         model = self.model.for_part(kept)
-        budget = Budget(configurations=50_000)
+        budget = Budget(configurations=50_000, memory_bytes=MEMORY)
         again = self.search(kept, model, Reductions(tighten=False), budget)
         if again.verdict is Verdict.UNKNOWN:
             again = self.search(kept, model, Reductions(), budget)
@@ -88,10 +92,24 @@ class Shrinker:
         operations = [self.recorded.get(id(operation), operation) for operation in kept]
         return Shrunk(operations, kept, again, self.checks, self.recorded, confirmed)
 
+    def _agree_as_recorded(self, operations: Sequence[Operation]) -> bool:
+        """Responses that were given anew may fail where the recorded ones do not."""
+        recorded = [self.recorded.get(id(each), each) for each in operations]
+        anew = any(
+            new.is_ok and new.response != old.response for new, old in zip(operations, recorded, strict=True)
+        )
+        return (
+            anew
+            and not isinstance(self.model, LastWriter)
+            and bool(has_order(recorded, self.model.for_part(recorded), 2_000))
+        )
+
     def _fails(self, operations: Sequence[Operation]) -> bool:
+        if self._as_recorded and self._agree_as_recorded(operations):
+            return False
         self.checks += 1
         self.checks_left -= 1
-        budget = Budget(configurations=20_000 + 4 * len(operations))
+        budget = Budget(configurations=20_000 + 4 * len(operations), memory_bytes=MEMORY)
         if self.clock is not None and self.deadline is not None:
             budget = replace(budget, seconds=max(0.1, self.deadline - self.clock()))
         model = self.model.for_part(operations)  # it may only know what these operations show

@@ -216,6 +216,7 @@ def dice(rng: random.Random, _unique: bool, _number: int, _count: int) -> Draw:
 MODELS: list[tuple[Model[Any], Make]] = [
     (Register(), register),
     (CasRegister(), cas_register),
+    (CasRegister(0), cas_register),
     (Kv(), kv),
     (KvWhole(), kv),
     (Counter(), counter),
@@ -313,18 +314,29 @@ def _is_explained(result: Any, model: Model[Any]) -> None:
     part = result.failed[0]
     if part.shrunk is not None:
         assert not explainable(part.shrunk.checked, model), "the shrunk history does not fail"
-        given = {id(each): part.shrunk.recorded.get(id(each), each) for each in part.shrunk.checked}
-        if not any(each.is_ok and _answered_anew(each, given[id(each)]) for each in part.shrunk.checked):
-            assert not explainable(part.shrunk.operations, model), "it does not fail as recorded"
+        assert not explainable(part.shrunk.operations, model), "it does not fail as recorded"
+        assert not explainable(explanation.operations, model), "the named operations agree"
+        assert len(set(explanation.operations)) == len(explanation.operations)
         assert explanation.confirmed == "every order tried"
         assert len(part.shrunk.operations) <= len(part.operations)
     if isinstance(part.model, LastWriter):
         assert part.shrunk is not None
 
 
-def _answered_anew(given: Operation, recorded: Operation) -> bool:
-    """Its answer tells of operations that were left out, and was given without them."""
-    return given.call == recorded.call and given.response != recorded.response
+def mostly_adds(rng, _unique, number, count):
+    if rng.random() < 0.55:
+        return ("add", number if rng.random() < 0.9 else 0), None
+    if rng.random() < 0.25:
+        return rng.choice([(("remove", 0), None), (("contains", rng.randrange(count)), True)])
+    return ("read",), frozenset(each for each in range(number + 1) if rng.random() < 0.5)
+
+
+@pytest.mark.parametrize("make", [elements, mostly_adds])
+def test_the_model_of_large_sets_agrees_too(monkeypatch, make):
+    monkeypatch.setattr("porcupine.models.sets.LARGE", 0)
+    rng = random.Random("large sets")
+    verdicts = [compare(number, rng, Set(), make, thorough=True) for number in range(HISTORIES)]
+    assert HISTORIES // 20 < sum(verdicts) < HISTORIES * 19 // 20
 
 
 @pytest.mark.parametrize("switch", ["no_effect", "interchangeable", "pool", "tighten", "tokens"])

@@ -19,7 +19,7 @@ def cost(result: CheckResult, run: Run, seconds: float | None) -> dict[str, Any]
     found = result.details.get("certificate") or {}
     return {
         "kernel": found.get("kernel", PYTHON),
-        "operations": result.details.get("operations", len(run.history)),
+        "operations": result.details.get("operations", len(run.history or run.objects)),
         "steps": found.get("steps"),
         "search_bytes": found.get("peak_bytes"),
         "peak_memory_bytes": run.memory() if run.memory is not None else None,

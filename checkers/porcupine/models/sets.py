@@ -10,8 +10,10 @@ from typing import Any
 
 from porcupine.history import Operation
 from porcupine.model import Model, Rejected
+from porcupine.models.large_sets import Counted, InPlace
 
 Elements = frozenset[Hashable]
+LARGE = 12  # operations, beyond which states do not hold the elements
 
 
 def _element(call: Any) -> Hashable:
@@ -62,6 +64,23 @@ class Set(Model[Elements]):
             parts.setdefault(_element(operation.call), []).append(operation)
         return parts
 
+    def for_part(self, operations: Sequence[Operation]) -> Model[Any]:
+        if not self._is_large(operations):
+            return self
+        seen = (_seen(each) for each in operations if each.is_ok and each.call == ("read",))
+        return Counted(self, operations, dict.fromkeys(each for each in seen if isinstance(each, frozenset)))
+
+    def plain(self, operations: Sequence[Operation]) -> Model[Any]:
+        return _Replayed() if self._is_large(operations) else self
+
+    def _is_large(self, operations: Sequence[Operation]) -> bool:
+        """A subclass may have other rules."""
+        return (
+            type(self) is Set
+            and len(operations) > LARGE
+            and len({_element(each.call) for each in operations}) > 1
+        )
+
     def describe(self, operation: Operation) -> str:
         if operation.is_ok and isinstance(seen := _seen(operation), frozenset):
             shown = (
@@ -95,3 +114,8 @@ class Set(Model[Elements]):
             case ("remove", _):
                 return operation.is_ok and operation.response is False
         return False
+
+
+class _Replayed(Set):
+    def init(self) -> Any:
+        return InPlace()

@@ -151,7 +151,7 @@ CASES: dict[str, tuple[set[str], set[str], list[str]]] = {
     ),
     "registers: internal": ({"internal"}, {"read-atomic"}, ["1 0-9: wx1; rx2", "2 0-9: wx2"]),
     "registers: versions in a circle": (
-        {"cyclic-versions", "G1c"},
+        {"cyclic-versions", "G0", "G1c"},
         {"read-uncommitted"},
         ["1 0-9: rx2; wx1", "2 0-9: rx1; wx2"],
     ),
@@ -168,8 +168,13 @@ CASES: dict[str, tuple[set[str], set[str], list[str]]] = {
     ),
     "registers: two keys end with different last writers": (
         {"G0-realtime"},
-        {"strong-read-uncommitted"},
+        {"strong-snapshot-isolation"},  # the weaker ones allow a stale read
         ["1 0-9: wx1; wy1", "2 0-9: wx2; wy2", "3 20-29: rx2; ry1"],
+    ),
+    "registers: each overwrites what the other wrote before": (  # Maelstrom's issue 56
+        {"G0", "G1b", "G1c", "internal"},
+        {"read-uncommitted"},
+        ["2 0-9: wx1; rx1; rx10; wx2; wx3; rx3", "3 0-9: rx1; wx10; rx3; wx11"],
     ),
 }
 

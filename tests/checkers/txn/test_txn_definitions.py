@@ -1,5 +1,6 @@
 """Every isolation level against its definition, by trying every order of every key's versions."""
 
+import functools
 import itertools
 import random
 from collections import Counter
@@ -7,6 +8,9 @@ from collections import Counter
 import pytest
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.txn import MODELS, check_transactions
+from gauntlet.checkers.txn.records import read_txns
+from gauntlet.checkers.txn.registers import Registers
+from gauntlet.checkers.txn.versions import decide
 from porcupine import History, Operation, Outcome, Verdict
 from support.simulated_etcd import HISTORIES
 
@@ -179,3 +183,77 @@ def test_every_level_has_the_verdict_of_its_definition(lists):
     assert all(counts[model, Verdict.VALID] for model in MODELS)
     assert all(counts[model, Verdict.INVALID] for model in MODELS if "uncommitted" not in model)
     assert counts["searched"]
+
+
+def lagging(rng, count, keys, lag, snapshots):
+    """Transaction i commits at time i. Readers see a state up to `lag` commits old; with `snapshots`, so do
+    writers, unless they would miss a write of a key that they write."""
+    states, operations, values = [{}], [], itertools.count(1)
+    for number in range(count):
+        micro = [(rng.choice("rww"), key) for key in rng.sample(range(keys), rng.randint(1, 3))]
+        written = [key for f, key in micro if f == "w"]
+        seen = states[max(0, number - rng.randint(0, lag))]
+        if (written and not snapshots) or any(seen.get(key) != states[-1].get(key) for key in written):
+            seen = states[-1]
+        done = tuple((f, key, seen.get(key) if f == "r" else next(values)) for f, key in micro)
+        states.append(states[-1] | {key: value for f, key, value in done if f == "w"})
+        call = ("txn", tuple((f, key, None if f == "r" else value) for f, key, value in done))
+        times = 10 * number - rng.randint(0, 80), 10 * number + rng.randint(0, 80)
+        operations.append(Operation(number, call, *times, response=(("txn", done),)))
+    return History(operations)
+
+
+def has_schedule(history, snapshots):
+    """Tries every order of begins and commits; without `snapshots`, a commit follows its begin at once."""
+    txns = [dict(each.response)["txn"] for each in history]
+    writes = [{key: value for f, key, value in micro if f == "w"} for micro in txns]
+
+    @functools.cache
+    def goes_on(left, running, state):
+        held = dict(state)
+        for number in running:
+            if goes_on(left, running - {number}, frozenset((held | writes[number]).items())):
+                return True
+        for number in left if snapshots or not running else ():
+            reads = all(held.get(key) == value for f, key, value in txns[number] if f == "r")
+            alone = all(writes[number].keys().isdisjoint(writes[other]) for other in running)
+            if reads and alone and goes_on(left - {number}, running | {number}, state):
+                return True
+        return not (left or running)
+
+    return goes_on(frozenset(range(len(txns))), frozenset(), frozenset())
+
+
+def test_the_search_alone_agrees_with_every_schedule():
+    """On histories that need guesses, and without the rules, which would find most anomalies first."""
+    verdicts = Counter()
+    for seed in range(HISTORIES):
+        rng = random.Random(seed)
+        history = list(lagging(rng, 9, rng.randint(3, 5), 9, snapshots=True))
+        written = [micro[1:] for each in history for micro in each.call[1] if micro[0] == "w"]
+        for number in range(rng.randint(0, 3)):
+            reads = tuple(("r", *pair) for pair in dict(rng.sample(written, min(3, len(written)))).items())
+            call = ("txn", tuple((f, key, None) for f, key, _ in reads))
+            history.append(Operation(-1 - number, call, 0, 1, response=(("txn", reads),)))
+        txns = read_txns(history)
+        for model, snapshots in (("serializable", False), ("snapshot-isolation", True)):
+            found = decide(txns.real, [Registers(txns)], model, lambda _: False)
+            assert (found.order is not None) == has_schedule(history, snapshots), (seed, model)
+            verdicts[found.order is None] += 1
+            if found.refuting:
+                assert decide(found.refuting, [Registers(txns)], model, lambda _: False).refuting, seed
+    assert min(verdicts.values()) > HISTORIES / 4
+
+
+@pytest.mark.parametrize("model", ["serializable", "snapshot-isolation", "parallel-snapshot-isolation"])
+def test_a_long_history_with_stale_reads_is_decided(model):
+    txns = read_txns(lagging(random.Random(model), 1000, 40, 50, snapshots=model != "serializable"))
+    assert decide(txns.real, [Registers(txns)], model, lambda steps: steps > 1_000_000).order
+
+
+def test_a_search_that_gives_up_is_no_pass(monkeypatch):
+    monkeypatch.setattr("gauntlet.checkers.txn.order.LEAST_STEPS", 0)
+    monkeypatch.setattr("gauntlet.checkers.txn.order.STEPS", 0)
+    run = Run(objects=lagging(random.Random(1), 40, 5, 9, snapshots=True))
+    result = check_transactions(run, "snapshot-isolation")
+    assert (result.verdict, result.summary[:20]) == (Verdict.UNKNOWN, "no anomaly was found")

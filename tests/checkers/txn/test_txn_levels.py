@@ -159,9 +159,12 @@ def test_the_verdict_is_that_of_trying_every_order(store: MakeStore, lists: bool
                 continue
             possible = explainable(operations, realtime)
             expected = {Verdict.VALID} if possible else {Verdict.INVALID}
-            if not realtime:  # an order without real time is not searched for
-                expected.add(Verdict.UNKNOWN)
-            elif possible and result.verdict is Verdict.INVALID and not explainable(operations, True, True):
+            if (
+                realtime
+                and possible
+                and result.verdict is Verdict.INVALID
+                and not explainable(operations, True, True)
+            ):
                 continue
             assert result.verdict in expected, (seed, model, result)
             agreed[possible] += 1

@@ -78,7 +78,7 @@ def test_weaker_models_allow_cycles_and_then_there_is_no_order(history: Callable
     assert check_transactions(skew).verdict is Verdict.INVALID
     result = check_transactions(skew, "snapshot-isolation")
     assert result.verdict is Verdict.VALID
-    assert "no order to show" in result.details["certificate"]["text"]
+    assert "an order of each key's versions" in result.details["certificate"]["text"]
 
 
 def test_registers_whose_versions_nobody_tells(history: Callable[..., Run]) -> None:

@@ -53,7 +53,10 @@ def test_jepsen_histories(seen: str, later: str, anomaly: str | None) -> None:
     [
         ("{:type :invoke, :process 0, :f :txn, :value 7}", "line 2: a transaction is 7"),
         ("{:type :invoke, :process 0, :f :txn", "line 2: .*never closed"),
-        ("{:type :ok, :process 0, :f :txn, :value []}", "line 2: process 0 ends an operation"),
+        (
+            "{:type :ok, :process 0, :f :txn, :value []} {:type :invoke, :f :txn}",
+            "line 2: process 0 ends an operation",
+        ),
         ("{:process 0, :f :txn}", "line 2: not a map with"),
     ],
 )

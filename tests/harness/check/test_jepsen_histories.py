@@ -66,6 +66,38 @@ def check(tmp_path, capsys):
     return run
 
 
+def test_the_names_of_java_enums_and_the_field_client(check):
+    for script, code in ((STALE, INVALID), ("write 4; read nil > 4", VALID)):
+        shouted = re.sub(r'"(invoke|ok|read|write)"', lambda name: name[0].upper(), as_json(script))
+        assert check(shouted.replace('"process"', '"client"')) == code
+    both = '{"FIELD":1,"type":"invoke","f":"write","value":4}\n{"FIELD":2,"type":"invoke","f":"read"}\n'
+    assert check(both.replace("FIELD", "client")) == UNKNOWN
+    assert check(both.replace("FIELD", "thread")) == REFUSED
+    assert 'without a field "process"' in check.said
+
+
+@pytest.mark.parametrize(("read", "code"), [(2, VALID), (1, INVALID)])
+def test_a_swap_may_have_its_key_beside_its_values(check, read, code):
+    assert check(as_edn(f"write [:a 1]; cas [:a 1 2]; read [:a nil] > [:a {read}]")) == code
+
+
+def test_completions_alone_are_checked_at_levels_without_real_time(check):
+    stale = "{:process 0 :type :ok :value [[:append :a 1]]}\n{:process P :type :ok :value [[:r :a []]]}\n"
+    assert check(stale.replace("P", "1"), "--isolation", "strong-session-serializable") == VALID
+    assert "realtime" not in check.said
+    assert check(stale.replace("P", "0"), "--isolation", "strong-session-serializable") == INVALID
+    assert check(stale.replace("P", "0"), "--isolation", "serializable") == VALID
+    assert check(stale.replace("P", "1"), "--isolation", "linearizable") == REFUSED
+    assert "--isolation serializable" in check.said
+
+
+def test_a_register_that_never_shows_nil_gets_a_hint(check):
+    assert check(as_edn("read nil > 0; write 0; read nil > 0")) == INVALID
+    assert "--initial 0" in check.said
+    assert check(as_edn("read nil; read nil > 0; write 0")) == INVALID
+    assert "--initial" not in check.said
+
+
 MEANINGS = [
     (STALE, INVALID),
     ("write 4 > 5; read nil > 4", REFUSED),

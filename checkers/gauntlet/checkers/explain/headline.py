@@ -3,7 +3,7 @@
     m2 answered '3.16', 2.7 s after '5.27' had replaced it
 
 It says only what the named operations themselves show. Where they show nothing that its label has a sentence
-for, it is the finding's own short sentence, or else the label with the last of them and the first.
+for, it is the finding's own short sentence, or else the label with the last two of them.
 """
 
 from __future__ import annotations
@@ -198,13 +198,14 @@ _RULES: Final[Mapping[str, Sequence[_Rule]]] = {
 
 
 def _plainly(explanation: Explanation) -> str:
-    """The label with the last of the operations and the first; of records that are no operations, the first
+    """The label with the last two of the operations; of records that are no operations, the first
     sentence of the text."""
     label, told = explanation.get("label"), explanation["story"]
     if not told:
         return str(explanation.get("text")).partition(". ")[0].removesuffix(".")
     last = f"{label}: {_briefly(told[-1])}"
-    return last if len(told) == 1 else f"{last} contradicts {_briefly(told[0])}"
+    more = f" and {len(explanation.get('operations') or told) - 2} more" if len(told) > 2 else ""
+    return last if len(told) == 1 else f"{last} contradicts {_briefly(told[-2])}{more}"
 
 
 def _briefly(told: Mapping[str, Any]) -> str:

@@ -9,7 +9,9 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Collection, Hashable, Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from operator import attrgetter
 from typing import Any
 
@@ -29,6 +31,7 @@ from porcupine.model import Model
 from porcupine.search import Budget, Verdict
 
 SEARCHED = 5_000  # operations of one object, for `Run.locate`
+LOCATE_SECONDS, LOCATE_BYTES = 2.0, 64 << 20
 CONFIGURATIONS = 50_000  # of a search, beside `PER_OPERATION` for each operation
 PER_OPERATION = 4
 STANDALONE = 20  # times as many for a history of objects alone
@@ -138,9 +141,9 @@ def judge_objects(
             for each in sorted(violations, key=lambda violation: violation.at_ns)[:KEPT]
         ]
         summary = ", ".join(f"{label}: {count}" for label, count in labels.most_common())
-        part, searched = next(
-            (key, each.searched) for key, each in reports.items() if first in each.violations
-        )
+        part = next(key for key, each in reports.items() if first in each.violations)
+        if (searched := reports[part].searched) is None and (searched := _locate(found[part], model_of, run)):
+            details |= _search_details([searched]) | {"reason": details["reason"]}
         explanation = replace(first, part=None if part is None else str(part)).to_json()
         explanation["explained_operations"] = (
             evidence.summary(searched).get("explained") if searched is not None else None
@@ -187,19 +190,16 @@ def _look_for_order(
     report: Report, ops: Sequence[Op], model_of: Callable[[Sequence[Op]], Model[Any] | None], run: Run
 ) -> None:
     """What the rules miss, the search finds, where it is not too much."""
-    locate = bool(report.violations) and run.locate and len(ops) <= SEARCHED
-    if (report.exact or report.violations or report.unsuitable) and not locate:
+    if report.exact or report.violations or report.unsuitable:
         return
     model = model_of(ops)
     if model is None:
         report.details["order"] = "not looked for: no model has all these operations"
         return
     plain = [_for_model(op, model) for op in ops]
-    most = CONFIGURATIONS * (1 if run.history or locate else STANDALONE) + PER_OPERATION * len(ops)
+    most = CONFIGURATIONS * (1 if run.history else STANDALONE) + PER_OPERATION * len(ops)
     budget = Budget(configurations=most, seconds=run.seconds if run.clock else None)
     result = report.searched = search(plain, model, budget=budget, clock=run.clock)
-    if locate:
-        return
     report.exact = result.verdict is not Verdict.UNKNOWN
     report.details["order"] = "found" if report.exact else f"not decided: {result.reason}"
     explanation = result.explanation
@@ -208,6 +208,20 @@ def _look_for_order(
         own = {op.operation.id: op.operation for op in ops}
         small = [own[each.id] for each in explanation.shrunk or explanation.operations]
         report.add(Code.NO_ORDER, lambda: f"No order explains these together. {explanation.text}", *small)
+
+
+def _locate(
+    ops: Sequence[Op], model_of: Callable[[Sequence[Op]], Model[Any] | None], run: Run
+) -> Result | None:
+    """How far an order gets, where a rule is broken. The verdict is certain, so this may fail."""
+    if not run.locate or len(ops) > SEARCHED or (model := model_of(ops)) is None:
+        return None
+    seconds = min(LOCATE_SECONDS, run.seconds or LOCATE_SECONDS)
+    budget = Budget(CONFIGURATIONS + PER_OPERATION * len(ops), seconds if run.clock else None, LOCATE_BYTES)
+    locate = partial(search, [_for_model(op, model) for op in ops], model, budget=budget, clock=run.clock)
+    with suppress(MemoryError):
+        return run.within(seconds, locate) if run.within else locate()
+    return None
 
 
 def _for_model(op: Op, model: Model[Any]) -> Operation:

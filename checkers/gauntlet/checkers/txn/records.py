@@ -61,6 +61,10 @@ class Txn:
     def ok(self) -> bool:
         return self.operation.is_ok
 
+    @property
+    def writes(self) -> bool:
+        return any(f != READ for f, _, _ in self.micro)
+
 
 @dataclass(slots=True)
 class Txns:

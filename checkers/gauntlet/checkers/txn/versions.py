@@ -20,6 +20,9 @@ The search keeps the transactions in a topological order, which orders all versi
 rule, it guesses the order of two versions and adds its edges. A cycle refutes the latest guess that it rests
 on: that guess and what followed from it are withdrawn, and its opposite follows from the others (Ginsberg,
 "Dynamic Backtracking", 1993). A cycle that rests on no guess refutes the level.
+
+Most stores are near to real time even where they do not promise it. So the first guesses, which keep the
+search local, are that no transaction began before its call. They are withdrawn last, and have no opposite.
 """
 
 from __future__ import annotations
@@ -84,7 +87,7 @@ class _Before:
     premises: Sequence[_Before] = ()
     guesses: frozenset[_Before] = frozenset()
     follows: list[_Before] = field(default_factory=list)
-    number: int = 0  # of a guess
+    number: int = 0  # of a guess; negative for one about real time
     holds: bool = True
 
 
@@ -117,6 +120,7 @@ class _Search:
         self._rule = next(name for name in _STRONGEST_FIRST if name in against)
         self._has_rw = self._rule in (G2_ITEM, G_NONADJACENT)
         self._begin = len(txns) * (self._rule == G_NONADJACENT)
+        self._calls: list[tuple[int, int]] = []  # the node of that moment, and the transaction
         self._graph = self._in_time(needed(model))
         self._writers: dict[Key, list[int]] = defaultdict(list)
         self._readers: dict[tuple[Key, int], list[int]] = defaultdict(list)
@@ -133,12 +137,14 @@ class _Search:
         given, numbered = Graph(size), [Txn(i, txn.operation, ()) for i, txn in enumerate(self._txns)]
         if bound != NOTHING:
             add_process(given, numbered)
-        if bound == BY_TIME:
-            add_time(given, numbered)
+        add_time(given, numbered)
         graph = Precedence[_Before](begin + len(given.successors))
         for node, targets in enumerate(given.successors):
             for target in targets:
-                graph.before[begin + target].append((node if node < size else begin + node, _GIVEN))
+                if target < size <= node and bound != BY_TIME:
+                    self._calls.append((begin + node, target))
+                else:
+                    graph.before[begin + target].append((node if node < size else begin + node, _GIVEN))
         for number in range(begin):
             graph.before[number].append((begin + number, _GIVEN))
         return graph
@@ -190,14 +196,15 @@ class _Search:
         for number, txn in enumerate(self._txns):
             called, returned = txn.operation.call_time_ns, txn.operation.return_time_ns
             times[self._begin + number] = called
-            writes = any(f != READ for f, _, _ in txn.micro)
-            times[number] = returned if writes and txn.ok and returned is not None else called
+            times[number] = returned if txn.writes and txn.ok and returned is not None else called
         return times
 
     def run(self) -> list[Txn]:
         graph, size = self._graph, len(self._txns)
         if cycle := graph.sort(self._preferred()):
             raise _Refuted(*self._parts(cycle))
+        if self._rule not in (FRACTURED_READ, G1C, G0):
+            self._guess_real_time()
         keys = dict.fromkeys(self._writers)
         while keys:
             if self._rule == G_SINGLE:  # a path may lead over any key
@@ -273,11 +280,19 @@ class _Search:
         if not all(each.holds for each in premises):
             return
         if not undecided:
-            self._establish(self._retract(premises, txns))
+            self._establish(*self._retract(premises, txns))
         elif len(undecided) == 1:
             self._establish(self._opposite(undecided[0], premises, txns))
         else:
             self._establish(self._guess(undecided[0].key, undecided[0].second, undecided[0].first))
+
+    def _guess_real_time(self) -> None:
+        size = len(self._txns)
+        for moment, number in self._calls:
+            self._spend(1)
+            fact = _Before(number=number - size * (1 + self._txns[number].writes))
+            fact.guesses, fact.follows = frozenset([fact]), [fact]
+            self._graph.add(moment, self._begin + number, fact)
 
     def _guess(self, key: Key, first: int, second: int) -> _Before:
         fact = _Before(key, first, second)
@@ -285,18 +300,18 @@ class _Search:
             fact.number, fact.guesses, fact.follows = next(self._guesses), frozenset([fact]), [fact]
         return fact
 
-    def _establish(self, fact: _Before) -> None:
-        pending = [fact]
+    def _establish(self, *facts: _Before) -> None:
+        pending = list(facts)
         while pending:
             self._spend(1)
             fact = pending[-1]
             edges = self._edges(fact.key, fact.first, fact.second) if fact.holds else ()
             if cycle := next(filter(None, (self._graph.add(*edge, fact) for edge in edges)), None):
-                pending.append(self._retract(*self._parts(cycle)))
+                pending += self._retract(*self._parts(cycle))
             elif pending.pop().holds:
                 self._facts[fact.key, fact.first, fact.second] = fact
 
-    def _retract(self, premises: Sequence[_Before], txns: Sequence[int]) -> _Before:
+    def _retract(self, premises: Sequence[_Before], txns: Sequence[int]) -> list[_Before]:
         """These contradict each other. Gives the opposite of the latest guess behind them."""
         latest = max(
             (guess for each in premises for guess in each.guesses), key=attrgetter("number"), default=None
@@ -305,7 +320,7 @@ class _Search:
             raise _Refuted(premises, txns)
         for fact in latest.follows:
             fact.holds = False
-        return self._opposite(latest, premises, txns)
+        return [self._opposite(latest, premises, txns)] if latest.number > 0 else []
 
     def _opposite(self, pair: _Before, premises: Sequence[_Before], txns: Sequence[int]) -> _Before:
         guesses = frozenset(guess for each in premises for guess in each.guesses if guess is not pair)
