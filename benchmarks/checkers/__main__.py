@@ -1,11 +1,11 @@
-"""The linearizability checker beside the Go checker porcupine: one command, one table, one picture.
+"""The linearizability checker beside the Go checker porcupine: two tables and a picture.
 
     python benchmarks/checkers [--rounds 3] [--quick] [--no-growth] [--page docs/checkers-benchmark.md]
 
 Builds porcupine from its Go module in a temporary folder, judges the same histories with it and with our
-kernels (the native one where it is installed) and prints times, ratios, machine and versions. Only the check
-is timed, inside each process: from a history that has been read to the verdict. The kernels take turns for
-some rounds, and the best time of each counts. `--page` writes the results between the page's two marks.
+kernels (the native one where it is installed) and prints times, ratios, machine and versions: first of whole
+processes, from file to verdict, and then of the search alone. The kernels take turns for some rounds.
+`--page` writes the results between the page's two marks.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
+import from_files
 import theirs
 import tracks
 from common import GIVE_UP, child, peak, resident, shown
@@ -34,7 +35,7 @@ from porcupine.kernel import Kernel, choose
 from porcupine.models import by_name
 
 ENOUGH = 2.0  # seconds of repeats for one history in one round
-SIZES = (1_000, 3_000, 10_000, 30_000, 100_000, 300_000, 1_000_000)
+SIZES = (1_000, 3_000, 10_000, 30_000, 100_000, 300_000)
 GROWTH_SECONDS = {"go": 5.0, "python": 30.0, "native": 30.0}  # the next size is left out after so long
 GROWTH_GIVE_UP = 120.0
 LOST = ", 1 % unknown"  # of a kernel's name: the growth with so many operations of unknown outcome
@@ -265,11 +266,20 @@ def main() -> None:
             every = tracks.recorded(theirs.module()) + tracks.unknown_half()
         except theirs.MissingError as error:
             raise SystemExit(str(error)) from error
+        ours = ["python"] + (["native"] if native is not None else [])
+        whole = from_files.table(program, theirs.module(), ours, 1 if chosen.quick else 2 * chosen.rounds - 1)
         timings = measure(every, program, 1 if chosen.quick else chosen.rounds, native)
         kernels = f"porcupine-py {native.name if native else 'without the native kernel'}"
-        lines = [f"{machine()}; {theirs.version()}; {kernels}.", "", *table(timings)]
+        lines = [f"{machine()}; {theirs.version()}; {kernels}.", "", "## From file to verdict", "", *whole]
+        lines += [
+            "",
+            "## The search alone",
+            "",
+            "No user gets these ratios: they leave out starting and reading.",
+            "",
+            *table(timings),
+        ]
         if not chosen.no_growth:
-            ours = ["python"] + (["native"] if native is not None else [])
             whos = ["go", *ours, *(who + LOST for who in ours)]
             curves = growth(program, whos, 10_000 if chosen.quick else SIZES[-1])
             lines += [

@@ -163,6 +163,10 @@ func run(one history) answer {
 }
 
 func main() {
+	if len(os.Args) > 1 {
+		checkFiles(os.Args[1:])
+		return
+	}
 	lines := json.NewDecoder(bufio.NewReaderSize(os.Stdin, 1<<20))
 	out := json.NewEncoder(os.Stdout)
 	for lines.More() {

@@ -14,7 +14,6 @@ from porcupine import History
 
 MODULE = "github.com/anishathalye/porcupine"
 VERSION = "v1.3.1"
-SOURCE = Path(__file__).with_name("porcupine.go")
 
 
 class MissingError(Exception):
@@ -38,7 +37,8 @@ def module() -> Path:
 
 def build(folder: Path) -> Path:
     """The program that times porcupine."""
-    (folder / "main.go").write_text(SOURCE.read_text(encoding="utf-8"), encoding="utf-8")
+    for source in Path(__file__).parent.glob("*.go"):
+        shutil.copy(source, folder)
     (folder / "go.mod").write_text(
         f"module timing\n\ngo 1.21\n\nrequire {MODULE} {VERSION}\n", encoding="utf-8"
     )

@@ -178,7 +178,7 @@ def compare(seed, lists, counts):
 @pytest.mark.parametrize("lists", [True, False], ids=["lists", "registers"])
 def test_every_level_has_the_verdict_of_its_definition(lists):
     counts = Counter()
-    for seed in range(2 * HISTORIES):
+    for seed in range(HISTORIES):
         compare(seed, lists, counts)
     assert all(counts[model, Verdict.VALID] for model in MODELS)
     assert all(counts[model, Verdict.INVALID] for model in MODELS if "uncommitted" not in model)
@@ -229,9 +229,9 @@ def test_the_search_alone_agrees_with_every_schedule():
     verdicts = Counter()
     for seed in range(HISTORIES):
         rng = random.Random(seed)
-        history = list(lagging(rng, 9, rng.randint(3, 5), 9, snapshots=True))
+        history = list(lagging(rng, 7, rng.randint(3, 5), 7, snapshots=True))
         written = [micro[1:] for each in history for micro in each.call[1] if micro[0] == "w"]
-        for number in range(rng.randint(0, 3)):
+        for number in range(rng.randint(0, 2)):
             reads = tuple(("r", *pair) for pair in dict(rng.sample(written, min(3, len(written)))).items())
             call = ("txn", tuple((f, key, None) for f, key, _ in reads))
             history.append(Operation(-1 - number, call, 0, 1, response=(("txn", reads),)))

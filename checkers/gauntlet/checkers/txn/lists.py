@@ -78,7 +78,7 @@ class Lists(Analysis):
                 fits = cut >= 0 and elements[cut:] == appended
             if not fits:
                 self._internal(txn, key, elements, seen.get(key), appended)
-            if fits or not appended:
+            if cut >= 0 and elements[cut:] == appended:
                 outside = elements[:cut]
                 if seen.get(key) != outside:
                     self.reads.append(Read(txn, key, outside, position, not appended))
