@@ -27,6 +27,7 @@ from porcupine.exhaustive import has_order
 from porcupine.history import History, Operation, Outcome
 from porcupine.jsonl import VERSION_FIELD, check_version, frozen, read_records
 from porcupine.model import LastWriter, Model
+from porcupine.models.keyed import Keyed
 from porcupine.models.sets import Set
 from porcupine.search import Budget, Verdict, search
 from porcupine.shrink import UNREDUCED
@@ -163,7 +164,10 @@ def _check_contradiction(
         tried, how = verdict is Verdict.VALID, "search without reductions"
     if tried:
         raise CertificateError("the operations that it names do not contradict each other")
-    if check(parts[key], model, explained=False).verdict is not Verdict.INVALID:
+    if (
+        check(parts[key], model.one if isinstance(model, Keyed) else model, explained=False).verdict
+        is not Verdict.INVALID
+    ):
         raise CertificateError("the operations that it leaves out may explain those that it names")
     return f"the {len(kept)} operations that it names have no order ({how})"
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ast
 import inspect
 import textwrap
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Collection, Hashable, Sequence
 from functools import cache
 from typing import Any
 
@@ -81,6 +81,14 @@ class Interned:
             number = self._ids[value] = len(self.states)
             self.states.append(value)
         return number
+
+    def keep_only(self, numbers: Collection[int]) -> None:
+        """Lets go of the other states. Their numbers are not used again."""
+        for number in (each for each in self._ids.values() if each not in numbers):
+            self.states[number] = None
+        self._ids = {self.states[number]: number for number in numbers}
+        self.rows.clear()
+        self.footprint.bytes = 0
 
     def row(self, state: int) -> dict[int, Step]:
         row = self.rows.get(state)

@@ -33,6 +33,7 @@ from porcupine.verify import CertificateError
 TXN: Final = "txn"
 OBJECTS: Final = ("set", "counter", "queue")  # in JSON lines, the field "key" tells them apart
 ALIASES: Final = {"list-append": TXN, "rw-register": TXN, "long-fork": TXN, "set-full": "set"}  # elle-cli's
+_TRY_INITIAL: Final = "registers start at nil, which no read returned: try --initial {}"
 STORE_FILES: Final = ("history.edn", "history.json", "history.txt", "jepsen.log")
 
 
@@ -49,7 +50,7 @@ class Options:
         """ValueError for an option that these models would ignore."""
         for flag, given, users in (
             ("--isolation", self.isolation is not None, [TXN]),
-            ("--initial", self.initial is not None, ["register", "cas-register", "multi-register"]),
+            ("--initial", self.initial is not None, ["register", "cas-register", "multi-register", TXN]),
             ("--total-amount", self.total_amount is not None, ["bank"]),
             ("--allow-negative-balances", self.allow_negative_balances, ["bank"]),
         ):
@@ -126,9 +127,7 @@ class Loaded:
         if result and (reason := self.missing_evidence):
             result.verdict, result.reason = Verdict.UNKNOWN, reason
         if initial := _other_initial(result):
-            self.assumptions.append(
-                f"registers start at nil, which no read returned: try --initial {initial}"
-            )
+            self.assumptions.append(_TRY_INITIAL.format(initial))
         return result
 
     def recheck(self, certificate: Iterable[Record]) -> tuple[Verdict, str]:
@@ -193,6 +192,8 @@ def load(source: Source, format: str, model: str | None, options: Options) -> Lo
         loaded.assumptions.append("every operation failed and had no effect, so nothing was tested")
     if name.endswith("mutex") and any(each.invocation.value is not None for each in exchanges):
         loaded.assumptions.append("the values do not name locks: for several locks, use [name nil]")
+    if name == TXN:
+        _start_registers(loaded, options)
     keyed = isinstance(history[0].call, On)
     if keyed:
         loaded.assumptions.append("the operations have keys, and each key is an independent object")
@@ -254,13 +255,41 @@ def _jepsen_model(exchanges: list[Exchange], name: str | None, options: Options)
     return name
 
 
+def _initial(text: str) -> Hashable:
+    try:
+        return edn.read(text)
+    except edn.EdnError as error:
+        raise ValueError(f"--initial is not an EDN value: {error}") from error
+
+
+def _start_registers(loaded: Loaded, options: Options) -> None:
+    """The check of transactions takes nil for the initial value, and refuses what is no transaction."""
+    calls: list[Any] = [each.call for each in loaded.history]
+    if not all(type(call) is tuple and is_transaction(call[1]) for call in calls):
+        return
+    written = {micro[1:] for call in calls for micro in call[1] if micro[0] == "w"}
+    if options.initial is None and not written:
+        return
+    answered = {each: micros for each in loaded.history if (micros := signatures.micros_of(each.response))}
+    read = {micro[1:] for micros in answered.values() for micro in micros if micro[0] == "r"}
+    unwritten = {value for _, value in read - written}
+    if options.initial is None:
+        if len(unwritten) == 1 and isinstance(value := unwritten.pop(), int):
+            loaded.assumptions.append(_TRY_INITIAL.format(value))
+        return
+    initial = _initial(options.initial)
+    if initial is not None and (None in unwritten or any(initial in each[1:] for each in written)):
+        raise ValueError(f"with --initial {options.initial}, no transaction may write that value or read nil")
+    for each, micros in answered.items():
+        done = tuple((f, key, None if (f, value) == ("r", initial) else value) for f, key, value in micros)
+        fields: Any = each.response
+        each.response = tuple((name, done if name == "txn" else held) for name, held in fields)
+
+
 def _configured(loaded: Loaded, options: Options) -> Model[Any]:
     model = by_name(loaded.name)
     if isinstance(model, Register | MultiRegister) and options.initial is not None:
-        try:
-            model.initial = edn.read(options.initial)
-        except edn.EdnError as error:
-            raise ValueError(f"--initial is not an EDN value: {error}") from error
+        model.initial = _initial(options.initial)
     elif type(model) is MultiRegister:
         done = (micro for each in loaded.history if each.is_ok for micro in micro_operations(each))
         if all(value is not None for _, _, value in done):

@@ -64,6 +64,7 @@ from porcupine.tokens import Tokens
 __all__ = ["Budget", "Clock", "DeadEnd", "Outcome", "SearchResult", "Stats", "Verdict", "search"]
 
 CHECK_EVERY = 512
+STATE_BYTES = 32 << 20  # at which a cut is looked for, and old states are let go there
 _FULL = "gave up: the states of the model fill the memory allowed"
 STAY = 1 << 62  # the number of a branch that places nothing
 
@@ -184,7 +185,7 @@ class _Search:
         pooled, blocked = bool(problem.pool.groups), problem.blocked
         frontier = mask = state = used = 0
         order: Order = None
-        visited = 0
+        visited, footprint, cut_at = 0, self.interned.footprint, STATE_BYTES
         check_at = self._next_check(0)
         while True:
             visited += 1
@@ -226,10 +227,13 @@ class _Search:
                         stack.append(
                             _Branching(frontier, mask, used, order, state, branches, 0, pool, self.along)
                         )
-            if self.remembered > self.cut_after and not self.stop:
+            if not self.stop and (
+                self.remembered > self.cut_after or (footprint.bytes > cut_at and self.cut_after < NEVER)
+            ):
                 self.stop = -1
             elif visited > self.patience:
                 self._go_on(2 * self.remembered)
+                cut_at = max(cut_at, 2 * footprint.bytes)
             following = self._next()
             if following is None:
                 return self._finish(Verdict.INVALID, visited, None)
@@ -337,7 +341,7 @@ class _Search:
                 self._try_unknown(heappop(deferred)[-1])
                 continue
             if not stack:
-                self._forget()
+                self._forget(*(end.state for end in self.ends))
                 if not self.ends:
                     return None
                 self._go_on(self.problem.reductions.cut_after or 0)
@@ -368,7 +372,7 @@ class _Search:
             if top.next == len(top.branches) and not top.pool_pending:
                 stack.pop()
                 if not stack and not deferred and not self.stop and self.best <= top.frontier:
-                    self._forget()
+                    self._forget(state)
             return top.frontier, mask, state, used, order
 
     def _try_unknown(self, where: _Branching) -> None:
@@ -377,8 +381,11 @@ class _Search:
         if where.branches:
             self.stack.append(where)
 
-    def _forget(self) -> None:
-        """Nothing earlier is left to try and nothing later was met: nothing remembered can be met again."""
+    def _forget(self, *states: int) -> None:
+        """Nothing earlier is left to try and nothing later was met: nothing remembered can be met again.
+        states: those that the search goes on from."""
+        if self.interned.footprint.bytes > STATE_BYTES:
+            self.interned.keep_only({*states, *(state for _, state in self.best_ends)})
         self.peak = max(self.peak, self.remembered)
         self.remembered = 0
         self.seen.clear()

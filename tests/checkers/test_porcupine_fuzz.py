@@ -323,6 +323,17 @@ def _is_explained(result: Any, model: Model[Any]) -> None:
         assert part.shrunk is not None
 
 
+@pytest.mark.parametrize(("model", "make"), MODELS, ids=[make.__name__ for _, make in MODELS])
+def test_letting_go_of_states_changes_no_verdict(monkeypatch, model, make):
+    monkeypatch.setattr("porcupine.search.STATE_BYTES", 0)
+    monkeypatch.setattr("porcupine.footprint._SMALL", 0)
+    rng = random.Random(f"let go:{model.name}")
+    assert {compare(number, rng, model, make, thorough=True) for number in range(HISTORIES // 8)} == {
+        True,
+        False,
+    }
+
+
 def mostly_adds(rng, _unique, number, count):
     if rng.random() < 0.55:
         return ("add", number if rng.random() < 0.9 else 0), None

@@ -20,8 +20,8 @@ LINES: Mapping[str, object] = MappingProxyType({TIMES: "line"})
 EVENTS: Mapping[str, object] = MappingProxyType({TIMES: "event"})
 
 
-def never_called(process: Hashable, line: int) -> HistoryError:
-    return HistoryError(f"process {process} ends an operation that it never called", line)
+def never_called(process: Hashable, line: int, hint: str = "") -> HistoryError:
+    return HistoryError(f"process {process} ends an operation that it never called{hint}", line)
 
 
 def called_again(process: Hashable, line: int, hint: str = "") -> HistoryError:

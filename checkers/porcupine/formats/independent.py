@@ -16,6 +16,7 @@ from porcupine.history import HistoryError, Operation
 READS = ("read", "get", "final-read")
 _NO_ARGUMENT = (*READS, "dequeue", "drain", "pop", "acquire", "release")
 MICRO_OPERATIONS = {"r": "r", "w": "w", "append": "append", "read": "r", "write": "w"}
+MICRO_OPERATIONS |= {name.upper(): meant for name, meant in MICRO_OPERATIONS.items()}
 
 
 @dataclass(slots=True)

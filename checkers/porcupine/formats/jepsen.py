@@ -107,9 +107,9 @@ def _paired(events: Iterable[Event]) -> list[Exchange]:
         if exchange is None and kind != "invoke":
             if kind == "info" and not str(process).isdecimal():
                 continue  # a nemesis under another name
-            if not exchanges and _has_transaction(event):
-                return _without_invocations([event, *rest])
-            raise never_called(process, line)
+            if exchanges:
+                raise never_called(process, line)
+            return _without_invocations([event, *rest])
         now = line if line > now else now + 1
         if exchange is None:
             operation = Operation(
@@ -141,8 +141,10 @@ def _has_transaction(event: Event) -> bool:
 
 def _without_invocations(events: Sequence[Event]) -> list[Exchange]:
     """Elle takes transactions by their completions alone."""
-    if any(each.kind.lower() == "invoke" for each in events):
-        raise never_called(events[0].process, events[0].line)
+    first, invoked = events[0], any(each.kind.lower() == "invoke" for each in events)
+    if invoked or not _has_transaction(first):
+        hint = "" if invoked else ": the history has no invocations, which linearizability needs"
+        raise never_called(first.process, first.line, hint)
     exchanges = []
     for event in (each for each in events if each.kind != "info" or _has_transaction(each)):
         invocation = event._replace(kind="INVOKE" if event.kind.isupper() else "invoke")
@@ -186,7 +188,7 @@ def _error_name(error: object) -> str:
     elif isinstance(error, dict):
         error = error.get("type")
     match = _ERROR_NAME.match(error) if isinstance(error, str) else None
-    return match[1] or match[2] if match else ""
+    return (match[1] or match[2]).lower().replace("_", "-") if match else ""
 
 
 def _one_register_call(event: Event) -> Hashable:

@@ -47,7 +47,7 @@ _RESPONSES: Final[dict[tuple[str, str], Callable[[Any], bool]]] = {
 }
 
 
-def _micros(fields: Any) -> list[tuple[str, Hashable, Hashable]]:
+def micros_of(fields: Any) -> list[tuple[str, Hashable, Hashable]]:
     """The well-formed micro-operations under "txn"."""
     txn: Any = dict(fields).get("txn") if _is_map(fields) else None
     return [each for each in txn if len(each) == 3] if is_transaction(txn) else []
@@ -57,7 +57,7 @@ def require_fit(operations: Sequence[Operation], model: str) -> None:
     """HistoryError for the first operation that the model does not have, even one that no search reaches."""
     arguments = ARGUMENTS[model]
     lists = {
-        key for each in operations if model == "txn" for f, key, _ in _micros((each.call,)) if f == "append"
+        key for each in operations if model == "txn" for f, key, _ in micros_of((each.call,)) if f == "append"
     }
     for each in operations:
         call: Any = each.call.call if isinstance(each.call, On) else each.call
@@ -67,7 +67,7 @@ def require_fit(operations: Sequence[Operation], model: str) -> None:
             reason = f"{call[0]} of a {model} cannot return {reprlib.repr(each.response)}"
         elif lists and any(
             f == "r" and key in lists and not isinstance(value, tuple | None)
-            for f, key, value in _micros(each.response)
+            for f, key, value in micros_of(each.response)
         ):
             reason = "a key that is appended to is read as something other than a list"
         else:

@@ -65,7 +65,7 @@ class KvSeen(LastWriter[str]):
 
     @classmethod
     def learn(cls, operations: Sequence[Operation]) -> KvSeen | None:
-        """None when some written value is the beginning of another."""
+        """None when some written value is the beginning of another, or the beginnings take too much memory."""
         writers: dict[str, list[str]] = {}
         for operation in operations:
             match operation.call:
@@ -75,10 +75,13 @@ class KvSeen(LastWriter[str]):
         if "" in writers or any(after.startswith(before) for before, after in itertools.pairwise(values)):
             return None
         known, places = {""}, dict[str, str]()
+        room = MOST_LEARNED
         for operation in operations:
             text = operation.response
             if operation.is_ok and _name(operation) == "get" and isinstance(text, str):
-                _take_apart(text, values, writers, places, known)
+                room = _take_apart(text, values, writers, places, known, room)
+                if room < 0:
+                    return None
         repeated = frozenset(value for value, names in writers.items() if len(names) > 1)
         return cls(frozenset(known), places, repeated)
 
@@ -136,6 +139,7 @@ class KvSeen(LastWriter[str]):
         return ANYTHING if state in self._blurred else state
 
 
+MOST_LEARNED = 128 << 20  # characters of beginnings; a search holds each about four times
 UNSEEN = "\0(a value that nobody read)"
 
 
@@ -153,20 +157,24 @@ def _take_apart(
     writers: Mapping[str, Sequence[str]],
     places: dict[str, str],
     known: set[str],
-) -> None:
-    """Note what stood before each part of a value that was read; stop at a part that cannot stand there."""
+    room: int,
+) -> int:
+    """Note what stood before each part of a value that was read; stop at a part that cannot stand there.
+    Gives the room that is left, in characters."""
     position = _known_length(text, known)
-    while position < len(text):
+    while position < len(text) and room >= 0:
         index = bisect_right(values, text[position:]) - 1
         if index < 0 or not text.startswith(values[index], position):
-            return
+            break
         part, before = values[index], text[:position]
         if position > 0 and "append" not in writers[part]:
-            return
+            break
         if len(writers[part]) == 1 and places.setdefault(part, before) != before:
-            return
+            break
         position += len(part)
         known.add(text[:position])
+        room -= position
+    return room
 
 
 def _known_length(text: str, known: set[str]) -> int:

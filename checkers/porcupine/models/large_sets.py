@@ -52,7 +52,7 @@ class Counted(Model[Tally]):
         if call == ("read",):
             if operation.is_unknown or self._state_of(operation) == state:
                 return state
-            held = f"{state.plain + state.others.bit_count()} elements"
+            held = f"another set, of {state.plain + state.others.bit_count()}"
             return Rejected("the set holds other elements", held, self._whole.describe(operation))
         if len(call) == 2 and (bit := self._bit.get(call[1])) is not None:
             there = state.others >> bit & 1

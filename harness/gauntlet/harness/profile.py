@@ -26,10 +26,12 @@ from gauntlet.harness.errors import unknown
 
 
 class Api(NamedTuple):
-    """`workload`: takes the place of `mixed`. `traits`: what its clients do not rely on."""
+    """`workload`: takes the place of `mixed`. `traits`: what its clients do not rely on. `needs`: the
+    calls that they cannot do without."""
 
     workload: str = ""
     traits: tuple[Trait, ...] = ()
+    needs: tuple[str, ...] = ("KV/Range",)
 
 
 APIS: Final = {
@@ -37,6 +39,7 @@ APIS: Final = {
     "kubernetes": Api(
         "kubernetes",
         (Trait.NO_KEY_VERSIONS, Trait.PREVIOUS_VALUES_ALWAYS, Trait.LEASES_ARE_TTLS, Trait.INEXACT_CONFLICTS),
+        ("KV/Range", "KV/Txn", "Watch/Watch", "Lease/LeaseGrant"),
     ),
 }
 
@@ -83,7 +86,8 @@ def read_profile(name: str) -> Profile:
     try:
         profile = msgspec.convert(read_toml(Path(name)), Profile)
     except (OSError, ValueError, msgspec.ValidationError) as error:
-        raise ConfigError(f"{name}: {error}") from error
+        dotted = "`$.accepted[" in str(error) and "got `object`" in str(error)
+        raise ConfigError(f"{name}: {error}{'; put the name of a case in quotes' * dotted}") from error
     for kind, given, known in (
         ("API", [profile.api], [*APIS]),
         ("trait", profile.traits, [*map(str, Trait)]),
@@ -91,6 +95,8 @@ def read_profile(name: str) -> Profile:
     ):
         for each in (each for each in given if each not in known):
             raise ConfigError(f"{name}: {unknown(kind, each, known)}")
+    for call in (each for each in profile.lacks if each in APIS[profile.api].needs):
+        raise ConfigError(f"{name}: a store for {profile.api} cannot lack {call}")
     for entry, reason in (profile.accepted | profile.known).items():
         if not reason.strip():
             raise ConfigError(f"{name}: {entry} needs a reason")

@@ -42,7 +42,9 @@ def drawn(rng, lists):
                 state = [
                     v for each in seen if each != number for g, k, v in txns[each][4] if g != "r" and k == key
                 ]
-                states[key] = state[: len(state) - (rng.random() < wild)]
+                if state and rng.random() < wild:
+                    del state[rng.randrange(len(state))]
+                states[key] = state
             if f != "r":
                 states[key].append(value)
             elif lists:

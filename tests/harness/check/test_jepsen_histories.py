@@ -98,7 +98,28 @@ def test_a_register_that_never_shows_nil_gets_a_hint(check):
     assert "--initial" not in check.said
 
 
+def test_the_registers_of_transactions_may_start_at_0(check):
+    history = as_edn(
+        "txn [[:r :x nil] [:w :x 1]] > [[:r :x 0] [:w :x 1]]; txn [[:r :x nil]] > [[:r :x SEEN]]"
+    )
+    assert check(history.replace("SEEN", "1")) == INVALID
+    assert "--initial 0" in check.said
+    assert [check(history.replace("SEEN", seen), "--initial", "0") for seen in "10"] == [VALID, INVALID]
+    assert check(history.replace("SEEN", "1"), "--initial", "1") == REFUSED
+
+
+def test_a_contradiction_of_one_key_has_a_certificate(check, tmp_path):
+    history = as_edn("write [:a 1]; write [:b 2]; read [:a nil] > [:a 2]")
+    assert check(history, "--certificate", str(tmp_path / "proof")) == INVALID
+    assert (
+        cli.call(["check", str(tmp_path / "history"), "--verify-certificate", str(tmp_path / "proof")])
+        == INVALID
+    )
+
+
 MEANINGS = [
+    ("write 4; cas [4 5] ! fail :PRECONDITION_FAILED", INVALID),
+    ("txn [[:APPEND :x 1] [:APPEND :x 2]]; txn [[:R :x nil]] > [[:R :x [2]]]", INVALID),
     (STALE, INVALID),
     ("write 4 > 5; read nil > 4", REFUSED),
     ("write 1; read nil > true", INVALID),

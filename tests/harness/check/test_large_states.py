@@ -6,7 +6,7 @@ import sys
 
 import pytest
 from porcupine import Budget, Model, Operation, Rejected, Verdict, check
-from porcupine.models import Set, Stack
+from porcupine.models import Kv, Set, Stack
 from porcupine.shrink import Shrinker
 from porcupine.tree import Tree
 
@@ -51,6 +51,24 @@ def test_the_budget_counts_what_states_hold_and_not_what_they_share(model, name)
     result = check(history, model, budget=Budget(memory_bytes=20_000_000), kernel="python")
     assert result.verdict is (Verdict.VALID if isinstance(model, Shared) else Verdict.UNKNOWN)
     assert ("memory" in result.reason) != isinstance(model, Shared)
+
+
+def test_states_that_the_search_cannot_meet_again_are_let_go(monkeypatch):
+    monkeypatch.setattr("porcupine.search.STATE_BYTES", 1_000_000)
+    history = one_after_the_other(("push", number) for number in range(2000))
+    history.append(Operation(0, ("pop",), 9000, 9001, response=7))
+    result = check(history, Stack(), budget=Budget(memory_bytes=3_000_000), kernel="python", explained=False)
+    assert result.verdict is Verdict.INVALID
+    assert result.parts[0].found.dead_ends[0].state[-1] == 1999
+
+
+def test_what_the_model_of_a_map_learns_is_bounded(monkeypatch):
+    history = one_after_the_other(("append", "k", f"{number} ") for number in range(50))
+    history.append(Operation(0, ("get", "k"), 200, 201, response="".join(each.call[2] for each in history)))
+    assert type(Kv().for_part(history)) is not Kv
+    monkeypatch.setattr("porcupine.models.kv.MOST_LEARNED", 1000)
+    assert type(Kv().for_part(history)) is Kv
+    assert check(history, Kv(), kernel="python")
 
 
 def test_memory_that_runs_out_later_leaves_the_verdict(monkeypatch):

@@ -204,7 +204,8 @@ def _plainly(explanation: Explanation) -> str:
     if not told:
         return str(explanation.get("text")).partition(". ")[0].removesuffix(".")
     last = f"{label}: {_briefly(told[-1])}"
-    more = f" and {len(explanation.get('operations') or told) - 2} more" if len(told) > 2 else ""
+    others = len(explanation.get("operations") or told) - 2
+    more = "" if len(told) < 3 else f" and {_briefly(told[0]) if others == 1 else f'{others} more'}"
     return last if len(told) == 1 else f"{last} contradicts {_briefly(told[-2])}{more}"
 
 

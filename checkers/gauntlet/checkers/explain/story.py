@@ -24,6 +24,7 @@ from porcupine.models.keyed import On
 
 MOST_TOLD = 20
 _WITH_FIX = (Code.WRITE_UNDER_LOST_LOCK.id, Code.WRITE_WITHOUT_LOCK.id)  # their text ends with the usual fix
+_OF_SUMS = (Code.SUM_TOO_SMALL.id, Code.SUM_TOO_LARGE.id)  # they rest on more operations than can be named
 
 
 def describe(operation: Operation) -> str:
@@ -111,7 +112,7 @@ def in_words(explanation: Explanation) -> list[str]:
     label, told = explanation.get("label", "no label"), explanation.get("story") or ()
     headline = explanation.get("headline") or explanation.get("text", "")
     lines = [f"{label}: {headline.removeprefix(f'{label}: ')}"]
-    adds = len(told) < 2 or explanation.get("code") in _WITH_FIX
+    adds = len(told) < 2 or explanation.get("code") in (*_WITH_FIX, *_OF_SUMS)
     if adds and explanation.get("text", "").rstrip(".") != headline.rstrip("."):
         lines += ["", explanation["text"]]
     if told:

@@ -130,7 +130,7 @@ class _Sweep:
             self._came_back(op, element)
         if op.name == READ:
             self._never_added(op, op.answer - self.added)
-            self.there.hold(op, op.answer - self.there.sure)
+            self.there.hold(op, (op.answer - self.there.sure) & self.added)
             self.gone.hold(op, self.added - op.answer - self.gone.sure)
             return
         told, own = _told(op), (op.argument,)

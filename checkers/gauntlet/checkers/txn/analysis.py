@@ -49,12 +49,13 @@ class Findings:
 class Writers:
     """Who wrote each value of each key."""
 
-    __slots__ = ("failed", "intermediate", "of", "written")
+    __slots__ = ("failed", "intermediate", "of", "previous")
 
     def __init__(self, txns: Txns, f: str) -> None:
         self.of: dict[Key, dict[Value, Txn]] = {}
         self.failed: dict[Key, dict[Value, Txn]] = {}
         self.intermediate: dict[Key, set[Value]] = {}  # its writer wrote the key again
+        self.previous: dict[Key, dict[Value, Value]] = {}  # what its writer had written to the key before
         for txn in txns.real:
             last: dict[Key, Value] = {}
             for micro in txn.micro:
@@ -72,6 +73,7 @@ class Writers:
                 known[value] = txn
                 if key in last:
                     self.intermediate.setdefault(key, set()).add(last[key])
+                    self.previous.setdefault(key, {})[value] = last[key]
                 last[key] = value
         for txn in txns.failed:
             for each, key, value in txn.micro:

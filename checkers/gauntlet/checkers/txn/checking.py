@@ -8,7 +8,8 @@ is at fault.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import math
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -79,10 +80,17 @@ def check_txn(run: Run, tally: Tally, model: str | None = None) -> CheckResult:
     if not any(txn.ok for txn in txns.real):
         why = "no transaction succeeded: there is nothing to check"
         return CheckResult(NAME, Verdict.UNKNOWN, why, exercised=False)
+    clock, half = run.clock, (run.seconds or math.inf) / 2
+    begun = clock() if clock else 0.0
+
+    def is_late() -> bool:
+        """For more kinds of cycles: the verdict needs the other half of the time."""
+        return clock is not None and clock() > begun + half
+
     try:
         with gc_paused():
             found = read(txns)
-            passes = {name: _finish(each, txns.real, tally) for name, each in found.items()}
+            passes = {name: _finish(each, txns.real, tally, is_late) for name, each in found.items()}
     except Unsuitable as error:
         return CheckResult(NAME, Verdict.UNKNOWN, str(error))
     result, worst = _result(asked, against, txns, passes)
@@ -144,8 +152,8 @@ def _prove_anomaly(result: CheckResult, worst: Anomaly, passes: dict[str, Pass],
     result.details["certificate"] = {"kind": "contradiction", "operations": len(part) or None, "text": text}
 
 
-def _finish(reading: Reading, txns: Sequence[Txn], tally: Tally) -> Pass:
-    cycles = find_cycles(reading.graph)
+def _finish(reading: Reading, txns: Sequence[Txn], tally: Tally, is_late: Callable[[], bool]) -> Pass:
+    cycles = find_cycles(reading.graph, is_late)
     anomalies: dict[str, list[Anomaly]] = {}
     counts: dict[str, int] = {}
     for each in reading.findings:

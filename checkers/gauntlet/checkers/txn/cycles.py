@@ -18,7 +18,7 @@ out a stronger one may have been missed, and the result says so.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -80,9 +80,10 @@ class Cycles:
     complete: bool = True
 
 
-def find_cycles(graph: Graph) -> Cycles:
+def find_cycles(graph: Graph, is_late: Callable[[], bool] = bool) -> Cycles:
+    """is_late: says when to act as if the budget were spent."""
     found = Cycles()
-    search = _Search(graph)
+    search = _Search(graph, is_late)
     for component in components(graph):
         real = sum(1 for node in component if node < graph.size)
         found.components += 1
@@ -148,8 +149,8 @@ _Parents = dict[_State, tuple[_State, int]]  # the transaction before, and the t
 
 
 class _Search:
-    def __init__(self, graph: Graph) -> None:
-        self.graph = graph
+    def __init__(self, graph: Graph, is_late: Callable[[], bool]) -> None:
+        self.graph, self.is_late = graph, is_late
         self.left = BUDGET
         self.complete = True
         self.parts: dict[int, list[list[int]]] = {}  # of the component at hand, by mask
@@ -169,7 +170,7 @@ class _Search:
         for part in self.parts[allowed]:
             inside = set(part)
             for start in self._edges(part, allowed & starts, inside):
-                if allowance <= 0:
+                if allowance <= 0 or self.is_late():
                     self.complete = False
                     return best
                 below = len(best) if best is not None else len(inside) + 1

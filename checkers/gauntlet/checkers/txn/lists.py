@@ -125,6 +125,7 @@ class Lists(Analysis):
             self._elements(read, value)
         if longest is not None:
             self._elements(longest, whole)
+            self._gaps(longest, whole)
         self.order[key] = order
         place = self.place[key] = {value: i for i, value in enumerate(order)}
         if sure:
@@ -135,6 +136,18 @@ class Lists(Analysis):
             }
             if unseen:
                 self.unobserved[key] = list(unseen.values())
+
+    def _gaps(self, read: Read, value: List) -> None:
+        """A transaction's appends to a list are there in their order, from the first on."""
+        previous = self.writers.previous.get(read.key, {})
+        met: set[Value] = {None}
+        for element in value if previous else ():
+            if (before := previous.get(element)) not in met:
+                writer = self.writers.of[read.key][element]
+                text = f"{read_text(read.txn, read.key, value)}, but {full(writer)} appended {before} first."
+                self.findings.add(Anomaly(GARBAGE_READ, text, [*dict.fromkeys((writer, read.txn))]))
+                return
+            met.add(element)
 
     def _duplicate(self, read: Read) -> None:
         if self.findings.room(DUPLICATE_ELEMENTS):

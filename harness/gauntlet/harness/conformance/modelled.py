@@ -159,6 +159,8 @@ class Modelled:
             revision,
             not change.kv,
         )
+        if same and change.kv and len(got.value or b"") != len(change.kv.value or b""):
+            expect(f"length of the value in the {due}", len(got.value or b""), len(change.kv.value or b""))
         expect_that("next event", same and (not change.kv or agrees(got, change.kv)), f"the {due}", event)
         before = self._keys.get(change.key, revision - 1)
         if event.HasField("prev_kv"):

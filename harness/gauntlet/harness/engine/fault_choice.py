@@ -99,12 +99,12 @@ def _named(plan: Plan) -> list[str]:
 
 
 def _kinds(plan: Plan) -> list[type[Fault]]:
-    """An application cannot be told to log in, so for it no group switches authentication."""
+    """An application cannot be told to log in, nor can an API server: for them no group switches
+    authentication."""
     unwanted = _names(plan.left_out)
     kinds = [kind for kind in parse_faults(plan.faults) if kind.name() not in unwanted]
-    return [
-        kind for kind in kinds if not plan.relayed or kind.changes != USERS or kind.name() in _named(plan)
-    ]
+    logs_in = not plan.relayed and not (plan.profile and plan.workload == "kubernetes")
+    return [kind for kind in kinds if logs_in or kind.changes != USERS or kind.name() in _named(plan)]
 
 
 def _draw(plan: Plan, target: Target, seed: str) -> FaultPlan:

@@ -162,6 +162,29 @@ async def a_watch_of_one_kind_is_told_of_no_other(t: Talk) -> None:
 
 
 @case("kubernetes")
+async def a_cancelled_watch_leaves_the_others_on_its_stream(t: Talk) -> None:
+    start = await t.revision() + 1
+    watcher = await t.watch("jobs/", "jobs0", start_revision=start, prev_kv=True)
+    cancelled = watcher.id
+    await watcher.create(t.watching("pods/", "pods0", start_revision=start, prev_kv=True))
+    await watcher.channel.send(pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=cancelled)))
+    expect("canceled", (await watcher.answer()).canceled, True)
+    await objects(t, "jobs/a", "pods/a")
+    number, event = await watcher.event_of()
+    expect("watch ID and key", (number, event.kv.key), (watcher.id, t.k("pods/a")))
+
+
+@case("kubernetes")
+async def a_watch_of_the_future_has_nothing_earlier(t: Talk) -> None:
+    """A client may bring a revision from another API server."""
+    start = await t.revision() + 3
+    watcher = await watch_all(t, start)
+    written = await objects(t, *"abcd")
+    due = next(revision for revision in written if revision >= start)
+    expect("revision of the first event", (await watcher.event()).kv.mod_revision, due)
+
+
+@case("kubernetes")
 async def progress_is_told_when_asked_for(t: Talk) -> None:
     """By this an API server knows that its cache is as new as the store, and answers consistent reads from
     it."""
@@ -242,6 +265,15 @@ async def events_go_with_their_lease(t: Talk) -> None:
     lease = (await t.call(pb.LeaseGrantRequest(TTL=4))).ID
     await create(t, "event", b"1", lease=lease)
     await create(t, "pod", b"2")
+    await t.until_keys(1)
+    expect_values(await t.call(t.all()), b"2")
+
+
+@case("kubernetes", timeout=30.0, compared=False, fresh=True)
+async def events_go_with_their_lease_after_a_restart(t: Talk) -> None:
+    await create(t, "event", b"1", lease=(await t.call(pb.LeaseGrantRequest(TTL=2))).ID)
+    await create(t, "pod", b"2")
+    await t.restart()
     await t.until_keys(1)
     expect_values(await t.call(t.all()), b"2")
 
