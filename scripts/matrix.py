@@ -53,6 +53,7 @@ class Store:
     version: str
     target: str  # with {program} for one that is installed here
     alone: str = ""  # how a single member is started, where that differs
+    jobs: int = 2  # cases at a time
 
     @property
     def title(self) -> str:
@@ -84,6 +85,7 @@ STORES = (
         "1.3.1",
         f"{ANTIETCD} --node_id {{{{name}}}} --cluster_key gauntlet --cluster {{{{cluster}}}}",
         ANTIETCD,
+        jobs=8,  # most of its time goes into waiting for responses that never come
     ),
 )
 
@@ -125,7 +127,7 @@ def measure(store: Store, folder: Path) -> dict[str, Any]:
     tries = found.get("tries", 0)
     while tries <= TRIES:
         again = [case for case in REGISTRY.all() if not lines or lines[case.name][1] == Status.FAIL.value]
-        lines |= {result.case.name: _line(result) for result in _ask(alone, again)}
+        lines |= {result.case.name: _line(result) for result in _ask(alone, again, store.jobs)}
         keep("cases", lines)
         keep("tries", tries := tries + 1)
     plan = {"target": target, "faults": "none", "rate": 150.0, "clients": 6, "timeout": 5.0, "seed": SEED}
@@ -157,10 +159,10 @@ def _serve(shared: SharedCluster, plan: Mapping[str, Any], runs: Path) -> tuple[
     return result.verdict, "" if result.verdict is Verdict.VALID else result.describe().splitlines()[0]
 
 
-def _ask(target: str, cases: Sequence[Case]) -> Sequence[Result]:
+def _ask(target: str, cases: Sequence[Case], jobs: int = 2) -> Sequence[Result]:
     if not cases:
         return []
-    return asyncio.run(run_suite(target, cases, seed=SEED, jobs=2)).results
+    return asyncio.run(run_suite(target, cases, seed=SEED, jobs=jobs)).results
 
 
 def _line(result: Result) -> list[str]:

@@ -65,7 +65,7 @@ class KvSeen(LastWriter[str]):
 
     @classmethod
     def learn(cls, operations: Sequence[Operation]) -> KvSeen | None:
-        """None when some written value is the beginning of another, or the beginnings take too much memory."""
+        """None when some written value is the beginning of another, or it would take too much memory."""
         writers: dict[str, list[str]] = {}
         for operation in operations:
             match operation.call:

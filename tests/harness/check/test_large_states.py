@@ -59,7 +59,7 @@ def test_states_that_the_search_cannot_meet_again_are_let_go(monkeypatch):
     history.append(Operation(0, ("pop",), 9000, 9001, response=7))
     result = check(history, Stack(), budget=Budget(memory_bytes=3_000_000), kernel="python", explained=False)
     assert result.verdict is Verdict.INVALID
-    assert result.parts[0].found.dead_ends[0].state[-1] == 1999
+    assert result.parts[0].found.dead_ends[0].state[0] == 1999
 
 
 def test_what_the_model_of_a_map_learns_is_bounded(monkeypatch):

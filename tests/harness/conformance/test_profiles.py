@@ -47,6 +47,8 @@ def test_a_draft_is_read_as_it_was_written(tmp_path):
         ('api = "k8s"', "API 'k8s'"),
         ("trait = []", "unknown field `trait`"),
         ('[accepted]\n"kv.x" = " "', "needs a reason"),
+        ('[accepted]\nkv.x = "why"', "in quotes"),
+        ('api = "kubernetes"\nlacks = ["Watch/Watch"]', "cannot lack Watch/Watch"),
         ("api =", "store.toml"),
     ],
 )

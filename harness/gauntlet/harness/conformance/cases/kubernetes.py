@@ -174,14 +174,17 @@ async def a_cancelled_watch_leaves_the_others_on_its_stream(t: Talk) -> None:
     expect("watch ID and key", (number, event.kv.key), (watcher.id, t.k("pods/a")))
 
 
-@case("kubernetes")
+@case("kubernetes", compared=False)
 async def a_watch_of_the_future_has_nothing_earlier(t: Talk) -> None:
-    """A client may bring a revision from another API server."""
+    """A client may bring any revision. A store may also end such a watch: then the client lists anew."""
     start = await t.revision() + 3
     watcher = await watch_all(t, start)
     written = await objects(t, *"abcd")
     due = next(revision for revision in written if revision >= start)
-    expect("revision of the first event", (await watcher.event()).kv.mod_revision, due)
+    while not ((answer := await watcher.channel.receive_quietly()).events or answer.canceled):
+        pass
+    if answer.events:
+        expect("revision of the first event", answer.events[0].kv.mod_revision, due)
 
 
 @case("kubernetes")
