@@ -126,7 +126,8 @@ def measure(store: Store, folder: Path) -> dict[str, Any]:
     lines: dict[str, list[str]] = found.get("cases", {})
     tries = found.get("tries", 0)
     while tries <= TRIES:
-        again = [case for case in REGISTRY.all() if not lines or lines[case.name][1] == Status.FAIL.value]
+        settled = {name for name, (_, status, _) in lines.items() if status != Status.FAIL.value}
+        again = [case for case in REGISTRY.all() if case.name not in settled]
         lines |= {result.case.name: _line(result) for result in _ask(alone, again, store.jobs)}
         keep("cases", lines)
         keep("tries", tries := tries + 1)

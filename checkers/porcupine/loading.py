@@ -249,7 +249,9 @@ def _jepsen_model(exchanges: list[Exchange], name: str | None, options: Options)
     if name in ("register", "cas-register") and has_versions(exchanges):
         return "versioned-register"
     values = (each.invocation.value for each in exchanges)
-    knossos = (is_transaction(txn) and all(each[0] in ("read", "write") for each in txn) for txn in values)
+    knossos = (
+        is_transaction(txn) and all(each[0].lower() in ("read", "write") for each in txn) for txn in values
+    )
     if name == TXN and options.isolation is None and all(knossos):
         return MultiRegister.name
     return name

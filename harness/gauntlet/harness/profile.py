@@ -16,6 +16,7 @@ The name of an API is a profile too.
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -23,6 +24,7 @@ import msgspec
 from gauntlet.checkers.traits import MEANINGS, Trait
 from gauntlet.harness.config import ConfigError, read_toml
 from gauntlet.harness.errors import unknown
+from gauntlet.harness.plan import Plan
 
 
 class Api(NamedTuple):
@@ -59,6 +61,11 @@ class Profile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     @property
     def workload(self) -> str:
         return APIS[self.api].workload
+
+    def applied_to(self, plan: Plan) -> Plan:
+        workload = self.workload if plan.workload == Plan().workload else ""
+        known = tuple(dict.fromkeys((*plan.known, *self.known)))
+        return replace(plan, known=known, workload=workload or plan.workload)
 
     def as_toml(self) -> str:
         traits = "".join(f"\n    {json.dumps(each)},  # {MEANINGS[Trait(each)]}" for each in self.traits)

@@ -11,8 +11,8 @@ from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd.calls import CALLS, Other
 from gauntlet.checkers.etcd.words import operation_words, text
 from gauntlet.checkers.explain.headline import headline
-from gauntlet.checkers.explain.object_words import WORDS
 from gauntlet.checkers.guarantees import active
+from gauntlet.checkers.object_words import WORDS
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.txn.records import is_txn
 from gauntlet.checkers.txn.words import operation_text

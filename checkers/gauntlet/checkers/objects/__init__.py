@@ -16,8 +16,8 @@ from operator import attrgetter
 from typing import Any
 
 from gauntlet.checkers.codes import Code
-from gauntlet.checkers.explain.object_words import WORDS as WORDS
 from gauntlet.checkers.guarantees import KEPT, Finding, Tally
+from gauntlet.checkers.object_words import WORDS as WORDS
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.timeline.known import watched_store
 from gauntlet.checkers.verdict import CheckResult, expectations_of

@@ -155,6 +155,8 @@ def read(path: Path, format: str = "auto", model: str | None = None, options: Op
             raise SavedError(f"{path} does not exist")
         saved = (_directory if path.is_dir() else _file)(path, format, model, options)
         options.require_fit(*saved.checks or [saved.model])
+        if options.initial is not None and saved.loaded is None:
+            raise ValueError(f"--initial is not for the transactions of {FORMATS[saved.format]}")
     if not (saved.run.history or saved.run.watches or saved.run.objects):
         raise SavedError(f"{path}: there is no operation in it ({FORMATS[saved.format]} was expected)")
     if options.isolation is not None:

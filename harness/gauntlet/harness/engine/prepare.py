@@ -44,7 +44,7 @@ from gauntlet.harness.targets.links import CLIENT, PEER
 from gauntlet.harness.targets.proxies import LEASING
 from gauntlet.harness.tools.machine import require_linux
 from gauntlet.workloads.client import PATHS
-from gauntlet.workloads.registry import MIXED, UnknownWorkload, checks
+from gauntlet.workloads.registry import UnknownWorkload, checks
 from gauntlet.workloads.workload import Swarm, Workload
 
 GROWN = 5  # members, where a workload or a fault adds some
@@ -101,9 +101,7 @@ def prepare(plan: Plan, where: Path | Target, observer: Observer | None = None) 
     if plan.confined or (plan.foreign and (plan.prefix == Plan().prefix or isinstance(where, Target))):
         plan = replace(plan, prefix=new_run_prefix(plan.prefix))  # keys that nobody has used
     profile = read_profile(plan.profile)
-    plan = replace(plan, known=tuple(dict.fromkeys((*plan.known, *profile.known))))
-    if plan.workload == MIXED and profile.workload:
-        plan = replace(plan, workload=profile.workload)
+    plan = profile.applied_to(plan)
     _check_names(plan)
     check_options(plan)
     if (name := plan.lacks_secret) and not plan.spec.simulated:

@@ -120,6 +120,10 @@ def execute(plan: Plan, out: Path | None, verbose: bool, as_json: bool, page: Li
     from gauntlet.harness.cli.terminal.progress import make_display, restored
     from rich.console import Console
 
+    if plan.profile:  # the first line and the directory name its workload
+        from gauntlet.harness.profile import read_profile
+
+        plan = read_profile(plan.profile).applied_to(plan)
     console = Console(stderr=as_json)
     with answered_by(leave(terminal=restored(console))), make_display(console, plan, verbose) as display:
         from gauntlet.harness.cli.terminal.result import headline, show_json, show_result
