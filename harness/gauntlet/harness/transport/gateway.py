@@ -99,10 +99,11 @@ class GatewayChannel:
 
     async def stream(self, path: str, timeout: float | None, metadata: Metadata) -> ChannelStream:
         try:
-            async with asyncio.timeout(timeout):
+            async with asyncio.timeout(timeout) as limit:
                 stream = await _WebSocket.open(self._address, path, _headers(metadata))
         except (OSError, ProtocolError) as error:  # TimeoutError is an OSError
             raise RpcError(Code.UNAVAILABLE, f"no stream: {error}") from error
+        stream.deadline = limit.when()
         self._streams.add(stream)
         return stream
 
@@ -124,6 +125,7 @@ class _WebSocket:
         self._ready: list[str] = []  # whole messages
         self._accepted = self._ended = False
         self._cancelled = asyncio.Event()
+        self.deadline: float | None = None  # of the whole stream, by the loop's clock
 
     @classmethod
     async def open(cls, address: str, path: str, headers: dict[str, str]) -> _WebSocket:
@@ -154,8 +156,11 @@ class _WebSocket:
             if self._cancelled.is_set():
                 raise RpcError(Code.CANCELLED, "the stream is closed")
             try:
-                if not await self._read():
-                    return None
+                async with asyncio.timeout_at(self.deadline):
+                    if not await self._read():
+                        return None
+            except TimeoutError as error:
+                raise RpcError(Code.DEADLINE_EXCEEDED, "the stream did not end in time") from error
             except (OSError, ProtocolError) as error:
                 raise RpcError(Code.UNAVAILABLE, f"the connection broke: {error}") from error
         text = self._ready.pop(0)
