@@ -1,6 +1,7 @@
 """A stream through a JSON gateway ends at its deadline, like one of gRPC."""
 
 import asyncio
+from contextlib import closing
 
 import pytest
 from gauntlet.api.errors import Code, RpcError
@@ -14,8 +15,8 @@ async def accept_and_say_nothing(reader, writer):
     protocol.receive_data(await reader.readuntil(b"\r\n\r\n"))
     list(protocol.events())
     writer.write(protocol.send(AcceptConnection()))
-    await reader.read()
-    writer.close()
+    with closing(writer):
+        await reader.read()
 
 
 @pytest.mark.integration
