@@ -13,6 +13,10 @@ GIVE_UP = 20.0  # seconds for one history
 
 
 def peak() -> int:
+    """On Linux `ru_maxrss` starts at the parent's."""
+    status = Path("/proc/self/status")
+    if status.exists():
+        return int(status.read_text().split("VmHWM:")[1].split()[0]) * 1024
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
 
 
