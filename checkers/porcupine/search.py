@@ -126,7 +126,7 @@ def _search(
 ) -> SearchResult:
     spent = 0
     if quick and reductions.as_recorded and len(operations) <= as_recorded.OPERATIONS:
-        most = as_recorded.CONFIGURATIONS
+        most = as_recorded.CONFIGURATIONS + len(operations)  # an order needs up to one for each
         found = as_recorded.quick(
             operations, model, min(most, budget.configurations or most), budget.memory_bytes
         )
