@@ -93,7 +93,8 @@ class Counted(Model[Tally]):
 class InPlace(set[Hashable]):
     """The state of a replay, which never goes back and so need not copy."""
 
-    __or__, __sub__, __hash__ = set.__ior__, set.__isub__, object.__hash__  # type: ignore[assignment]
+    __or__, __sub__ = set.__ior__, set.__isub__  # `Set.step` then changes it
+    __hash__ = object.__hash__  # type: ignore[assignment]  # a page keeps states in a dict; set has none
 
     def __repr__(self) -> str:
         return f"{len(self)} elements" if len(self) > 16 else repr(frozenset(self))

@@ -108,7 +108,8 @@ class Analysis:
         return filter(None, map(self.writers.of.get(read.key, {}).get, values))
 
     def known_order(self) -> Iterator[tuple[Key, Txn, Txn, Txn]]:
-        """(key, the writer of a version, that of a later one, whose read shows this), at any level."""
+        """(key, the writer of a version, that of a later one, whose read shows this), at any level.
+        Lists and registers each have their own."""
         raise NotImplementedError
 
     def explain_ww(self, before: Txn, after: Txn) -> str | None:

@@ -191,8 +191,10 @@ class Arena:
                 await self._claim.clear()
         if not self.ours or (not needs.fresh and await self._serves(place, needs)):
             return ""
-        await asyncio.sleep(0 if needs.fresh else _EXITED)
-        crash = "" if needs.fresh else self.crash(needs)
+        crash = ""
+        if not needs.fresh:
+            await asyncio.sleep(_EXITED)
+            crash = self.crash(needs)
         await self.discard(needs)
         return crash
 

@@ -146,8 +146,8 @@ def _chosen(profile: Profile, areas: Sequence[str], globs: Sequence[str]) -> lis
         raise HarnessError(
             f"the profile accepts an {unknown('case', name, names, 'gauntlet conformance --list')}"
         )
-    for name in (each for each in profile.accepted if each.partition(".")[0] not in PROFILES[profile.api]):
-        if not (areas or globs):
+    for name in profile.accepted:
+        if not (areas or globs) and name.partition(".")[0] not in PROFILES[profile.api]:
             raise HarnessError(f"the profile accepts {name}, which is no case of {profile.api}: take it out")
     for area in areas:
         if area not in AREAS:
