@@ -4,6 +4,18 @@ from __future__ import annotations
 
 from contextlib import suppress
 
+_TRIM_THRESHOLD, _MMAP_THRESHOLD, _ARENA_MAX = -1, -3, -8  # of mallopt(3)
+
+
+def keep_little_free_memory() -> None:
+    """From now on. Left alone, glibc keeps free memory for each thread, the more the larger a block has been.
+    asyncio's buffers of 256 KiB stay below the size that is mapped anew each time."""
+    with suppress(ImportError, AttributeError):
+        import ctypes
+
+        for option, value in ((_ARENA_MAX, 1), (_MMAP_THRESHOLD, 512 << 10), (_TRIM_THRESHOLD, 2 << 20)):
+            ctypes.CDLL(None).mallopt(option, value)
+
 
 def return_free_memory() -> None:
     """Gives the system what glibc's allocator holds unused, such as a log or a history that was read."""

@@ -1,7 +1,7 @@
 """Checks a run in a process of its own. A history is millions of small objects, and a process that has held
 many histories in turn keeps more and more of their memory.
 
-    python -m gauntlet.harness.apart DIRECTORY
+    python -m gauntlet.harness.apart DIRECTORY [--no-report]
 """
 
 from __future__ import annotations
@@ -16,7 +16,9 @@ from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import faults_of
 from gauntlet.harness.report import write_report
 from gauntlet.harness.tools.python import python_command
-from gauntlet.harness.tools.spawn import spawn
+from gauntlet.harness.tools.spawn import Child, spawn
+
+NO_REPORT = "--no-report"
 
 
 def names_a_class(directory: RunDirectory) -> bool:
@@ -30,10 +32,15 @@ def names_a_class(directory: RunDirectory) -> bool:
 async def judge_apart(directory: RunDirectory) -> int:
     """Like `judge`, with a report unless the verdict is valid. Gives the exit code, which is 0 once they are
     written, whatever the verdict."""
-    return await spawn(python_command("-m", __name__, str(directory.path)), Path(os.devnull)).ended
+    return await start_judging(directory).ended
+
+
+def start_judging(directory: RunDirectory, report: bool = True) -> Child:
+    command = python_command("-m", __name__, str(directory.path), *[NO_REPORT] * (not report))
+    return spawn(command, Path(os.devnull))
 
 
 if __name__ == "__main__":
-    if judge(RunDirectory(path := Path(sys.argv[1])))["verdict"] != "valid":
+    if judge(RunDirectory(path := Path(sys.argv[1])))["verdict"] != "valid" and NO_REPORT not in sys.argv:
         gc.collect()  # the report reads the history again
         write_report(path)

@@ -23,7 +23,7 @@ from urllib.parse import quote, unquote
 
 REDACTED: Final = "REDACTED"
 SHORTEST: Final = 6  # characters of a secret that is looked for on its own; `root` is a word of any log
-_CHUNK: Final = 1 << 20  # bytes of a log at a time
+_CHUNK: Final = 1 << 18  # bytes of a log at a time
 
 _NAME: Final = (
     r"(?:pass(?:word|wd|phrase)|secret|token(?<!cluster.token)|(?:[-_]|pg)pass|[-_]pwd"

@@ -9,10 +9,12 @@ from __future__ import annotations
 import asyncio
 import gc
 from collections.abc import Callable
+from functools import partial
 
 from gauntlet.api.memory import return_free_memory
 from gauntlet.harness.analysis.pipeline import judge
 from gauntlet.harness.apart import judge_apart, names_a_class
+from gauntlet.harness.early_check import check_early
 from gauntlet.harness.engine.epoch import Epoch, Epochs
 from gauntlet.harness.engine.epoch import NewLogs as NewLogs
 from gauntlet.harness.engine.epochs import needs_new_clusters
@@ -26,6 +28,8 @@ from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.data import remove_data
 from gauntlet.harness.tasks import ended, shielded
 from porcupine.search import Verdict
+
+CHECKED_EARLY = 10.0  # seconds of load, from which on a second check is worth its cost
 
 
 class Soak:
@@ -70,9 +74,14 @@ class Soak:
         epochs, view = self._epochs, self.view
         prepared = self._prepared.on_cluster(self.target, self._first, view.earlier)
         play = Play(prepared, epochs, view, self._observer, self._stop, self._enough)
+        early: list[asyncio.Task[None]] = []
+        if self._observer.impatient and not view.plan.spec.simulated and view.plan.duration >= CHECKED_EARLY:
+            check = partial(check_early, self._directory, self._observer.say)
+            play.after_load = lambda: early.append(asyncio.create_task(check(), name="early check"))
         try:
             await play.run()
         finally:
+            await ended(*early)
             if epochs.count:
                 self._directory.write_members(play.members.to_json())
         if not epochs.count:

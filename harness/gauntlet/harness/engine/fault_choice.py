@@ -39,7 +39,7 @@ def choose(plan: Plan, target: Target) -> tuple[Plan, FaultPlan]:
     faults, asked, unwanted = _draw(plan, target, str(plan.seed)), _names(plan.faults), _names(plan.left_out)
     needs = _OF_THE_MACHINE if plan.spec.local else (PACKETS,) * plan.spec.external
     varying = [kind.name() for kind in parse_faults(plan.faults) if kind.needs in needs]
-    named = _named(plan)
+    named = named_faults(plan)
     for name in () if plan.allow_missing_faults else named + varying * bool(plan.left_out):
         if name in faults.refused and (faults.phases or name in varying):
             raise FaultUnavailable(f"--faults {plan.faults}: {faults.refused[name]}; {_ALLOW}")
@@ -78,6 +78,13 @@ def extensions(plan: Plan, target: Target, count: int) -> Iterator[FaultPlan]:
         yield FaultPlan((*phases, last))
 
 
+def is_punctual(plan: Plan) -> bool:
+    """Does its schedule leave out the faults that would end late? A short simulated run keeps them all: its
+    time costs little, and it repeats exactly."""
+    drawn = not (plan.phases or plan.only or plan.until or plan.unlimited)
+    return drawn and (not plan.spec.simulated or plan.duration > LONG)
+
+
 def possible(plan: Plan, faults: FaultPlan, more: bool = False) -> list[type[Fault]]:
     """The kinds of faults for which a run has to be set up. more: with those that may be drawn later."""
     later = _kinds(plan) if (more or plan.relayed) and not plan.phases else []
@@ -94,7 +101,7 @@ def _names(faults: str) -> list[str]:
     return [kind.name() for kind in parse_faults(faults or "none")]
 
 
-def _named(plan: Plan) -> list[str]:
+def named_faults(plan: Plan) -> list[str]:
     return [name for word in plan.faults.split(",") if word.strip() not in GROUPS for name in _names(word)]
 
 
@@ -104,7 +111,7 @@ def _kinds(plan: Plan) -> list[type[Fault]]:
     unwanted = _names(plan.left_out)
     kinds = [kind for kind in parse_faults(plan.faults) if kind.name() not in unwanted]
     logs_in = not plan.relayed and not (plan.profile and plan.workload == "kubernetes")
-    return [kind for kind in kinds if logs_in or kind.changes != USERS or kind.name() in _named(plan)]
+    return [kind for kind in kinds if logs_in or kind.changes != USERS or kind.name() in named_faults(plan)]
 
 
 def _draw(plan: Plan, target: Target, seed: str) -> FaultPlan:

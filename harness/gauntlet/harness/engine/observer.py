@@ -58,6 +58,7 @@ class Observer:
 
     story = False  # whether it wants a line from `say` for every event of a simulated member
     verbose = True  # whether it wants the settings that a seed chose for a simulated cluster
+    impatient = False  # whether it wants a violation told before the verdict, which costs a second check
     dump_at: tuple[float, ...] = ()  # seconds of the run's clock at which simulated etcd dumps its goroutines
 
     def begin(self, view: View) -> None:

@@ -41,7 +41,7 @@ from gauntlet.harness.engine.clients import CONNECT_SECONDS, ClientPool
 from gauntlet.harness.engine.compaction_probe import CompactionProbe
 from gauntlet.harness.engine.durable_state import DurableState
 from gauntlet.harness.engine.epoch import Epochs, Notes
-from gauntlet.harness.engine.fault_choice import extensions
+from gauntlet.harness.engine.fault_choice import extensions, is_punctual, named_faults
 from gauntlet.harness.engine.liveness import Liveness
 from gauntlet.harness.engine.load import Load
 from gauntlet.harness.engine.observer import LOAD, Observer, Stop, Stopped, View
@@ -93,6 +93,7 @@ class Play:
         self.view, self.observer, self.stop = view, observer, stop
         self.members = Members()
         self.load_seconds = 0.0
+        self.after_load: Callable[[], None] | None = None  # of a run without epochs, at a checkpoint
         self._epochs = epochs
         self._started = prepared.as_started
         self._stack = AsyncExitStack()
@@ -130,6 +131,9 @@ class Play:
             last_look = await self._probe_compactions()
             await self._start_application()
             await self._load_under_faults()
+            if self.after_load and not self._epochs.count:
+                self._checkpoint()
+                self.after_load()
             await self._recover()
             await self._stop_application()
             await self.stop.unless(self._try_services())
@@ -394,7 +398,8 @@ class Play:
         """A schedule that breaks off leaves everything healed and takes something from the run's worth; a
         Toxiproxy that does not obey is a failed run."""
         if self._ends_quietly():
-            schedule.before_last_heal = self._end_load_early
+            schedule.before_last_heal, schedule.ends_with_a_fault = self._end_load_early, True
+        schedule.punctual, schedule.owed = is_punctual(self.plan), named_faults(self.plan)
         schedule.after_phase = self._after_phase
         schedule.over = self._over
         self.view.active = lambda: schedule.active

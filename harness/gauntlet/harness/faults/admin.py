@@ -223,6 +223,7 @@ class Grow(AdminFault):
     changes = MEMBERS
     heals_after = ("recovery", "network", "client", "process", "machine", "admin")
     seconds = (2.0, 4.0)  # and the shorter of these once all vote
+    overhead = 10.0
 
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
         super().__init__(id, params, context)

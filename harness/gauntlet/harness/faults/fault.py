@@ -134,6 +134,8 @@ class Fault(ABC):
     """How many members it hits: `one`, `minority`, `majority` or `all`. Of several words, one is drawn."""
     seconds: ClassVar[tuple[float, float]] = (0.5, 4.0)
     """Its shortest and longest duration."""
+    overhead: ClassVar[float] = 0.0
+    """The seconds that it usually takes beyond its duration, as for members to start."""
     least_members: ClassVar[int] = 1
     """The size of the smallest cluster that it applies to."""
     takes_down: ClassVar[bool] = False

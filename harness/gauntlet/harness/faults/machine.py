@@ -51,6 +51,7 @@ class Power(Kill):
     kind = "machine"
     needs = POWER
     whom = "one one minority all"
+    overhead = 6.0
 
     @classmethod
     def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
@@ -234,6 +235,7 @@ class LostDisk(Replacing):
     causes = (Effect.RESTART, Effect.MEMBERSHIP)
     least_members = 3
     seconds = (0.3, 2.0)
+    overhead = 5.0
 
     async def take_down(self, name: str) -> None:
         member = self.target.members[name]

@@ -4,8 +4,8 @@ Rules:
 1. The same faults, members, seed and duration give the same plan. Whoever leads is the one thing decided
    later; the record of the run says who it was.
 2. A plan is phases. Each begins with quiet, in which the cluster serves; then come one to four faults that
-   overlap. The schedule begins the next phase when every member serves again: a slow machine makes a run
-   longer, and changes nothing else.
+   overlap. The schedule begins the next phase when every member serves again: on a slow machine the last
+   faults may have no time left, and nothing else changes.
 3. Faults are dealt like cards: none comes a second time before all came once, as far as they fit.
 4. Members that faults of processes hold at one time stay a minority, unless one fault takes more by itself.
 5. A fault lasts as long in a short run as in a long one: what is shorter than an election proves other things

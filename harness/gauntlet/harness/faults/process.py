@@ -136,6 +136,7 @@ class Restart(ProcessFault):
     causes = (Effect.RESTART,)
     whom = "one minority all all"
     seconds = (0.3, 2.0)
+    overhead = 6.0
 
     @classmethod
     def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:

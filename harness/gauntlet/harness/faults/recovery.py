@@ -41,6 +41,7 @@ class SnapshotRecovery(Fault):
     needs = PEER_NETWORK
     least_members = 3
     seconds = (1.0, 2.0)  # beside what it takes until the member is back
+    overhead = 3.0
     takes_down = True
     first = True
 

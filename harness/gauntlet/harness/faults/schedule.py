@@ -11,12 +11,14 @@ Rules:
 6. A fault that cannot heal under another (`Fault.heals_after`) lasts until that is over.
 7. Once `over` is set no fault begins, and those in force end as if their time were up.
 8. No phase begins while `may_begin` is clear.
+9. A `punctual` schedule begins no fault that cannot end within the plan's duration, once one has taken
+   effect. A kind that is `owed` gets its first turn all the same.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import chain
 from typing import Any, Protocol
@@ -24,7 +26,7 @@ from typing import Any, Protocol
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults.fault import Fault, FaultContext, Refused
 from gauntlet.harness.faults.legacy import also_with_target
-from gauntlet.harness.faults.plan import LONG, FaultPlan, Phase, PlannedFault
+from gauntlet.harness.faults.plan import FaultPlan, Phase, PlannedFault
 from gauntlet.harness.redaction import redact_json
 from gauntlet.harness.targets.base import TargetError
 from gauntlet.harness.tasks import ended, shielded
@@ -32,7 +34,6 @@ from gauntlet.harness.tasks import ended, shielded
 _HEALING = 2.0  # seconds that it may take
 _HEAL_TRIES = 3
 _LAST_QUIET = 1.5  # seconds, of a drawn plan that has taken longer than its duration
-_MOST_OVERDUE = 30.0  # seconds after which the rest of a long one is left out
 
 
 class Clock(Protocol):
@@ -61,6 +62,9 @@ class Schedule:
         self.recovered_ns: int | None = None  # when every member last served again after a phase
         self.before_last_heal: Callable[[], None] = lambda: None  # if that fault took effect
         self.after_phase: Callable[[Sequence[dict[str, Any]]], None] = lambda _records: None
+        self.punctual = False
+        self.owed: Collection[str] = ()  # names of faults
+        self.ends_with_a_fault = False  # then the last quiet between faults gives way to them
         self.over: asyncio.Event | None = None
         self.phase: Phase | None = None  # from its start until its records are written
         self.may_begin = asyncio.Event()
@@ -90,16 +94,40 @@ class Schedule:
         for plan in chain([self.plan], extensions):
             end = clock.ns() / 1e9 + plan.duration
             for phase in plan.phases:
-                overdue = plan.duration and not phase.faults and clock.ns() / 1e9 > end
-                if not await self._wait(min(phase.quiet, _LAST_QUIET) if overdue else phase.quiet):
+                left = end - clock.ns() / 1e9
+                if self.punctual and plan.duration:
+                    phase = self._in_time(phase, left)
+                elif plan.duration and not phase.faults and left < 0:
+                    phase = Phase(min(phase.quiet, _LAST_QUIET))
+                if not await self._wait(phase.quiet):
                     return
-                if phase.faults and not (plan.duration > LONG and clock.ns() / 1e9 > end + _MOST_OVERDUE):
+                if phase.faults:
                     await self.may_begin.wait()
                     await self._phase(phase, clock)
-                elif phase.faults:
-                    return
-            if not endless and any(record["evidence"]["took_effect"] for record in self.records):
+            if not endless and self._took_effect():
                 return
+
+    def _took_effect(self) -> bool:
+        return any(record["evidence"]["took_effect"] for record in self.records)
+
+    def _in_time(self, phase: Phase, left: float) -> Phase:
+        """What of it can end in so many seconds, and leave some quiet behind it."""
+        last_quiet = min(self.plan.phases[-1].quiet, _LAST_QUIET)
+        if not phase.faults:
+            return Phase(min(phase.quiet, max(left, last_quiet)))
+        if not self._took_effect():
+            return phase
+        left -= last_quiet
+        quiet = phase.quiet
+        if self.ends_with_a_fault and phase is self.plan.phases[-2]:
+            quiet = max(min(quiet, left - max(fault.end for fault in phase.faults)), min(quiet, _LAST_QUIET))
+        owed = set(self.owed) - {record["name"] for record in self.records}
+        faults = tuple(
+            planned
+            for planned in phase.faults
+            if quiet + planned.end + planned.fault.overhead <= left or planned.name in owed
+        )
+        return Phase(quiet if faults else 0.0, faults)
 
     async def _wait(self, seconds: float) -> bool:
         """False if the schedule is over."""
@@ -167,7 +195,8 @@ class Schedule:
             while outlasted := _outlasted(planned.fault, phase, (clock.ns() - begin) / 1e9):
                 await asyncio.wait(outlasted)
             evidence["took_effect"] = await fault.took_effect()
-            last = self.plan.faults[-1] in phase.values() and sum(not task.done() for task in phase) == 1
+            final = next(each.faults for each in reversed(self.plan.phases) if each.faults)
+            last = planned in final and sum(not task.done() for task in phase) == 1
             if last and evidence["took_effect"]:
                 self.before_last_heal()
         except Refused as refusal:

@@ -117,6 +117,7 @@ def execute(plan: Plan, out: Path | None, verbose: bool, as_json: bool, page: Li
     """The exit code of the verdict. HarnessError when there is none, or when the run was interrupted."""
     import asyncio
 
+    from gauntlet.api.memory import keep_little_free_memory
     from gauntlet.harness.cli.terminal.progress import make_display, restored
     from rich.console import Console
 
@@ -124,6 +125,7 @@ def execute(plan: Plan, out: Path | None, verbose: bool, as_json: bool, page: Li
         from gauntlet.harness.profile import read_profile
 
         plan = read_profile(plan.profile).applied_to(plan)
+    keep_little_free_memory()
     console = Console(stderr=as_json)
     with answered_by(leave(terminal=restored(console))), make_display(console, plan, verbose) as display:
         from gauntlet.harness.cli.terminal.result import headline, show_json, show_result

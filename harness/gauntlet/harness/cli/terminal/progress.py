@@ -61,6 +61,8 @@ class Rate:
 class Display(Observer):
     """Use it as a context manager."""
 
+    impatient = True
+
     def __init__(self, console: Console, plan: Plan) -> None:
         self.console = console
         self.view = View(plan, Path(), "loading")

@@ -1,0 +1,49 @@
+"""Checks the load's history while the run still tries the healed cluster, which is slow if that is broken.
+
+It only tells a violation sooner. The verdict comes from the check of the whole run.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+
+from gauntlet.checkers.explain.story import in_words
+from gauntlet.harness.apart import names_a_class, start_judging
+from gauntlet.harness.records.rundir import RunDirectory
+from gauntlet.harness.records.schema import results_of
+from gauntlet.harness.tasks import shielded
+from gauntlet.harness.tools.watchdog import scratch
+from porcupine.search import Verdict
+
+LOWEST_PRIORITY = 19  # so that it slows no trial
+
+
+def _copy(run: RunDirectory, folder: Path) -> RunDirectory:
+    """The checkpoint says how much of the growing files counts."""
+    for path in (run.plan_file, run.checkpoint_file):
+        shutil.copy(path, folder)
+    for path in (run.history_file, run.faults_file, run.leaders_file, run.members):
+        (folder / path.name).symlink_to(path)
+    return RunDirectory(folder)
+
+
+async def check_early(run: RunDirectory, say: Callable[[str], None]) -> None:
+    """Of the run as far as its checkpoint. Cancel it when the run is over."""
+    if names_a_class(run):
+        return
+    with scratch("gauntlet-check-") as folder:
+        child = start_judging(copy := _copy(run, folder), report=False)
+        try:
+            os.setpriority(os.PRIO_PROCESS, child.pid, LOWEST_PRIORITY)
+            await asyncio.shield(child.ended)
+        finally:
+            await shielded(child.stop(0))
+        results = results_of(copy)
+    if results and results.verdict is Verdict.INVALID:
+        broken = next(check for check in results.checks if check.verdict is Verdict.INVALID)
+        what = in_words(results.explanation)[0] if results.explanation else f"{broken.name}: {broken.summary}"
+        say(f"violation found, and the run goes on to its end: {what}")

@@ -1,0 +1,40 @@
+"""A violation of the load is told while the healed cluster is still being tried."""
+
+import asyncio
+
+import pytest
+from gauntlet.harness import soak
+from gauntlet.harness.engine.observer import Observer
+from gauntlet.harness.engine.phases import Play
+from gauntlet.harness.plan import Plan
+from gauntlet.harness.run import run
+from porcupine.search import Verdict
+
+
+class Impatient(Observer):
+    impatient = True
+
+    def __init__(self):
+        self.said = []
+
+    def say(self, message):
+        self.said.append(message)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(("mutant", "verdict"), [("stale-reads", Verdict.INVALID), ("", Verdict.VALID)])
+def test_it_tells_what_the_verdict_will_be(mutant, verdict, tmp_path, monkeypatch):
+    observer, told_before_the_trials = Impatient(), []
+
+    async def slow_trials(_play):
+        (check,) = (task for task in asyncio.all_tasks() if task.get_name() == "early check")
+        await check
+        told_before_the_trials.extend(line for line in observer.said if line.startswith("violation found"))
+
+    monkeypatch.setattr(soak, "CHECKED_EARLY", 0)
+    monkeypatch.setattr(Play, "_try_services", slow_trials)
+    plan = Plan(target="reference", mutant=mutant, workload="register", faults="none", duration=1, seed=1)
+    result = asyncio.run(run(plan, tmp_path / "run", observer))
+    assert result.verdict is verdict
+    assert ["stale" in line for line in told_before_the_trials] == [True] * bool(mutant)
+    assert not result.directory.checkpoint_file.exists()
