@@ -18,6 +18,7 @@ from gauntlet.reference.apply import Applied, StateMachine
 from gauntlet.reference.apply_auth import Permissions
 from gauntlet.reference.lease import Lease, Lessor
 from gauntlet.reference.mvcc import keyindex, operations, revision, txn
+from gauntlet.reference.mvcc.decoded import Put, Txn
 from gauntlet.reference.mvcc.store import Store
 from gauntlet.reference.mvcc.watch import WatchHub
 from gauntlet.reference.raft.raft import Raft
@@ -52,11 +53,10 @@ def write_lost() -> None:
     """Some puts are answered and not done, those of txns as well."""
     do = operations.put_in
 
-    def put(change: Any, request: pb.PutRequest, response: pb.PutResponse) -> None:
-        if one_in(25, request.key + request.value):
-            response.header.revision = change.current_revision
-        else:
-            do(change, request, response)
+    def put(change: Any, request: Any) -> tuple[int, bytes]:
+        return (
+            (change.current_revision, b"") if one_in(25, request.key + request.value) else do(change, request)
+        )
 
     def through_operations(self: StateMachine, request: pb.PutRequest, now: float) -> Applied:
         response, changes = operations.put(self.store, request, self._lease_exists)
@@ -81,8 +81,8 @@ def values_mixed_up() -> None:
     """Some txns put one value under all their keys."""
     do = txn.write
 
-    def write(store: Any, request: pb.TxnRequest, *options: Any) -> Any:
-        puts = [each.request_put for each in request.success if each.HasField("request_put")]
+    def write(store: Any, request: Txn, *options: Any) -> Any:
+        puts = [each for each in request.success if isinstance(each, Put)]
         if len(puts) > 1 and one_in(3, puts[0].value):
             for put in puts:
                 put.value = puts[0].value
@@ -385,7 +385,7 @@ def inner_txn_unchecked() -> None:
     txn = Permissions.check_txn
     depth = 0
 
-    def outer_only(self: Permissions, caller: Any, request: pb.TxnRequest) -> None:
+    def outer_only(self: Permissions, caller: Any, request: Txn) -> None:
         nonlocal depth
         if depth:
             return

@@ -7,7 +7,8 @@ gauntlet run --target 'command:python sizes.py NAME {flags}'
 import sys
 
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.reference.mvcc.watch import Events, WatchHub
+from gauntlet.reference.mvcc.events import Events
+from gauntlet.reference.mvcc.watch import WatchHub
 from gauntlet.reference.services.kv import KvService
 from gauntlet.reference.services.watch import WatchStream
 
@@ -51,7 +52,8 @@ def deliveries(keep):
     original = WatchStream._deliver
 
     def deliver(self, watch_id, watcher, revision, events):
-        kept = Events(keep(watch_id, events))
+        some = keep(watch_id, list(events))
+        kept = Events(pb.WatchResponse(events=some).SerializeToString(), len(some))
         return bool(events and not kept) or original(self, watch_id, watcher, revision, kept)
 
     return WatchStream, "_deliver", deliver

@@ -37,8 +37,9 @@ from gauntlet.reference.cluster import Cluster, Downgrade
 from gauntlet.reference.lease import Lessor
 from gauntlet.reference.mvcc import operations, txn
 from gauntlet.reference.mvcc.compaction import CompactionJob
+from gauntlet.reference.mvcc.decoded import Txn
 from gauntlet.reference.mvcc.store import Change, Store
-from gauntlet.reference.mvcc.watch import WatchHub
+from gauntlet.reference.mvcc.watch import EVENTS_AT_ONCE, WatchHub
 from gauntlet.reference.raft.types import ConfChange, ConfState, Snapshot
 from gauntlet.reference.request import Request
 from gauntlet.reference.steps import Steps, finished, in_order
@@ -192,11 +193,10 @@ class StateMachine:
         applied.revision = self.store.current_revision
         return applied
 
-    def is_long(self, request: Request) -> bool:
-        """Whether it has so many keys that it is to be applied with `apply_in_steps`."""
-        name, body = request.name, request.body
+    def is_long(self, name: str, body: Any) -> bool:
+        """Whether a request has so many keys that it is to be applied with `apply_in_steps`."""
         if name == "txn":
-            return txn.is_long(self.store, body, APPLIED_AT_ONCE)
+            return bool(body.is_long(self.store.index, APPLIED_AT_ONCE))
         if name == "delete_range":
             return self.store.index.count(body.key, body.range_end) > APPLIED_AT_ONCE
         if name == "lease_revoke":
@@ -266,7 +266,10 @@ class StateMachine:
             self._follow_lease(key, lease_id)
             if number % APPLIED_AT_ONCE == 0:
                 yield
-        yield from self.watches.notify_in_steps(self.store.current_revision, changes)
+        if len(changes) > EVENTS_AT_ONCE:
+            yield from self.watches.notify_in_steps(self.store.current_revision, changes)
+        else:
+            self.watches.notify(self.store.current_revision, changes)
 
     def _follow_lease(self, key: bytes, lease_id: int) -> None:
         lessor = self.lessor
@@ -301,8 +304,8 @@ class StateMachine:
         yield from self._follow(changes)
         return Applied(response)
 
-    def _txn(self, request: pb.TxnRequest, late: list[txn.Late] | None) -> Steps[Applied]:
-        full = self._over_quota(quota.txn_cost(request))
+    def _txn(self, request: Txn, late: list[txn.Late] | None) -> Steps[Applied]:
+        full = self._over_quota(request.cost)
         response, changes = yield from txn.write(self.store, request, self._lease_exists, late)
         yield from self._follow(changes)
         return Applied(response, full)
@@ -413,7 +416,7 @@ def _cost(name: str, body: Any) -> int:
     if name == "put":
         return quota.put_cost(body)
     if name == "txn":
-        return quota.txn_cost(body)
+        return int(body.cost)
     return quota.LEASE_COST if name == "lease_grant" else 0
 
 

@@ -23,7 +23,9 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.reference.auth.store import AuthStore
 from gauntlet.reference.auth.tokens import AuthInfo
 from gauntlet.reference.lease import Judged, Lessor
+from gauntlet.reference.mvcc.decoded import Delete, Put, Txn
 
+_OPERATIONS = {pb.RangeRequest: "range", Put: "put", Delete: "delete_range", Txn: "txn"}
 _FOR_ROOT = frozenset(
     {
         "auth_enable",
@@ -70,24 +72,23 @@ class Permissions:
     def check_range(self, caller: AuthInfo, request: pb.RangeRequest) -> None:
         self._store.check_read(caller, request.key, request.range_end)
 
-    def check_put(self, caller: AuthInfo, request: pb.PutRequest) -> None:
+    def check_put(self, caller: AuthInfo, request: Put | pb.PutRequest) -> None:
         self._store.check_write(caller, request.key)
         self.check_lease_writes(caller, request.lease)
         if request.prev_kv:
             self._store.check_read(caller, request.key)
 
-    def check_delete_range(self, caller: AuthInfo, request: pb.DeleteRangeRequest) -> None:
+    def check_delete_range(self, caller: AuthInfo, request: Delete | pb.DeleteRangeRequest) -> None:
         self._store.check_write(caller, request.key, request.range_end)
         if request.prev_kv:
             self._store.check_read(caller, request.key, request.range_end)
 
-    def check_txn(self, caller: AuthInfo, request: pb.TxnRequest) -> None:
-        for compare in request.compare:
+    def check_txn(self, caller: AuthInfo, txn: Txn) -> None:
+        for compare in txn.compares:
             self._store.check_read(caller, compare.key, compare.range_end)
-        for operation in (*request.success, *request.failure):
-            kind = operation.WhichOneof("request")
-            if kind is not None:
-                self.check(kind.removeprefix("request_"), caller, getattr(operation, kind))
+        for operation in txn.success + txn.failure:
+            if operation is not None:
+                self.check(_OPERATIONS[type(operation)], caller, operation)
 
     def check_lease_writes(self, caller: AuthInfo, lease_id: int) -> None:
         """Whether the caller may write every key of the lease; an unknown lease has none."""

@@ -248,9 +248,9 @@ class Node:
         as_leader: bool = False,
     ) -> None:
         """Takes a request through the log: `body`, which goes into the field `name` of an
-        InternalRaftRequest, and is not changed any more. `on_applied` hears what applying it gave, or why
-        that is not known. It is dropped if the client's `call` has ended when it could be proposed, and with
-        `as_leader` if this member no longer leads then."""
+        InternalRaftRequest (a txn decoded), and is not changed any more. `on_applied` hears what applying it
+        gave, or why that is not known. It is dropped if the client's `call` has ended when it could be
+        proposed, and with `as_leader` if this member no longer leads then."""
         gap = self.commit_index - self.machine.applied_index
         if self._stopped:
             on_applied(Applied(error=errors.STOPPED))
@@ -266,7 +266,7 @@ class Node:
             return
         request = Request(name, body, caller)
         proposal = Proposal(request, on_applied, self._clock(), call)
-        if name != "put" and not as_leader and self.machine.is_long(request):
+        if name != "put" and not as_leader and self.machine.is_long(name, body):
             self.proposals.add_long(data, proposal)
         else:
             self.proposals.add(data, proposal, as_leader)
@@ -558,7 +558,7 @@ class Node:
                 proposal = unanswered.get(data)
                 # Whoever proposed it has it parsed already.
                 request = decode_request(data) if proposal is None else proposal.request
-                if request.name != "put" and machine.is_long(request):
+                if request.name != "put" and machine.is_long(request.name, request.body):
                     self._long, self._paused_at = self._apply_in_steps(entry, request), began
                     break
                 result = machine.apply(entry.index, entry.term, request, now)

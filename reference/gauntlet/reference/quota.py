@@ -2,28 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
-from gauntlet.api.messages import etcdserverpb as pb
+if TYPE_CHECKING:
+    from gauntlet.api.messages import etcdserverpb as pb
+    from gauntlet.reference.mvcc.decoded import Put
 
 KEY_OVERHEAD = 256
 LEASE_COST = 64
 
 
-def put_cost(request: pb.PutRequest) -> int:
+def put_cost(request: Put | pb.PutRequest) -> int:
     return KEY_OVERHEAD + len(request.key) + len(request.value)
-
-
-def txn_cost(request: pb.TxnRequest) -> int:
-    """The larger of the two branches; 0 when neither puts anything, so that deleting is always possible."""
-    return max(_branch_cost(request.success[:]), _branch_cost(request.failure[:]))
-
-
-def _branch_cost(operations: Iterable[pb.RequestOp]) -> int:
-    total = 0
-    for operation in operations:
-        if operation.HasField("request_put"):
-            total += put_cost(operation.request_put)
-        elif operation.HasField("request_txn"):
-            total += txn_cost(operation.request_txn)
-    return total

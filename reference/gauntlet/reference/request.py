@@ -17,6 +17,7 @@ from gauntlet.reference.auth.tokens import NOBODY, AuthInfo
 from gauntlet.reference.formats import varint
 from gauntlet.reference.formats.varint import decode as read_varint
 from gauntlet.reference.formats.varint import encode, field_bytes, field_uint, skip, take
+from gauntlet.reference.mvcc.decoded import Txn, decode
 from google.protobuf.message import DecodeError, Message
 
 _FIELDS = {
@@ -30,14 +31,16 @@ _HEADER = encode(pb.InternalRaftRequest.DESCRIPTOR.fields_by_name["header"].numb
 
 @dataclass(slots=True)
 class Request:
-    """`name` is the field of InternalRaftRequest that `body` goes into."""
+    """`name` is the field of InternalRaftRequest that `body` goes into. A txn is decoded."""
 
     name: str
     body: Any
     caller: AuthInfo = NOBODY
 
 
-def encode_request(name: str, body: Message, request_id: int, caller: AuthInfo = NOBODY) -> bytes:
+def encode_request(name: str, body: Message | Txn, request_id: int, caller: AuthInfo = NOBODY) -> bytes:
+    if isinstance(body, Txn):
+        body = body.message
     body.DiscardUnknownFields()
     data = body.SerializeToString()
     header = b"\x08" + encode(request_id)
@@ -65,9 +68,8 @@ def decode_request(data: bytes) -> Request:
     )
     header = parsed.header
     user, revision = header.username, header.auth_revision
-    return Request(
-        name, getattr(parsed, name, None), AuthInfo(user, revision) if user or revision else NOBODY
-    )
+    body = decode(parsed.txn) if name == "txn" else getattr(parsed, name, None)
+    return Request(name, body, AuthInfo(user, revision) if user or revision else NOBODY)
 
 
 def _read_by_levels(data: bytes) -> pb.InternalRaftRequest:

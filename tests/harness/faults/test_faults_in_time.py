@@ -28,6 +28,9 @@ class Quick(Fault):
     async def heal(self):
         pass
 
+    def words(self):
+        return self.name()
+
 
 class Slow(Quick):
     """Is known to take long."""

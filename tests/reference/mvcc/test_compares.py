@@ -9,7 +9,7 @@ import pytest
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.reference.backend import MemoryBackend
 from gauntlet.reference.mvcc import compares, long_reads, operations
-from gauntlet.reference.mvcc.compares import Question
+from gauntlet.reference.mvcc.decoded import Compare
 from gauntlet.reference.mvcc.store import Past, Store
 from gauntlet.reference.steps import finished
 
@@ -49,7 +49,7 @@ def of_each_key(store: Store, compare: pb.Compare) -> bool:
     alone.range_end = b""
     verdicts = []
     for alone.key in keys or [b"nobody"]:
-        verdicts.append(operations.holds(store, alone))
+        verdicts.append(operations.holds(store, Compare.of(alone)))
     return all(verdicts)
 
 
@@ -60,8 +60,8 @@ def test_a_range_is_compared_key_by_key(seed: int, monkeypatch: pytest.MonkeyPat
     keys = source.choice((1, 7, 60))
     store = filled(source, keys)
     asked = [some_compare(source, keys) for _ in range(source.choice((1, 3, 200)))]
-    judged = finished(compares.judge(Past(store), asked))
-    assert [judged[Question.of(each)] for each in asked] == [of_each_key(store, each) for each in asked]
+    judged = finished(compares.judge(Past(store), map(Compare.of, asked)))
+    assert [judged[Compare.of(each)] for each in asked] == [of_each_key(store, each) for each in asked]
     assert len(set(judged.values())) == 2 or len(asked) < 200
 
 
@@ -77,6 +77,6 @@ def test_each_key_is_looked_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
 
     monkeypatch.setattr(Past, "range", counted)
     asked = [pb.Compare(key=b"k%03d" % n, range_end=b"\0", result="GREATER") for n in range(0, 90, 3)]
-    finished(compares.judge(Past(store), asked))
+    finished(compares.judge(Past(store), map(Compare.of, asked)))
     assert seen == sorted(set(seen))
     assert len(seen) == store.index.count(b"k000", b"\0")

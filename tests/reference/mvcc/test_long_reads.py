@@ -10,9 +10,10 @@ from typing import Any, TypeVar
 import pytest
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.reference.backend import MemoryBackend
-from gauntlet.reference.mvcc import long_reads, operations, txn
+from gauntlet.reference.mvcc import long_reads, operations
 from gauntlet.reference.mvcc.store import Store
 from gauntlet.reference.steps import finished
+from support import node_messages
 
 T = TypeVar("T")
 ALL = {"key": b"\0", "range_end": b"\0"}
@@ -36,7 +37,7 @@ def change(store: Store, source: Random) -> None:
         put = pb.PutRequest(key=key, value=b"%d" % source.randrange(9), lease=source.choice((0, 7)))
         operations.put(store, put, lambda _: True)
     else:
-        finished(txn.delete_range(store, pb.DeleteRangeRequest(key=key)))
+        finished(node_messages.delete_range(store, pb.DeleteRangeRequest(key=key)))
 
 
 def finish(steps: Generator[None, None, T], between: Callable[[], object] = lambda: None) -> tuple[T, int]:
@@ -104,8 +105,8 @@ def test_a_txn_that_reads_is_of_one_moment(seed: int) -> None:
         request = pb.TxnRequest(
             compare=compares, success=reads, failure=[*reads[2:], pb.RequestOp(request_txn=inner)]
         )
-        expected, _ = finished(txn.write(store, request, lambda _: False))
-        response, _ = finish(txn.read(store, request), lambda: change(store, source))
+        expected, _ = finished(node_messages.write(store, request, lambda _: False))
+        response, _ = finish(node_messages.read(store, request), lambda: change(store, source))
         assert response == expected, request
 
 
@@ -136,11 +137,11 @@ def test_compactions_that_overtake_a_read() -> None:
     reads = [pb.RequestOp(request_range=pb.RangeRequest(**ALL, **fields)) for fields in ranges]
     every = pb.TxnRequest(compare=[some], success=reads, failure=reads)
     jobs.clear()
-    expected = finished(txn.write(store, every, lambda _: False))[0]
-    response, steps = finish(txn.read(store, every), overtake)
+    expected = finished(node_messages.write(store, every, lambda _: False))[0]
+    response, steps = finish(node_messages.read(store, every), overtake)
     assert response == expected
     assert jobs[0].step(1000)  # nobody reads any more
-    given_up = txn.read(store, every)
+    given_up = node_messages.read(store, every)
     next(given_up)
     store.put(b"k", b"")
     job = store.compact(store.current_revision)

@@ -13,8 +13,10 @@ from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.reference.backend import MemoryBackend
 from gauntlet.reference.mvcc import long_reads, operations, txn
-from gauntlet.reference.mvcc.store import Store, events_of
+from gauntlet.reference.mvcc.decoded import decode
+from gauntlet.reference.mvcc.store import Store
 from gauntlet.reference.steps import Steps, finished
+from support import node_messages
 
 ALL = {"key": b"\0", "range_end": b"\0"}
 RANGES = ({"key": b"k05", "range_end": b"k30"}, {"key": b"k20", "range_end": b"\0"}, {"key": b"k07"}, ALL)
@@ -76,7 +78,7 @@ def everything_seen(store: Store) -> list[Any]:
         answers += [operations.range_body(store, request), finished(long_reads.range_body(store, request))]
         assert answers[-1] == answers[-2]
     read = pb.TxnRequest(success=[pb.RequestOp(request_range=pb.RangeRequest(**ALL))])
-    answers.append(finished(txn.read(store, read)))
+    answers.append(finished(node_messages.read(store, read)))
     answers.append(finished(store.changes(1, 1000)))
     answers += [store.index.first(b"\0", b"\0", store.bound(0), 9), store.range(b"k05", b"").entries]
     return answers
@@ -101,8 +103,8 @@ def test_what_is_read_later_is_what_was_there(seed: int) -> None:
     for request in (some_txn(source), pb.DeleteRangeRequest(**source.choice(RANGES), prev_kv=True)):
         late: list[txn.Late] = []
         if isinstance(request, pb.TxnRequest):
-            expected, _ = finished(txn.write(at_once, request, lambda _: False))
-            response, _ = finished(txn.write(in_steps, request, lambda _: False, late))
+            expected, _ = finished(txn.write(at_once, decode(request), lambda _: False))
+            response, _ = finished(txn.write(in_steps, decode(request), lambda _: False, late))
         else:
             expected, _ = finished(txn.delete_range(at_once, request))
             response, _ = finished(txn.delete_range(in_steps, request, late))
@@ -111,7 +113,7 @@ def test_what_is_read_later_is_what_was_there(seed: int) -> None:
         finished(txn.delete_range(in_steps, pb.DeleteRangeRequest(key=b"k1", range_end=b"k2")))
         in_steps.compact(in_steps.current_revision).step(1000)
         finished(txn.complete(in_steps, late))
-        assert response == expected
+        assert response.encoded() == expected.encoded()
         at_once, in_steps = filled(seed + 100), filled(seed + 100)
 
 
@@ -122,14 +124,16 @@ def test_an_answer_that_tells_the_same_again_and_again_is_refused(monkeypatch: p
     get = pb.RequestOp(request_range=pb.RangeRequest(key=b"k"))
     some = pb.RequestOp(request_txn=pb.TxnRequest(success=[get] * 20))
     late: list[txn.Late] = []
-    finished(txn.write(store, pb.TxnRequest(success=[some] * 2), lambda _: False, late))
+    finished(txn.write(store, decode(pb.TxnRequest(success=[some] * 2)), lambda _: False, late))
     finished(txn.complete(store, late))
     late.clear()
-    response, _ = finished(txn.write(store, pb.TxnRequest(success=[some] * 20), lambda _: False, late))
+    response, _ = finished(
+        txn.write(store, decode(pb.TxnRequest(success=[some] * 20)), lambda _: False, late)
+    )
     with pytest.raises(RpcError) as refused:
         finished(txn.complete(store, late))
     assert refused.value == txn.TOO_LARGE
-    assert response.ByteSize() < 1_200_000
+    assert len(response.encoded()) < 1_200_000
 
 
 def test_a_long_txn_does_not_show_at_the_next_revision() -> None:
@@ -146,7 +150,7 @@ def test_a_long_txn_does_not_show_at_the_next_revision() -> None:
 def test_nobody_sees_half_a_txn(seed: int) -> None:
     request = some_txn(Random(seed))
     at_once, in_steps = filled(seed), filled(seed)
-    expected, changes = finished(txn.write(at_once, request, lambda _: False))
+    expected, changes = finished(txn.write(at_once, decode(request), lambda _: False))
     before = everything_seen(in_steps)
     looks = count()
 
@@ -154,10 +158,10 @@ def test_nobody_sees_half_a_txn(seed: int) -> None:
         if next(looks) % 6 == 1:
             assert everything_seen(in_steps) == before
 
-    (response, changes_too), steps = carried_out(txn.write(in_steps, request, lambda _: False), look)
+    (response, changes_too), steps = carried_out(txn.write(in_steps, decode(request), lambda _: False), look)
     assert steps > 1
-    assert response == expected
-    assert events_of(changes_too) == events_of(changes)
+    assert response.encoded() == expected.encoded()
+    assert changes_too == changes
     assert everything_seen(in_steps) == everything_seen(at_once)
     assert finished(in_steps.hash()) == finished(at_once.hash())
 
@@ -170,7 +174,7 @@ def test_compactions_go_on_beside_a_long_delete() -> None:
     request = pb.DeleteRangeRequest(**ALL, prev_kv=True)
     (response, _), steps = carried_out(txn.delete_range(store, request), lambda: job.step(9))
     assert steps > 5
-    assert response == finished(txn.delete_range(other, request))[0]
+    assert response.encoded() == finished(txn.delete_range(other, request))[0].encoded()
     job.step(1000)
     assert finished(store.hash_kv()) == finished(other.hash_kv())
     assert finished(store.hash()) == finished(other.hash())

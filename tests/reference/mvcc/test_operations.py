@@ -11,9 +11,12 @@ from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb
 from gauntlet.reference.backend import MemoryBackend
-from gauntlet.reference.mvcc import checks, operations, txn
-from gauntlet.reference.mvcc.store import Change, Store, events_of
+from gauntlet.reference.mvcc import checks, operations
+from gauntlet.reference.mvcc.decoded import decode
+from gauntlet.reference.mvcc.store import Change, Store
 from gauntlet.reference.steps import finished
+from support import node_messages
+from support.node_messages import events_of
 
 Op = pb.RequestOp
 
@@ -53,7 +56,7 @@ def store() -> Store:
 
 
 def carry_out(store: Store, request: pb.TxnRequest, lease_exists: Any) -> tuple[pb.TxnResponse, list[Change]]:
-    return finished(txn.write(store, request, lease_exists))
+    return finished(node_messages.write(store, request, lease_exists))
 
 
 def refusal(call: Any, *arguments: Any) -> RpcError | None:
@@ -82,7 +85,7 @@ def refusal(call: Any, *arguments: Any) -> RpcError | None:
 def test_check_range(request_: pb.RangeRequest, error: RpcError | None) -> None:
     assert refusal(checks.check_range, request_) == error
     inside = pb.TxnRequest(success=[Op(request_range=request_)])
-    assert refusal(checks.check_txn, inside) == error
+    assert refusal(node_messages.check_txn, inside) == error
 
 
 @pytest.mark.parametrize(
@@ -101,7 +104,7 @@ def test_check_range(request_: pb.RangeRequest, error: RpcError | None) -> None:
 )
 def test_check_put(request_: pb.PutRequest, error: RpcError | None) -> None:
     assert refusal(checks.check_put, request_) == error
-    assert refusal(checks.check_txn, pb.TxnRequest(failure=[Op(request_put=request_)])) == error
+    assert refusal(node_messages.check_txn, pb.TxnRequest(failure=[Op(request_put=request_)])) == error
 
 
 def test_check_delete() -> None:
@@ -168,8 +171,8 @@ TXNS = [
     ("operations_", "error"), [case[1:] for case in TXNS], ids=[case[0] for case in TXNS]
 )
 def test_check_txn(operations_: list[Op], error: RpcError | None) -> None:
-    assert refusal(checks.check_txn, pb.TxnRequest(success=operations_)) == error
-    assert refusal(checks.check_txn, pb.TxnRequest(failure=operations_)) == error
+    assert refusal(node_messages.check_txn, pb.TxnRequest(success=operations_)) == error
+    assert refusal(node_messages.check_txn, pb.TxnRequest(failure=operations_)) == error
 
 
 @pytest.mark.parametrize(
@@ -189,18 +192,18 @@ def test_the_size_of_a_txn(
         success=[range_op(b"a")] * success,
         failure=[range_op(b"a")] * failure,
     )
-    assert refusal(checks.check_txn, request, allowed) == error
+    assert refusal(node_messages.check_txn, request, allowed) == error
 
 
 def test_a_nested_txn_gets_what_is_left() -> None:
     nested = txn_op([range_op(b"a")] * 2)
-    assert refusal(checks.check_txn, pb.TxnRequest(success=[nested]), 3) is None
-    assert refusal(checks.check_txn, pb.TxnRequest(success=[nested] * 2), 3) == errors.TOO_MANY_OPS
+    assert refusal(node_messages.check_txn, pb.TxnRequest(success=[nested]), 3) is None
+    assert refusal(node_messages.check_txn, pb.TxnRequest(success=[nested] * 2), 3) == errors.TOO_MANY_OPS
 
 
 def test_a_compare_needs_a_key() -> None:
     request = pb.TxnRequest(compare=[pb.Compare()], success=[Op()])
-    assert refusal(checks.check_txn, request) == errors.EMPTY_KEY
+    assert refusal(node_messages.check_txn, request) == errors.EMPTY_KEY
 
 
 def test_many_nested_ranges_are_checked_quickly() -> None:
@@ -209,7 +212,7 @@ def test_many_nested_ranges_are_checked_quickly() -> None:
         txn_op([op for i in range(63) for op in (delete_op(b"d%d/%d" % (n, i)),)] + [put_op(b"p%d" % n)])
         for n in range(64)
     ]
-    assert refusal(checks.check_txn, pb.TxnRequest(success=levels), 128) is None
+    assert refusal(node_messages.check_txn, pb.TxnRequest(success=levels), 128) is None
 
 
 @pytest.mark.parametrize(
@@ -226,8 +229,8 @@ def test_many_nested_ranges_are_checked_quickly() -> None:
 )
 def test_kinds_of_txns(success: list[Op], failure: list[Op], read_only: bool, serializable: bool) -> None:
     request = pb.TxnRequest(success=success, failure=failure)
-    assert checks.is_read_only(request) == read_only
-    assert checks.is_serializable(request) == serializable
+    assert decode(request).read_only == read_only
+    assert decode(request).serializable == serializable
 
 
 # Range.
@@ -382,7 +385,7 @@ def test_put_of_a_new_key_has_no_previous_pair(store: Store) -> None:
 )
 def test_delete(store: Store, key: bytes, end: bytes, gone: list[bytes]) -> None:
     request = pb.DeleteRangeRequest(key=key, range_end=end, prev_kv=True)
-    response, changes = finished(txn.delete_range(store, request))
+    response, changes = finished(node_messages.delete_range(store, request))
     assert response.deleted == len(gone)
     assert [kv.key for kv in response.prev_kvs] == gone
     assert [(event.type, event.kv.key) for event in events_of(changes)] == [

@@ -11,7 +11,7 @@ from gauntlet.api.messages import mvccpb
 from gauntlet.reference.backend import KEY, META, MemoryBackend
 from gauntlet.reference.mvcc import revision
 from gauntlet.reference.mvcc.compaction import CompactionJob
-from gauntlet.reference.mvcc.store import Store, events_of
+from gauntlet.reference.mvcc.store import Store
 from gauntlet.reference.steps import finished
 from hypothesis import settings
 from hypothesis import strategies as st
@@ -22,6 +22,7 @@ from hypothesis.stateful import (
     rule,
     run_state_machine_as_test,
 )
+from support.node_messages import events_of
 
 KEYS = [b"a", b"aa", b"b", b"b\x00", b"c", b"\xff"]
 
@@ -192,9 +193,9 @@ class StoreMachine(RuleBasedStateMachine):
         first = max(self.compacted, 1) + 1
         found: dict[int, list[tuple[str, bytes]]] = {}
         while first <= self.current:
-            events, following = finished(self.store.changes(first, 2))
+            changes, following = finished(self.store.changes(first, 2))
             assert following > first
-            for event in events:
+            for event in events_of(changes):
                 assert first <= event.kv.mod_revision < following
                 kind = "put" if event.type == mvccpb.Event.PUT else "delete"
                 found.setdefault(event.kv.mod_revision, []).append((kind, event.kv.key))

@@ -13,11 +13,12 @@ from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb
 from gauntlet.reference.backend import MemoryBackend
-from gauntlet.reference.mvcc import checks, operations, txn
+from gauntlet.reference.mvcc import checks, operations
 from gauntlet.reference.mvcc.store import Store
 from gauntlet.reference.mvcc.watch import Watcher, WatchHub
 from gauntlet.reference.steps import finished
 from google.protobuf.message import Message
+from support import node_messages
 
 pytestmark = pytest.mark.nightly
 
@@ -210,11 +211,11 @@ class Ours:
             result, events = operations.put(store, request, self.lease_exists)
         elif isinstance(request, pb.DeleteRangeRequest):
             checks.check_delete(request)
-            result, events = finished(txn.delete_range(store, request))
+            result, events = finished(node_messages.delete_range(store, request))
         else:
             assert isinstance(request, pb.TxnRequest)
-            checks.check_txn(request, MAX_TXN_OPS)
-            result, events = finished(txn.write(store, request, self.lease_exists))
+            node_messages.check_txn(request, MAX_TXN_OPS)
+            result, events = finished(node_messages.write(store, request, self.lease_exists))
         self.hub.notify(store.current_revision, events)
         assert isinstance(result, Message)
         return result

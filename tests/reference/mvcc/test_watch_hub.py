@@ -7,11 +7,12 @@ from collections.abc import Callable
 import pytest
 from gauntlet.api.messages import mvccpb
 from gauntlet.reference.backend import MemoryBackend
-from gauntlet.reference.mvcc.store import Store, events_of
+from gauntlet.reference.mvcc.store import Store
 from gauntlet.reference.mvcc.watch import WATCHERS_PER_TURN, EmptyWatchRangeError, State, Watcher, WatchHub
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
+from support.node_messages import events_of
 
 Seen = tuple[str, bytes, int]
 

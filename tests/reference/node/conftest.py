@@ -12,6 +12,7 @@ from gauntlet.reference import membership
 from gauntlet.reference.apply import Applied, StateMachine
 from gauntlet.reference.auth.tokens import NOBODY, AuthInfo
 from gauntlet.reference.driver import Driver
+from gauntlet.reference.mvcc.decoded import decode
 from gauntlet.reference.mvcc.store import Store
 from gauntlet.reference.node import Node, NodeConfig
 from gauntlet.reference.raft import encoding
@@ -183,7 +184,7 @@ class World(Mail):
         """Proposes on `member` and waits for the answer."""
         answers: list[Applied] = []
         ((name, body),) = request.items()
-        member.node.propose(name, body, answers.append, caller)
+        member.node.propose(name, decode(body) if name == "txn" else body, answers.append, caller)
         self.settle()
         for _ in range(200):
             if answers:

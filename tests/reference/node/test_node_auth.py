@@ -13,6 +13,7 @@ from gauntlet.api.messages import authpb
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.wire.types import Context
 from gauntlet.reference.auth.tokens import AuthInfo
+from gauntlet.reference.mvcc.decoded import decode
 from gauntlet.reference.services.auth import AuthService
 from gauntlet.reference.services.base import Quota
 from gauntlet.reference.services.guard import Guard
@@ -257,7 +258,7 @@ def test_nested_txns_need_every_permission(servers: list[Server]) -> None:
         for _ in range(depth):
             txn = pb.TxnRequest(success=[pb.RequestOp(request_txn=txn)])
         try:
-            permissions.check_txn(alice, txn)
+            permissions.check_txn(alice, decode(txn))
         except RpcError as refusal:
             return refusal
         return None
@@ -270,5 +271,5 @@ def test_nested_txns_need_every_permission(servers: list[Server]) -> None:
     compare = pb.TxnRequest(compare=[pb.Compare(key=b"b")])
     inner = pb.TxnRequest(failure=[pb.RequestOp(request_txn=compare)])
     with pytest.raises(RpcError) as refused:
-        permissions.check_txn(alice, inner)
+        permissions.check_txn(alice, decode(inner))
     assert refused.value == errors.PERMISSION_DENIED

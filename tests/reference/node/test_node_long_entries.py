@@ -13,6 +13,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.reference import apply, membership
 from gauntlet.reference.driver import LONGEST_CYCLE
 from gauntlet.reference.mvcc import operations
+from gauntlet.reference.mvcc.decoded import decode
 from gauntlet.reference.steps import finished
 
 MakeWorld = Callable[..., Any]
@@ -24,7 +25,7 @@ put = pb.RequestOp(request_put=pb.PutRequest(key=b"new"))
 delete = pb.DeleteRangeRequest(**ALL)
 LONG: dict[str, Any] = {
     "delete_range": delete,
-    "txn": pb.TxnRequest(success=[put, pb.RequestOp(request_delete_range=delete)]),
+    "txn": decode(pb.TxnRequest(success=[put, pb.RequestOp(request_delete_range=delete)])),
     "lease_revoke": pb.LeaseRevokeRequest(ID=LEASE),
 }
 
@@ -201,7 +202,7 @@ def test_a_put_waits_for_one_long_entry_at_most(world: MakeWorld) -> None:
     answered: list[str] = []
     looks = pb.TxnRequest(compare=[pb.Compare(**ALL, result=pb.Compare.GREATER)], success=[put])
     for _ in range(5):
-        leader.node.propose("txn", looks, lambda result: answered.append(result.error or "long"))
+        leader.node.propose("txn", decode(looks), lambda result: answered.append(result.error or "long"))
     leader.turn()
     leader.node.propose("put", pb.PutRequest(key=b"a"), lambda result: answered.append(result.error or "put"))
     cluster.settle()
@@ -224,7 +225,7 @@ def test_the_database_is_copied_between_two_long_entries(world: MakeWorld) -> No
     looks = pb.TxnRequest(compare=[pb.Compare(**ALL, result=pb.Compare.GREATER)], success=[put])
     for member in cluster.members.values():
         if member is not leader:
-            member.node.propose("txn", looks, lambda _: None)
+            member.node.propose("txn", decode(looks), lambda _: None)
     while not node.applying:
         assert cluster.turn()
     first = node.machine.applied_index + 1

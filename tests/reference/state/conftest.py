@@ -11,7 +11,7 @@ from gauntlet.reference.apply import Applied, StateMachine
 from gauntlet.reference.auth.tokens import NOBODY, AuthInfo
 from gauntlet.reference.backend import Backend, MemoryBackend
 from gauntlet.reference.mvcc.store import Store
-from gauntlet.reference.request import Request, decode_request, encode_request
+from gauntlet.reference.request import decode_request, encode_request
 
 
 class Replica:
@@ -27,7 +27,7 @@ class Replica:
         ((name, body),) = request.items()
         caller = AuthInfo(user, machine.auth.revision) if user else NOBODY
         entry = decode_request(encode_request(name, body, 1, caller))
-        assert entry == Request(name, body, caller)
+        assert (entry.name, getattr(entry.body, "message", entry.body), entry.caller) == (name, body, caller)
         return machine.apply(machine.applied_index + 1, 1, entry, 0.0)
 
     def put(self, key: bytes, value: bytes = b"v", user: str = "", **fields: Any) -> Applied:

@@ -12,11 +12,11 @@ from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.reference.auth.tokens import AuthInfo
 from gauntlet.reference.formats.varint import encode, field_bytes
-from gauntlet.reference.mvcc.checks import check_txn
 from gauntlet.reference.request import Request, decode_request
 from gauntlet.reference.steps import finished
 from gauntlet.workloads.requests import Requests, World
 from gauntlet.workloads.workload import Swarm
+from support.node_messages import check_txn
 
 MakeReplica = Callable[..., Any]
 

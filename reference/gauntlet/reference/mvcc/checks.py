@@ -18,17 +18,16 @@ Rules, in etcd's order (its v3rpc key service):
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 
 from gauntlet.api import errors
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.reference.steps import Steps, finished
+from gauntlet.reference.mvcc.decoded import Delete, Operation, Put, Txn
+from gauntlet.reference.steps import Steps
 
 DEFAULT_MAX_TXN_OPS = 128
 # Protobuf reads messages that are 100 deep; a txn is two of them, what it does and the log's entry one each.
 MAX_TXN_DEPTH = 49
-
-_Branches = tuple[list[pb.RequestOp], list[pb.RequestOp]]
 
 
 def check_range(request: pb.RangeRequest) -> None:
@@ -40,7 +39,7 @@ def check_range(request: pb.RangeRequest) -> None:
         raise errors.INVALID_SORT_OPTION.fresh()
 
 
-def check_put(request: pb.PutRequest) -> None:
+def check_put(request: Put | pb.PutRequest) -> None:
     if not request.key:
         raise errors.EMPTY_KEY.fresh()
     if request.ignore_value and request.value:
@@ -49,71 +48,42 @@ def check_put(request: pb.PutRequest) -> None:
         raise errors.LEASE_PROVIDED.fresh()
 
 
-def check_delete(request: pb.DeleteRangeRequest) -> None:
+def check_delete(request: Delete | pb.DeleteRangeRequest) -> None:
     if not request.key:
         raise errors.EMPTY_KEY.fresh()
 
 
-def check_txn(request: pb.TxnRequest, max_txn_ops: int = DEFAULT_MAX_TXN_OPS) -> None:
+def check_txn(txn: Txn, max_txn_ops: int = DEFAULT_MAX_TXN_OPS) -> None:
     """Raises the `RpcError` a client gets for this txn, if any."""
-    finished(check_txn_in_steps(request, max_txn_ops))
+    for _ in check_txn_in_steps(txn, max_txn_ops):
+        pass
 
 
-def check_txn_in_steps(request: pb.TxnRequest, max_txn_ops: int) -> Steps[None]:
+def check_txn_in_steps(txn: Txn, allowed: int, depth: int = 1) -> Steps[None]:
     """The same: nested txns may have a hundred thousand operations."""
-    branches = yield from _check_operations(request, max_txn_ops, MAX_TXN_DEPTH)
-    for branch in branches:
-        # One operation cannot collide with itself, unless it is a txn.
-        if len(branch) > 1 or (branch and branch[0].HasField("request_txn")):
-            yield from _check_overlaps(branch)
-
-
-def is_read_only(request: pb.TxnRequest) -> bool:
-    """Whether the txn reads only. One with nested txns does not count as such, whatever they do."""
-    for branch in (request.success, request.failure):  # twice as fast as generators, and every txn asks
-        for op in branch:
-            if not op.HasField("request_range"):
-                return False
-    return True
-
-
-def is_serializable(request: pb.TxnRequest) -> bool:
-    """Whether all its operations are reads that any member may answer from its own state. One that has none
-    asks for the newest state all the same (etcd 3.7.4 answers it from a member's own)."""
-    operations = list(_both(request))
-    return bool(operations) and all(
-        op.HasField("request_range") and op.request_range.serializable for op in operations
-    )
-
-
-def _both(request: pb.TxnRequest) -> Iterable[pb.RequestOp]:
-    yield from request.success
-    yield from request.failure
-
-
-def _check_operations(request: pb.TxnRequest, allowed: int, depth: int) -> Steps[_Branches]:
-    compares, success, failure = request.compare, request.success, request.failure
-    most = max(len(compares), len(success), len(failure))
-    if most > allowed or not depth:
+    most = max(len(txn.compares), len(txn.success), len(txn.failure))
+    if most > allowed or depth > MAX_TXN_DEPTH:
         raise errors.TOO_MANY_OPS.fresh()
-    for compare in compares[:]:
+    for compare in txn.compares:
         if not compare.key:
             raise errors.EMPTY_KEY.fresh()
-    branches = success[:], failure[:]  # lists are faster to walk than the fields
-    for op in branches[0] + branches[1]:
-        kind = op.WhichOneof("request")
-        if kind == "request_range":
-            check_range(op.request_range)
-        elif kind == "request_put":
-            check_put(op.request_put)
-        elif kind == "request_delete_range":
-            check_delete(op.request_delete_range)
-        elif kind == "request_txn":
-            yield from _check_operations(op.request_txn, allowed - most, depth - 1)
+    may_collide = most > 1  # one operation cannot collide with itself, unless it is a txn
+    for op in txn.success + txn.failure:
+        if isinstance(op, Put):
+            check_put(op)
+        elif isinstance(op, Delete):
+            check_delete(op)
+        elif isinstance(op, Txn):
+            may_collide = True
+            yield from check_txn_in_steps(op, allowed - most, depth + 1)
             yield
-        else:
+        elif op is None:
             raise errors.KEY_NOT_FOUND.fresh()
-    return branches
+        else:
+            check_range(op)
+    if may_collide and depth == 1:
+        yield from _check_overlaps(txn.success)
+        yield from _check_overlaps(txn.failure)
 
 
 class _Intervals:
@@ -150,21 +120,20 @@ class _Intervals:
         return (at >= 0 and key < self._ends[at]) or (self._from is not None and key >= self._from)
 
 
-def _check_overlaps(operations: Sequence[pb.RequestOp]) -> Steps[tuple[dict[bytes, None], _Intervals]]:
+def _check_overlaps(operations: Sequence[Operation]) -> Steps[tuple[dict[bytes, None], _Intervals]]:
     """The keys that a branch puts and the ranges it deletes; raises DUPLICATE_KEY where they collide."""
     deleted = _Intervals()
     for op in operations:
-        if op.HasField("request_delete_range"):
-            delete = op.request_delete_range
-            deleted.add(delete.key, delete.range_end or delete.key + b"\x00")
+        if isinstance(op, Delete):
+            deleted.add(op.key, op.range_end or op.key + b"\x00")
 
     puts: dict[bytes, None] = {}
     nested: list[tuple[tuple[bytes, ...], _Intervals]] = []
     for op in operations:
-        if not op.HasField("request_txn"):
+        if not isinstance(op, Txn):
             continue
-        then_puts, then_deleted = yield from _check_overlaps(op.request_txn.success)
-        else_puts, else_deleted = yield from _check_overlaps(op.request_txn.failure)
+        then_puts, then_deleted = yield from _check_overlaps(op.success)
+        else_puts, else_deleted = yield from _check_overlaps(op.failure)
         yield
         # Only other operations count here: a key that both branches put is no collision, one of them runs.
         inner = (*then_puts, *else_puts)
@@ -182,8 +151,8 @@ def _check_overlaps(operations: Sequence[pb.RequestOp]) -> Steps[tuple[dict[byte
         later.add_all(inner_deleted)
 
     for op in operations:
-        if op.HasField("request_put"):
-            key = op.request_put.key
+        if isinstance(op, Put):
+            key = op.key
             if key in puts or key in deleted:
                 raise errors.DUPLICATE_KEY.fresh()
             puts[key] = None

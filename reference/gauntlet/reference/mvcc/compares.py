@@ -14,11 +14,12 @@ from bisect import bisect_left
 from collections.abc import Iterable
 from functools import cache
 from itertools import pairwise
-from typing import Any, NamedTuple
+from typing import Any
 
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb
 from gauntlet.reference.mvcc import long_reads, operations
+from gauntlet.reference.mvcc.decoded import Compare
 from gauntlet.reference.steps import Steps
 from google.protobuf import descriptor_pb2, message_factory
 
@@ -44,24 +45,9 @@ def _columns() -> Any:
     return message_factory.GetMessages([file])[message.name]
 
 
-class Question(NamedTuple):
-    """A comparison; equal ones are one."""
-
-    key: bytes
-    range_end: bytes
-    target: int
-    result: int
-    wanted: Any
-
-    @classmethod
-    def of(cls, compare: pb.Compare) -> Question:
-        target = compare.target
-        return cls(compare.key, compare.range_end, target, compare.result, operations.wanted(compare))
-
-
-def judge(view: long_reads.View, compares: Iterable[pb.Compare]) -> Steps[dict[Question, bool]]:
+def judge(view: long_reads.View, compares: Iterable[Compare]) -> Steps[dict[Compare, bool]]:
     """Which of them hold."""
-    questions = dict.fromkeys(map(Question.of, compares), False)
+    questions = dict.fromkeys(compares, False)
     if not questions:
         return questions
     parts = _Parts(questions)
@@ -77,7 +63,7 @@ def judge(view: long_reads.View, compares: Iterable[pb.Compare]) -> Steps[dict[Q
     return questions
 
 
-def _cut(questions: Iterable[Question]) -> Iterable[tuple[bytes, bytes]]:
+def _cut(questions: Iterable[Compare]) -> Iterable[tuple[bytes, bytes]]:
     """The ranges of all questions, cut at all their ends; in order."""
     begin: dict[bytes, int] = {}  # how many more ranges there are from here on
     for key, end, *_ in questions:
@@ -95,7 +81,7 @@ def _cut(questions: Iterable[Question]) -> Iterable[tuple[bytes, bytes]]:
 class _Parts:
     """What the keys of each part have, by the targets that are asked for."""
 
-    def __init__(self, questions: Iterable[Question]) -> None:
+    def __init__(self, questions: Iterable[Compare]) -> None:
         self._starts: list[bytes] = []
         self._spans: dict[int, _Spans] = {}
         for question in questions:
@@ -113,7 +99,7 @@ class _Parts:
             spans.add(len(self._starts), values if len(values) == len(pairs) else [*values, absent])
         self._starts.append(start)
 
-    def hold(self, question: Question) -> bool:
+    def hold(self, question: Compare) -> bool:
         key, end, target, result, wanted = question
         low = bisect_left(self._starts, key)
         high = len(self._starts) if end == _TO_THE_END else bisect_left(self._starts, end)

@@ -4,18 +4,21 @@ Ranges are kept sorted by their start in an array that is read as a balanced bin
 knowing the largest end below it; a lookup visits only nodes whose subtree can reach the key. The array is
 rebuilt only now and then: new ranges wait in a short list that every lookup scans, and ranges that nobody
 uses any more stay until the next rebuild. Their number before a rebuild grows with the square root of the
-array, so adding costs little however many ranges there are.
+array, so adding costs little however many ranges there are. Where there are few, their ends cut the keys
+into segments, and what was found for a segment is remembered until a range is added.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator
 from math import isqrt
 from typing import Generic, TypeVar
 
 T = TypeVar("T")
 
 Bounds = tuple[bytes, bytes | None]
+_FEW = 256  # ranges
 
 
 class _Range(Generic[T]):
@@ -36,12 +39,15 @@ class IntervalMap(Generic[T]):
         self._reach: list[bytes | None] = []  # the largest end in the subtree of the node; None: unbounded
         self._fresh: list[_Range[T]] = []
         self._unused = 0
+        self._cuts: list[bytes] | None = None
+        self._segments: dict[int, list[dict[T, None]]] = {}
 
     def add(self, start: bytes, end: bytes | None, member: T) -> None:
         found = self._ranges.get((start, end))
         if found is None:
             found = self._ranges[start, end] = _Range(start, end)
             self._fresh.append(found)
+            self._cuts = None
         elif not found.members:
             self._unused -= 1
         found.members[member] = None
@@ -56,10 +62,21 @@ class IntervalMap(Generic[T]):
             if self._unused > self._slack() and 2 * self._unused > len(self._ranges):
                 self._rebuild()
 
-    def containing(self, key: bytes) -> Iterator[dict[T, None]]:
-        """The members of every range that contains the key; the dictionaries are the map's own."""
+    def containing(self, key: bytes) -> Iterable[dict[T, None]]:
+        """The members of every range that contains the key; the dictionaries are the map's own, and may be
+        empty."""
+        if self._cuts is None:
+            if len(self._ranges) > _FEW:
+                return self._search(key)
+            self._cuts = sorted({end for bounds in self._ranges for end in bounds if end is not None})
+            self._segments = {}
+        if (found := self._segments.get(segment := bisect_right(self._cuts, key))) is None:
+            found = self._segments[segment] = list(self._search(key))
+        return found
+
+    def _search(self, key: bytes) -> Iterator[dict[T, None]]:
         for found in self._fresh:
-            if found.start <= key and (found.end is None or key < found.end) and found.members:
+            if found.start <= key and (found.end is None or key < found.end):
                 yield found.members
         tree, reach = self._tree, self._reach
         spans = [(0, len(tree))]
@@ -74,7 +91,7 @@ class IntervalMap(Generic[T]):
             spans.append((low, middle))
             found = tree[middle]
             if found.start <= key:
-                if (found.end is None or key < found.end) and found.members:
+                if found.end is None or key < found.end:
                     yield found.members
                 spans.append((middle + 1, high))
 
@@ -88,6 +105,7 @@ class IntervalMap(Generic[T]):
         self._set_reach(0, len(self._tree))
         self._fresh = []
         self._unused = 0
+        self._cuts = None
 
     def _set_reach(self, low: int, high: int) -> bytes | None:
         """Fills in the subtree of [low, high); returns its largest end, b"" if it is empty."""

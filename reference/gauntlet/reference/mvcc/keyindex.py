@@ -101,8 +101,18 @@ class KeyIndex:
 
     def current(self, key: bytes) -> Entry | None:
         """The last put of a key that exists."""
-        history = self.history(key)
+        history = self._tables[hash(key) % _TABLES].get(key)
         return history[-1] if history and history[-1][VERSION] else None
+
+    def previous(self, key: bytes, rev: bytes, main: int) -> bytes:
+        """The pair one revision before the change `rev` of `main`; empty if that revision created it."""
+        history = self._tables[hash(key) % _TABLES].get(key, ())
+        at = len(history) - 1 if history and history[-1][REVISION] is rev else bisect_left(history, (rev,))
+        if at == len(history) or history[at][CREATED] == main:
+            return b""
+        while at and history[at - 1][REVISION].startswith(rev[:8]):  # of the same txn
+            at -= 1
+        return history[at - 1][PAIR] if at and history[at - 1][VERSION] else b""
 
     def live_keys(self, key: bytes, end: bytes, limit: int = 0) -> list[bytes]:
         """The keys of a range that exist now, at most `limit` when positive."""

@@ -24,10 +24,10 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb
 from gauntlet.reference.formats.varint import encode, field_uint
 from gauntlet.reference.mvcc.compaction import CompactionJob
-from gauntlet.reference.mvcc.keyindex import CREATED, REVISION, VERSION, Entry
+from gauntlet.reference.mvcc.decoded import Compare, Put
+from gauntlet.reference.mvcc.keyindex import CREATED, PAIR, REVISION, VERSION, Entry
 from gauntlet.reference.mvcc.revision import main_of
 from gauntlet.reference.mvcc.store import Change, RangeResult, Store, WriteTxn
-from gauntlet.reference.steps import Steps
 
 LeaseExists = Callable[[int], bool]
 
@@ -47,6 +47,8 @@ class View(Protocol):
     def range(
         self, key: bytes, end: bytes, revision: int = 0, limit: int = 0, count_only: bool = False
     ) -> RangeResult: ...
+
+    def entry(self, key: bytes) -> Entry | None: ...
 
 
 # Range.
@@ -177,7 +179,7 @@ def last_fields(more: bool, count: int) -> bytes:
     return (_MORE if more else b"") + field_uint(_COUNT, count)
 
 
-# Put and delete.
+# Put.
 
 
 def put(
@@ -187,95 +189,60 @@ def put(
     check_put_in(store, request, lease_exists)
     change = store.write()
     response = pb.PutResponse()
-    put_in(change, request, response)
+    response.header.revision, previous = put_in(change, request)
+    if previous:
+        response.prev_kv.MergeFromString(previous)
     return response, change.end()
 
 
-def check_put_in(view: View, request: pb.PutRequest, lease_exists: LeaseExists) -> None:
+def check_put_in(view: View, request: Put | pb.PutRequest, lease_exists: LeaseExists) -> None:
     if request.lease and not lease_exists(request.lease):
         raise errors.LEASE_NOT_FOUND.fresh()
-    if (request.ignore_value or request.ignore_lease) and not view.range(request.key, b"", 0, 0, True).count:
+    if (request.ignore_value or request.ignore_lease) and view.entry(request.key) is None:
         raise errors.KEY_NOT_FOUND.fresh()
 
 
-def put_in(change: WriteTxn, request: pb.PutRequest, response: pb.PutResponse) -> None:
-    """Writes a put that has been checked."""
-    key, value, lease = request.key, request.value, request.lease
-    if request.prev_kv or request.ignore_value or request.ignore_lease:
-        found = change.range(key, b"").encoded
-        if found:
-            previous = mvccpb.KeyValue.FromString(found[0])
-            if request.prev_kv:
-                response.prev_kv.MergeFromString(found[0])
-        else:
-            previous = mvccpb.KeyValue()
+def put_in(change: WriteTxn, request: Put | pb.PutRequest) -> tuple[int, bytes]:
+    """Writes a put that has been checked. Gives its revision, and the previous pair if that is asked for."""
+    key, value, lease, previous = request.key, request.value, request.lease, b""
+    if request.prev_kv and (entry := change.entry(key)):
+        previous = entry[PAIR]
+    if request.ignore_value or request.ignore_lease:
+        kept = mvccpb.KeyValue.FromString(entry[PAIR] if (entry := change.entry(key)) else b"")
         if request.ignore_value:
-            value = previous.value
+            value = kept.value
         if request.ignore_lease:
-            lease = previous.lease
-    response.header.revision = change.put(key, value, lease)
-
-
-def delete_in(
-    change: WriteTxn, request: pb.DeleteRangeRequest, response: pb.DeleteRangeResponse, previous: bool
-) -> Steps[None]:
-    """`previous`: whether the answer is to have the pairs that were there."""
-    key, end = request.key, request.range_end
-    deleted = DELETED_AT_ONCE
-    while deleted == DELETED_AT_ONCE:
-        if previous:
-            for raw in change.range(key, end, 0, DELETED_AT_ONCE).encoded:
-                response.prev_kvs.add().MergeFromString(raw)
-        deleted = change.delete_range(key, end, DELETED_AT_ONCE)
-        response.deleted += deleted
-        yield
-    response.header.revision = change.current_revision
+            lease = kept.lease
+    return change.put(key, value, lease), previous
 
 
 # Compares.
 
+_VERSION, _CREATE, _MOD = pb.Compare.VERSION, pb.Compare.CREATE, pb.Compare.MOD
+_VALUE, _LEASE, _EQUAL = pb.Compare.VALUE, pb.Compare.LEASE, pb.Compare.EQUAL
 
-def holds(view: View, compare: pb.Compare) -> bool:
+
+def holds(view: View, compare: Compare) -> bool:
     """Whether a comparison of one key holds; `compares` judges those of ranges."""
-    target = compare.target
-    if target in (pb.Compare.VALUE, pb.Compare.LEASE):
-        kvs = view.range(compare.key, b"").kvs
-        if target == pb.Compare.VALUE:
-            # An absent value cannot be told from an empty one on the wire, so comparing it always fails.
-            return bool(kvs) and relation(compare.result, kvs[0].value, compare.value)
-        return relation(compare.result, kvs[0].lease if kvs else 0, compare.lease)
-    found = view.range(compare.key, b"").entries
-    return relation(compare.result, _number(target, found[0]) if found else 0, wanted(compare))
-
-
-def _number(target: int, entry: Entry) -> int:
-    if target == pb.Compare.VERSION:
-        return entry[VERSION]
-    if target == pb.Compare.CREATE:
-        return entry[CREATED]
-    if target == pb.Compare.MOD:
-        return main_of(entry[REVISION])
-    return 0  # a target that we do not know is equal to anything
-
-
-def wanted(compare: pb.Compare) -> Any:
-    """What a key is compared with: bytes for its value, a number for anything else."""
-    # Only the field that was sent is set; that of another target leaves this one at zero, as upstream has it.
-    field = _WANTED.get(compare.target)
-    return 0 if field is None else getattr(compare, field)
-
-
-_WANTED = {
-    pb.Compare.VERSION: "version",
-    pb.Compare.CREATE: "create_revision",
-    pb.Compare.MOD: "mod_revision",
-    pb.Compare.VALUE: "value",
-    pb.Compare.LEASE: "lease",
-}
+    key, _, target, result, wanted = compare
+    if (entry := view.entry(key)) is None:
+        # An absent value cannot be told from an empty one on the wire, so comparing it always fails.
+        return target != _VALUE and relation(result, 0, wanted)
+    found: int | bytes = 0  # a target that we do not know is equal to anything
+    if target == _MOD:
+        found = main_of(entry[REVISION])
+    elif target == _CREATE:
+        found = entry[CREATED]
+    elif target == _VERSION:
+        found = entry[VERSION]
+    elif target in (_VALUE, _LEASE):
+        pair = mvccpb.KeyValue.FromString(entry[PAIR])
+        found = pair.value if target == _VALUE else pair.lease
+    return relation(result, found, wanted)
 
 
 def relation(result: int, left: Any, right: Any) -> bool:
-    if result == pb.Compare.EQUAL:
+    if result == _EQUAL:
         return bool(left == right)
     if result == pb.Compare.NOT_EQUAL:
         return bool(left != right)

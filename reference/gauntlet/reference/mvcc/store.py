@@ -19,7 +19,7 @@ Rules (etcd's mvcc store):
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from typing import NamedTuple, Protocol
 from weakref import WeakSet
 
@@ -30,7 +30,7 @@ from gauntlet.reference.formats.varint import MASK64, encode, field_bytes, field
 from gauntlet.reference.mvcc import revision
 from gauntlet.reference.mvcc.compaction import FINISHED, SCHEDULED, CompactionJob
 from gauntlet.reference.mvcc.hashing import HashCache, hash_changes, hash_everything
-from gauntlet.reference.mvcc.keyindex import CREATED, PAIR, VERSION, Entry, KeyIndex
+from gauntlet.reference.mvcc.keyindex import CREATED, PAIR, VERSION, Entry, KeyIndex, key_in
 from gauntlet.reference.steps import Steps
 
 Change = tuple[bytes, int, bytes, bytes]
@@ -117,13 +117,17 @@ class Store:
             job.done = True
         self.compactions.clear()
 
-    # Reading. WriteTxn and Past have the same two methods: what `operations` calls a view.
+    # Reading. WriteTxn and Past have the same three methods: what `operations` calls a view.
 
     def range(
         self, key: bytes, end: bytes, revision: int = 0, limit: int = 0, count_only: bool = False
     ) -> RangeResult:
         """Reads one key (empty end), everything from a key on (end of one zero byte), or [key, end)."""
         return self.read(self, key, end, revision, limit, count_only)
+
+    def entry(self, key: bytes) -> Entry | None:
+        """Of one key at present."""
+        return next(iter(self.range(key, b"").entries), None)
 
     def bound(self, at: int) -> bytes:
         """Revision `at`, zero or less for the present, as the index takes it. COMPACTED, FUTURE_REV."""
@@ -157,20 +161,20 @@ class Store:
             raise errors.COMPACTED.fresh()
         return revision.bound_after(at)
 
-    def changes(self, first: int, limit: int) -> Steps[tuple[list[mvccpb.Event], int]]:
-        """The changes from revision `first` on as events, at least `limit` if there are that many, and always
-        whole revisions; with the revision that reading goes on from."""
+    def changes(self, first: int, limit: int) -> Steps[tuple[list[Change], int]]:
+        """The changes from revision `first` on, without their leases: at least `limit` if there are that
+        many, and always whole revisions; with the revision that reading goes on from."""
         current = self.current_revision
         pairs = self.backend.range(KEY, revision.key_of(max(first, 0)), revision.bound_after(current), limit)
-        events = [event_of(rev, raw) for rev, raw in pairs]
+        found = [(key_in(raw), 0, rev, raw) for rev, raw in pairs]
         if len(pairs) < limit:
-            return events, max(first, current + 1)
+            return found, max(first, current + 1)
         last = revision.main_of(pairs[-1][0])
         end = revision.bound_after(last)
         while pairs := self.backend.range(KEY, revision.successor(pairs[-1][0]), end, _READ_AT_ONCE):
-            events += [event_of(rev, raw) for rev, raw in pairs]
+            found += [(key_in(raw), 0, rev, raw) for rev, raw in pairs]
             yield
-        return events, last + 1
+        return found, last + 1
 
     # Writing.
 
@@ -280,6 +284,9 @@ class WriteTxn:
     ) -> RangeResult:
         return self.store.read(self, key, end, revision, limit, count_only)
 
+    def entry(self, key: bytes) -> Entry | None:
+        return self.store.index.current(key)
+
     def bound(self, at: int) -> bytes:
         return self.store.bound_for(self, at)
 
@@ -337,22 +344,10 @@ class Past:
     ) -> RangeResult:
         return self.store.read(self, key, end, revision, limit, count_only)
 
+    def entry(self, key: bytes) -> Entry | None:
+        return next(iter(self.range(key, b"").entries), None)
+
     def bound(self, at: int) -> bytes:
         if 0 < at != self.current_revision:
             return self.store.bound_for(self, at)
         return b"" if self._bound == revision.bound_after(self.store.newest) else self._bound
-
-
-def events_of(changes: Iterable[Change]) -> list[mvccpb.Event]:
-    """Changes as watchers see them."""
-    return [event_of(rev, raw) for _, _, rev, raw in changes]
-
-
-def event_of(rev: bytes, raw: bytes) -> mvccpb.Event:
-    """A stored change as watchers see it."""
-    event = mvccpb.Event()
-    event.kv.MergeFromString(raw)
-    if revision.is_tombstone(rev):
-        event.type = mvccpb.Event.DELETE
-        event.kv.mod_revision = revision.main_of(rev)
-    return event

@@ -5,28 +5,31 @@ Rules (etcd's txn package):
 - All compares, nested ones too, look at the state before the txn and choose one path through it. Then every
   operation on the path is checked against that same state; only then is anything written. A compare of the
   value of a key that does not exist fails; of anything else it sees zero.
-- Response headers inside a txn hold the revision at that point, those of nested txns none; the outermost
-  holds the revision afterwards. The service adds cluster, member and term.
+- Response headers inside a txn hold the revision at that point, those of nested txns none. The service adds
+  the outermost, with the revision afterwards.
 - A put of a key that the same txn has deleted is refused (`checks`). Where the log has one all the same, from
   a member that does not, it finds an empty value and no lease to keep.
 - One that only reads does not go through the log. It is of one revision all the same.
 
 The entries behind a long txn wait until it has written. So all its ranges are compared at once (`compares`),
-and what its answer has to tell of keys is read later, by whoever needs that answer, as it was then.
+and what its answer has to tell of keys is read later, by whoever needs that answer, as it was then. Responses
+are joined from the pairs as they are stored.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any
 
 from gauntlet.api import errors
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.reference.formats.varint import encode, field_bytes, field_uint
 from gauntlet.reference.mvcc import compares, long_reads, operations
-from gauntlet.reference.mvcc.compares import Question
+from gauntlet.reference.mvcc.decoded import Compare, Delete, Put, Txn
 from gauntlet.reference.mvcc.operations import LeaseExists
 from gauntlet.reference.mvcc.store import Change, Past, Store, WriteTxn
 from gauntlet.reference.steps import Steps
@@ -34,52 +37,61 @@ from gauntlet.reference.steps import Steps
 View = WriteTxn | Past
 Late = Callable[[], Steps["int | list[Late]"]]
 """Reads something into an answer; gives its size in bytes, or the reads that it consists of."""
+Fields = list["bytes | tuple[bytes, Fields]"]
+"""Of a response: encoded ones, and the responses of operations that may still grow, each with its tag."""
 
-# Reading a value may take as long as looking at so many keys.
-_VALUE = 8
 # An answer that tells nothing twice is no larger than the store; this is for what is told of each pair.
 _SPARE = 64 << 20
 TOO_LARGE = RpcError(Code.RESOURCE_EXHAUSTED, "etcdserver: the txn reads more than twice what there is")
 
+_RANGE, _PUT, _DELETE, _TXN = b"\x0a", b"\x12", b"\x1a", b"\x22"  # tags of ResponseOp
+_SUCCEEDED, _NO_HEADER, _NO_RESPONSE = b"\x10\x01", b"\x0a\x00", b"\x1a\x00"
+_PREVIOUS_PUT, _DELETED, _PREVIOUS_DELETED = b"\x12", b"\x10", b"\x1a"
 
-class _ComparesRanges(Exception):
-    """Few txns do, so the others are not searched for such compares first."""
 
-
-class _Path(NamedTuple):
-    """The branch that a txn takes. `requests`: each with its kind; for a nested txn its path."""
+@dataclass(slots=True)
+class Outcome:
+    """The branch that a txn takes, and its response. `operations`: for a nested txn, its outcome."""
 
     succeeded: bool
-    requests: list[tuple[str | None, Any]]
+    operations: list[Any]
     writes: bool
+    fields: Fields
+
+    def encoded(self) -> bytes:
+        """The response without its header."""
+        return _encoded(self.fields)
 
 
 def write(
-    store: Store, request: pb.TxnRequest, lease_exists: LeaseExists, late: list[Late] | None = None
-) -> Steps[tuple[pb.TxnResponse, list[Change]]]:
+    store: Store, txn: Txn, lease_exists: LeaseExists, late: list[Late] | None = None
+) -> Steps[tuple[Outcome, list[Change]]]:
     """Carries out a txn. Raises what its path would raise first, having changed nothing. `late` gets what is
     left to read for the answer; without it all of that is read meanwhile."""
-    change = store.write()
-    response = yield from _carry_out(change, request, lease_exists, late)
-    return response, change.end()
+    change = WriteTxn(store)
+    judged = (yield from compares.judge(change, txn.range_compares)) if txn.range_compares else {}
+    outcome = _choose_path(change, txn, judged, lease_exists)
+    yield from _execute(change, outcome, late)
+    return outcome, change.end()
 
 
 def delete_range(
     store: Store, request: pb.DeleteRangeRequest, late: list[Late] | None = None
-) -> Steps[tuple[pb.DeleteRangeResponse, list[Change]]]:
+) -> Steps[tuple[Outcome, list[Change]]]:
     """The same for a delete; it cannot fail."""
-    change = store.write()
-    response = pb.DeleteRangeResponse()
-    yield from _delete(change, request, response, late)
-    return response, change.end()
+    change = WriteTxn(store)
+    fields = yield from _delete(change, request, late)
+    return Outcome(True, [], True, fields), change.end()
 
 
-def read(store: Store, request: pb.TxnRequest) -> Steps[pb.TxnResponse]:
-    """The same for a txn that writes nothing."""
+def read(store: Store, txn: Txn) -> Steps[tuple[Outcome, int]]:
+    """The same for a txn that writes nothing, with the revision that it is of."""
     late: list[Late] = []
-    response = yield from _carry_out(Past(store), request, lambda _: False, late)
+    now = Past(store)
+    outcome = _choose_path(now, txn, (yield from compares.judge(now, txn.range_compares)), lambda _: False)
+    yield from _execute(now, outcome, late)
     yield from complete(store, late)
-    return response
+    return outcome, now.current_revision
 
 
 def complete(store: Store, late: Iterable[Late]) -> Steps[None]:
@@ -95,87 +107,29 @@ def complete(store: Store, late: Iterable[Late]) -> Steps[None]:
         yield
 
 
-def is_long(store: Store, request: pb.TxnRequest, most: int) -> bool:
-    """Whether a txn has more than `most` keys to look at; one that is in several ranges counts as often."""
-    return _left(store, request, most) < 0
-
-
-def _left(store: Store, request: pb.TxnRequest, left: int) -> int:
-    """Counts down, and stops below zero. Every txn comes here: slices are faster to walk than the fields."""
-    extent = store.index.extent
-    for compare in request.compare[:]:
-        if (left := left - (extent(compare.key, end) if (end := compare.range_end) else 1)) < 0:
-            return left
-    for op in request.success[:] + request.failure[:]:
-        kind = op.WhichOneof("request")
-        if kind == "request_range":
-            asked = op.request_range
-            left -= extent(asked.key, asked.range_end) if asked.range_end else _VALUE
-        elif kind == "request_delete_range":
-            left -= store.index.count(op.request_delete_range.key, op.request_delete_range.range_end)
-        elif kind == "request_txn":
-            left = _left(store, op.request_txn, left)
-        else:
-            left -= 1
-        if left < 0:
-            break
-    return left
-
-
-def _carry_out(
-    view: View, request: pb.TxnRequest, lease_exists: LeaseExists, late: list[Late] | None
-) -> Steps[pb.TxnResponse]:
-    try:
-        path = _choose_path(view, request, None, lease_exists)
-    except _ComparesRanges:
-        judged = yield from compares.judge(view, _range_compares(request))
-        path = _choose_path(view, request, judged, lease_exists)
-    response = pb.TxnResponse()
-    yield from _execute(view, path, response, late)
-    response.header.revision = view.current_revision
-    return response
-
-
-def _range_compares(request: pb.TxnRequest) -> Iterator[pb.Compare]:
-    for compare in request.compare:
-        if compare.range_end:
-            yield compare
-    for op in (*request.success, *request.failure):
-        if op.HasField("request_txn"):
-            yield from _range_compares(op.request_txn)
-
-
-def _choose_path(
-    view: View, request: pb.TxnRequest, judged: dict[Question, bool] | None, lease_exists: LeaseExists
-) -> _Path:
-    """Raises what an operation on it would; and without `judged`, _ComparesRanges where that is needed."""
+def _choose_path(view: View, txn: Txn, judged: dict[Compare, bool], lease_exists: LeaseExists) -> Outcome:
+    """Raises what an operation on it would."""
     succeeded = True
-    for compare in request.compare[:]:
-        if not compare.range_end:
-            succeeded = operations.holds(view, compare)
-        elif judged is None:
-            raise _ComparesRanges
-        else:
-            succeeded = judged[Question.of(compare)]
-        if not succeeded:
+    for compare in txn.compares:
+        if not (succeeded := judged[compare] if compare.range_end else operations.holds(view, compare)):
             break
-    requests: list[tuple[str | None, Any]] = []
+    taken: list[Any] = []
     writes = False
-    for op in (request.success if succeeded else request.failure)[:]:
-        kind = op.WhichOneof("request")
-        asked: Any = kind and getattr(op, kind)
-        if kind == "request_range":
-            if at := asked.revision:
-                _check_revision(view, at)
-        elif kind == "request_txn":
-            asked = _choose_path(view, asked, judged, lease_exists)
-            writes |= asked.writes
-        else:
+    for op in txn.success if succeeded else txn.failure:
+        if isinstance(op, Put):
             writes = True
-            if kind == "request_put":
-                operations.check_put_in(view, asked, lease_exists)
-        requests.append((kind, asked))
-    return _Path(succeeded, requests, writes)
+            if op.lease or op.ignore_value or op.ignore_lease:
+                operations.check_put_in(view, op, lease_exists)
+        elif isinstance(op, Txn):
+            taken.append(nested := _choose_path(view, op, judged, lease_exists))
+            writes |= nested.writes
+            continue
+        elif op is None or isinstance(op, Delete):
+            writes = True
+        elif at := op.revision:
+            _check_revision(view, at)
+        taken.append(op)
+    return Outcome(succeeded, taken, writes, [_SUCCEEDED] if succeeded else [])
 
 
 def _check_revision(view: View, at: int) -> None:
@@ -186,38 +140,41 @@ def _check_revision(view: View, at: int) -> None:
         raise errors.COMPACTED.fresh()
 
 
-def _execute(view: View, path: _Path, response: pb.TxnResponse, late: list[Late] | None) -> Steps[None]:
-    response.succeeded = path.succeeded
-    response.header.SetInParent()
-    add = response.responses.add
-    for kind, asked in path.requests:
-        result = add()
-        if kind == "request_range":
-            answer = result.response_range
-            answer.header.revision = view.current_revision
-            if late is None:
-                yield from _read(view, asked, answer)
-            else:
-                late.append(partial(_read, _as_it_is(view), asked, answer))
-                yield
-        elif kind == "request_txn":
-            if late is None or asked.writes:
-                yield from _execute(view, asked, result.response_txn, late)
-            else:
-                late.append(partial(_reads_of, _as_it_is(view), asked, result.response_txn))
-                yield
-        elif not isinstance(view, WriteTxn):
-            raise AssertionError("only a txn that reads is carried out on a view")
-        elif kind == "request_put":
-            operations.put_in(view, asked, result.response_put)
+def _execute(view: View, outcome: Outcome, late: list[Late] | None) -> Steps[None]:
+    add = outcome.fields.append
+    for op in outcome.operations:
+        if isinstance(op, Put):
+            assert isinstance(view, WriteTxn), "only a txn that reads is carried out on the past"
+            revision, previous = operations.put_in(view, op)
+            add(_response(_PUT, _header(revision) + (previous and field_bytes(_PREVIOUS_PUT, previous))))
             yield
-        elif kind == "request_delete_range":
-            yield from _delete(view, asked, result.response_delete_range, late)
+        elif isinstance(op, Delete):
+            assert isinstance(view, WriteTxn)
+            fields = yield from _delete(view, op, late)
+            fields.insert(0, _header(view.current_revision))
+            add((_DELETE, fields))
+        elif isinstance(op, Outcome):
+            op.fields.insert(0, _NO_HEADER)
+            add((_TXN, op.fields))
+            if late is None or op.writes:
+                yield from _execute(view, op, late)
+            else:
+                late.append(partial(_reads_of, _as_it_is(view), op))
+                yield
+        elif op is None:
+            add(_NO_RESPONSE)
+        else:
+            add((_RANGE, fields := [_header(view.current_revision)]))
+            if late is None:
+                yield from _read(view, op, fields)
+            else:
+                late.append(partial(_read, _as_it_is(view), op, fields))
+                yield
 
 
-def _reads_of(view: Past, path: _Path, response: pb.TxnResponse) -> Steps[list[Late]]:
+def _reads_of(view: Past, outcome: Outcome) -> Steps[list[Late]]:
     late: list[Late] = []
-    yield from _execute(view, path, response, late)
+    yield from _execute(view, outcome, late)
     return late
 
 
@@ -225,29 +182,56 @@ def _as_it_is(view: View) -> Past:
     return view.now() if isinstance(view, WriteTxn) else view
 
 
-def _read(view: View, request: pb.RangeRequest, response: pb.RangeResponse) -> Steps[int]:
+def _read(view: View, request: pb.RangeRequest, fields: Fields) -> Steps[int]:
     body = yield from long_reads.range_in(view, request)
-    response.MergeFromString(body)
+    fields.append(body)
     return len(body)
 
 
 def _delete(
-    change: WriteTxn,
-    request: pb.DeleteRangeRequest,
-    response: pb.DeleteRangeResponse,
-    late: list[Late] | None,
-) -> Steps[None]:
-    previous = request.prev_kv
+    change: WriteTxn, request: Delete | pb.DeleteRangeRequest, late: list[Late] | None
+) -> Steps[Fields]:
+    key, end, previous = request.key, request.range_end, request.prev_kv
+    fields: Fields = [b""]
     if previous and late is not None:
         previous = False
-        late.append(partial(_read_deleted, change.now(), request, response))
-    yield from operations.delete_in(change, request, response, previous)
+        late.append(partial(_read_deleted, change.now(), key, end, fields))
+    count, deleted = 0, operations.DELETED_AT_ONCE
+    while deleted == operations.DELETED_AT_ONCE:
+        if previous:
+            fields.append(_previous(change.range(key, end, 0, deleted).encoded))
+        deleted = change.delete_range(key, end, deleted)
+        count += deleted
+        yield
+    fields[0] = field_uint(_DELETED, count)
+    return fields
 
 
-def _read_deleted(
-    before: Past, request: pb.DeleteRangeRequest, response: pb.DeleteRangeResponse
-) -> Steps[int]:
-    pairs = pb.RangeRequest(key=request.key, range_end=request.range_end)
-    body = yield from long_reads.range_in(before, pairs)
-    response.prev_kvs.extend(pb.RangeResponse.FromString(body).kvs)
-    return len(body)
+def _read_deleted(before: Past, key: bytes, end: bytes, fields: Fields) -> Steps[int]:
+    size = 0
+    for part in before.store.index.parts(key, end, long_reads.STEP):
+        fields.append(pairs := _previous(before.range(*part).encoded))
+        size += len(pairs)
+        yield
+    return size
+
+
+def _previous(pairs: list[bytes]) -> bytes:
+    return b"".join([field_bytes(_PREVIOUS_DELETED, pair) for pair in pairs])
+
+
+def _header(revision: int) -> bytes:
+    encoded = encode(revision)
+    return b"\x0a%c\x18%b" % (1 + len(encoded), encoded)
+
+
+def _response(tag: bytes, body: bytes) -> bytes:
+    """The response of one operation, as a field of the txn's."""
+    size = encode(len(body))
+    return b"".join((b"\x1a", encode(1 + len(size) + len(body)), tag, size, body))
+
+
+def _encoded(fields: Fields) -> bytes:
+    return b"".join(
+        [field if isinstance(field, bytes) else _response(field[0], _encoded(field[1])) for field in fields]
+    )

@@ -38,36 +38,18 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from enum import Enum
-from functools import cached_property
 from itertools import islice
 
-from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.api.messages import mvccpb
+from gauntlet.reference.mvcc.events import Events, event_of
 from gauntlet.reference.mvcc.intervals import IntervalMap
-from gauntlet.reference.mvcc.store import Change, Past, Store, events_of
+from gauntlet.reference.mvcc.revision import is_tombstone, main_of
+from gauntlet.reference.mvcc.store import Change, Past, Store
 from gauntlet.reference.steps import Steps
-
-
-class Events(list[mvccpb.Event]):
-    """What some watchers are given at once. Nobody changes it."""
-
-    @cached_property
-    def encoded(self) -> bytes:
-        """As the last field of a WatchResponse."""
-        encoded: bytes = pb.WatchResponse(events=self).SerializeToString()
-        return encoded
-
-    @cached_property
-    def texts(self) -> dict[str, bytes]:
-        """The same in other forms."""
-        return {}
-
 
 Sink = Callable[["Watcher", int, Events], bool]
 _Made = dict[tuple[tuple[int, ...], bool], Events]  # by the places of the changes, and prev_kv
 
 _FROM_KEY = b"\x00"
-_PUT = mvccpb.Event.PUT
 
 # The most watchers that one commit, or one turn of `sync`, serves.
 WATCHERS_PER_TURN = 128
@@ -129,10 +111,11 @@ class Watcher:
         self.spared: Past | None = None  # while it is behind by the hub's choice: keeps what it needs
         self.compact_revision = 0  # not zero: ended, or about to, because of this compaction
 
-    def wants(self, event: mvccpb.Event) -> bool:
+    def wants(self, rev: bytes) -> bool:
+        """The change with this revision key."""
         if not (self.no_put or self.no_delete):
             return True
-        return not (self.no_put if event.type == _PUT else self.no_delete)
+        return not (self.no_delete if is_tombstone(rev) else self.no_put)
 
 
 class _Group:
@@ -172,42 +155,13 @@ def _upper(watcher: Watcher) -> bytes | None:
     return None if watcher.end == _FROM_KEY else watcher.end
 
 
-class _Batches:
-    """Events for watchers out of one list of changes. Those who get the same are given the same object."""
-
-    def __init__(self, store: Store, events: list[mvccpb.Event]) -> None:
-        self._store = store
-        self._events = events
-        self._with_previous: dict[int, mvccpb.Event] = {}
-        self.made: _Made = {}
-
-    def of(self, watcher: Watcher, places: list[int]) -> Events:
-        chosen = (tuple(places), watcher.prev_kv)
-        made = self.made.get(chosen)
-        if made is None:
-            pick = self._previous if watcher.prev_kv else self._events.__getitem__
-            made = self.made[chosen] = Events(pick(place) for place in places)
-        return made
-
-    def _previous(self, place: int) -> mvccpb.Event:
-        event = self._with_previous.get(place)
-        if event is None:
-            event = self._with_previous[place] = self._add_previous(self._events[place])
-        return event
-
-    def _add_previous(self, event: mvccpb.Event) -> mvccpb.Event:
-        kv = event.kv
-        before = kv.mod_revision - 1
-        created = event.type == _PUT and kv.create_revision == kv.mod_revision
-        if created or before < self._store.compact_revision:
-            return event
-        encoded = self._store.range(kv.key, b"", before).encoded
-        if not encoded:
-            return event
-        full = mvccpb.Event()
-        full.CopyFrom(event)
-        full.prev_kv.MergeFromString(encoded[0])
-        return full
+def _events(store: Store, changes: list[Change], places: list[int], previous: bool, made: _Made) -> Events:
+    """Those who get the same are given the same object."""
+    events = made.get(chosen := (tuple(places), previous))
+    if events is None:
+        fields = [event_of(changes[place], store if previous else None) for place in places]
+        events = made[chosen] = Events(b"".join(fields), len(fields))
+    return events
 
 
 class WatchHub:
@@ -277,9 +231,9 @@ class WatchHub:
         if len(changes) > EVENTS_AT_ONCE and self._synced.watchers:
             now = Past(self._store)
             for start in range(0, len(changes), EVENTS_AT_ONCE):
-                for event in events_of(changes[start : start + EVENTS_AT_ONCE]):
-                    for watcher in self._synced.watching(event.kv.key):
-                        if watcher.next_revision <= revision and watcher.wants(event):
+                for key, _, rev, _ in changes[start : start + EVENTS_AT_ONCE]:
+                    for watcher in self._synced.watching(key):
+                        if watcher.next_revision <= revision and watcher.wants(rev):
                             self._outrun(watcher, revision, now)
                 yield
             changes = []
@@ -290,16 +244,12 @@ class WatchHub:
         self._notified = revision
         if not changes or not self._synced.watchers:
             return
-        if len(changes) == 1 and not self._synced.watching(changes[0][0]):
-            return
-        events = events_of(changes)
-        most = min(WATCHERS_PER_TURN, EVENTS_PER_TURN // len(events))
-        batches = _Batches(self._store, events)
+        most = min(WATCHERS_PER_TURN, EVENTS_PER_TURN // len(changes))
         hits: dict[Watcher, list[int]] = {}
         crowded: Past | None = None
-        for place, event in enumerate(events):
-            for watcher in self._synced.watching(event.kv.key):
-                if watcher.next_revision > revision or not watcher.wants(event):
+        for place, (key, _, rev, _) in enumerate(changes):
+            for watcher in self._synced.watching(key):
+                if watcher.next_revision > revision or not watcher.wants(rev):
                     continue
                 if (places := hits.get(watcher)) is not None:
                     places.append(place)
@@ -308,12 +258,13 @@ class WatchHub:
                 else:
                     crowded = crowded or Past(self._store)
                     self._outrun(watcher, revision, crowded)
+        made: _Made = {}
         for watcher, places in hits.items():
             if crowded:
                 self._outrun(watcher, revision, crowded)
             elif watcher.state is State.SYNCED:  # no earlier sink of this commit cancelled it
                 watcher.next_revision = revision + 1
-                self._offer(watcher, revision, batches.of(watcher, places))
+                self._offer(watcher, revision, _events(self._store, changes, places, watcher.prev_kv, made))
 
     def sync(self, limit: int = 1000) -> bool:
         """One turn for those who are behind, reading about `limit` changes. Returns whether another turn now
@@ -371,23 +322,21 @@ class WatchHub:
             return
         revision = store.current_revision
         fair = max(1, EVENTS_PER_TURN // len(chosen))
-        events, following = yield from store.changes(first, min(limit, fair))
+        changes, following = yield from store.changes(first, min(limit, fair))
         if first < (spared or store).compact_revision:
             return  # some of it may be missing
-        batches = _Batches(store, events)
         origin = (store, first, store.compact_revision)
-        if self._made is not None and self._made[0] == origin:
-            batches.made = self._made[1]
-        self._made = (origin, batches.made)
+        made = self._made[1] if self._made is not None and self._made[0] == origin else {}
+        self._made = (origin, made)
         hits: dict[Watcher, list[int]] = {}
         compared = given = 0
         distinct = _Group()
         for watcher in alike.values():
             distinct.add(watcher)
-        for place, event in enumerate(events):
-            watching = distinct.watching(event.kv.key)
+        for place, (key, _, rev, _) in enumerate(changes):
+            watching = distinct.watching(key)
             for watcher in watching:
-                if watcher.next_revision <= event.kv.mod_revision and watcher.wants(event):
+                if watcher.next_revision <= main_of(rev) and watcher.wants(rev):
                     hits.setdefault(watcher, []).append(place)
             compared += 1 + len(watching)
             if compared > EVENTS_PER_TURN:
@@ -405,7 +354,7 @@ class WatchHub:
             places = hits.get(like)
             if places is None:
                 continue
-            self._offer(watcher, revision, batches.of(watcher, places))
+            self._offer(watcher, revision, _events(store, changes, places, watcher.prev_kv, made))
             given += len(places)
 
     def _review_spared(self, watcher: Watcher) -> None:

@@ -6,7 +6,8 @@ import asyncio
 from typing import TypeVar
 
 from gauntlet.api.wire.turns import Turns
-from gauntlet.reference.mvcc.watch import Events, Watcher, WatchHub
+from gauntlet.reference.mvcc.events import Events
+from gauntlet.reference.mvcc.watch import Watcher, WatchHub
 from gauntlet.reference.steps import Steps
 
 T = TypeVar("T")

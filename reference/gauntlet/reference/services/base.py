@@ -95,6 +95,8 @@ class Service:
 
     def _stamped(self, result: Applied) -> Any:
         response = result.response
+        if isinstance(response, txn.Outcome):
+            return self.only_a_header(result.revision) + response.encoded()
         if not response.header.revision:
             response.header.revision = result.revision
         self.fill(response.header)

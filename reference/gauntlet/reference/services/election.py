@@ -10,6 +10,7 @@ from gauntlet.api.keys import prefix_end
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb, v3electionpb
 from gauntlet.api.wire.types import Context, Reply, ServerStream
+from gauntlet.reference.mvcc.events import Events
 from gauntlet.reference.services.kv import KvService
 from gauntlet.reference.services.lease import LeaseService
 from gauntlet.reference.services.recipes import Steps, created_at, oldest
@@ -205,7 +206,7 @@ class Observer:
             self._follow(response.header, response.kvs[0])
             return
 
-        def first(now: int, events: list[mvccpb.Event]) -> bool:
+        def first(now: int, events: Events) -> bool:
             put = next((event.kv for event in events if event.type == mvccpb.Event.PUT), None)
             if put is not None:
                 self._steps.stop_watching()
@@ -218,7 +219,7 @@ class Observer:
     def _follow(self, header: pb.ResponseHeader, leader: mvccpb.KeyValue) -> None:
         self._send(header, leader)
 
-        def changed(now: int, events: list[mvccpb.Event]) -> bool:
+        def changed(now: int, events: Events) -> bool:
             if self._stream.backlog > MAX_BACKLOG:
                 return False
             for event in events:

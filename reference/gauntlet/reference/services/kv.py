@@ -13,9 +13,9 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.wire.types import Context, Reply, ServerStream
 from gauntlet.reference.apply import Applied
 from gauntlet.reference.mvcc import checks, long_reads, operations, txn
+from gauntlet.reference.mvcc.decoded import Txn, decode, decode_in_steps
 from gauntlet.reference.node import Node
-from gauntlet.reference.quota import put_cost, txn_cost
-from gauntlet.reference.request import Request
+from gauntlet.reference.quota import put_cost
 from gauntlet.reference.services.base import Quota, Service
 from gauntlet.reference.services.guard import Guard
 from gauntlet.reference.services.range_stream import RangeStream
@@ -73,32 +73,33 @@ class KvService(Service):
 
     def delete_range(self, context: Context, request: pb.DeleteRangeRequest, reply: Reply) -> None:
         checks.check_delete(request)
-        self._propose(context, Request("delete_range", request), reply)
+        self._propose(context, "delete_range", request, reply)
 
     def txn(self, context: Context, request: pb.TxnRequest, reply: Reply) -> None:
         if context.request_bytes <= CHECKED_AT_ONCE:
-            checks.check_txn(request, self._max_txn_ops)
-            self._serve_txn(context, request, reply)
+            checks.check_txn(decoded := decode(request), self._max_txn_ops)
+            self._serve_txn(context, decoded, reply)
             return
 
         def check() -> Steps[None]:
+            decoded = yield from decode_in_steps(request)
             try:
-                yield from checks.check_txn_in_steps(request, self._max_txn_ops)
+                yield from checks.check_txn_in_steps(decoded, self._max_txn_ops)
             except RpcError as error:
                 reply(error)
             else:
-                self.guard.attempt(lambda: self._serve_txn(context, request, reply), reply)
+                self.guard.attempt(lambda: self._serve_txn(context, decoded, reply), reply)
 
         self.turns.run(check())
 
-    def _serve_txn(self, context: Context, request: pb.TxnRequest, reply: Reply) -> None:
-        if not checks.is_read_only(request):
-            if self._quota.admits(txn_cost(request), reply):
-                self._propose(context, Request("txn", request), reply)
+    def _serve_txn(self, context: Context, request: Txn, reply: Reply) -> None:
+        if not request.read_only:
+            if self._quota.admits(request.cost, reply):
+                self._propose(context, "txn", request, reply)
             return
 
         def read() -> None:
-            if txn.is_long(self.node.machine.store, request, long_reads.STEP):
+            if request.is_long(self.node.machine.store.index, long_reads.STEP):
                 self.run(context, self._read_txn(request), reply)
             else:
                 self.guard.attempt(lambda: reply(finished(self._read_txn(request))), reply)
@@ -108,21 +109,22 @@ class KvService(Service):
                 context, lambda caller: self.guard.permissions.check_txn(caller, request), read, reply
             )
 
-        if checks.is_serializable(request):
+        if request.serializable:
             serve()
         else:
             self.when_linearizable(context, serve, reply)
 
-    def _propose(self, context: Context, request: Request, reply: Reply) -> None:
-        if self.node.machine.is_long(request):
-            context.in_line(partial(self.propose, context, request.name, request.body, reply))
+    def _propose(
+        self, context: Context, name: str, request: Txn | pb.DeleteRangeRequest, reply: Reply
+    ) -> None:
+        if self.node.machine.is_long(name, request):
+            context.in_line(partial(self.propose, context, name, request, reply))
         else:
-            self.propose(context, request.name, request.body, reply)
+            self.propose(context, name, request, reply)
 
-    def _read_txn(self, request: pb.TxnRequest) -> Steps[pb.TxnResponse]:
-        response = yield from txn.read(self.node.machine.store, request)
-        self.fill(response.header)
-        return response
+    def _read_txn(self, request: Txn) -> Steps[bytes]:
+        outcome, revision = yield from txn.read(self.node.machine.store, request)
+        return self.only_a_header(revision) + outcome.encoded()
 
     def compact(self, context: Context, request: pb.CompactionRequest, reply: Reply) -> None:
         def answer(result: Applied) -> None:

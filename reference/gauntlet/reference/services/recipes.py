@@ -22,6 +22,7 @@ from gauntlet.api.keys import prefix_end
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb
 from gauntlet.api.wire.types import Answer, Context, UnaryHandler
+from gauntlet.reference.mvcc.events import Events
 from gauntlet.reference.mvcc.watch import Watcher
 from gauntlet.reference.services.kv import KvService
 from gauntlet.reference.services.lease import LeaseService
@@ -107,14 +108,14 @@ class Steps:
         key: bytes,
         end: bytes,
         revision: int,
-        then: Callable[[int, list[mvccpb.Event]], bool],
+        then: Callable[[int, Events], bool],
     ) -> None:
         """Calls `then` with the store's revision and changes from `revision` on, until `stop_watching`.
 
         What it returns False for comes again later.
         """
 
-        def sink(watcher: Watcher, now: int, events: list[mvccpb.Event]) -> bool:
+        def sink(watcher: Watcher, now: int, events: Events) -> bool:
             if self.over:
                 return True
             if watcher.compact_revision:
@@ -142,7 +143,7 @@ class Steps:
                 then()
                 return
 
-            def changed(now: int, events: list[mvccpb.Event]) -> bool:
+            def changed(now: int, events: Events) -> bool:
                 if any(event.type == mvccpb.Event.DELETE for event in events):
                     self.stop_watching()
                     self.range(request, found)

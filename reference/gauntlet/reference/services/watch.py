@@ -21,7 +21,8 @@ from gauntlet.api.messages import mvccpb
 from gauntlet.api.wire.types import ServerStream
 from gauntlet.reference.auth.tokens import NOBODY
 from gauntlet.reference.formats.varint import MASK64, encode, field_uint
-from gauntlet.reference.mvcc.watch import EmptyWatchRangeError, Events, Watcher, check_range
+from gauntlet.reference.mvcc.events import Events
+from gauntlet.reference.mvcc.watch import EmptyWatchRangeError, Watcher, check_range
 from gauntlet.reference.node import Node
 from gauntlet.reference.services.base import Service
 from gauntlet.reference.services.guard import Guard

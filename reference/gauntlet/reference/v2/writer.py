@@ -28,8 +28,8 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.wire.turns import Turns
 from gauntlet.reference.apply import Applied
 from gauntlet.reference.auth.tokens import NOBODY, AuthInfo
+from gauntlet.reference.mvcc.decoded import decode
 from gauntlet.reference.node import Node
-from gauntlet.reference.quota import txn_cost
 from gauntlet.reference.server.pacing import in_turns, next_change
 from gauntlet.reference.server.upkeep import answer_of
 from gauntlet.reference.services.base import Quota
@@ -151,7 +151,8 @@ class Writer:
             draft.changes, draft.cleared = before, b""
         return fits
 
-    def _propose(self, txn: pb.TxnRequest, user: str, tell: Callable[[Applied], None]) -> None:
-        if self._quota.admits(txn_cost(txn), lambda _: tell(Applied(error=errors.NO_SPACE))):
+    def _propose(self, message: pb.TxnRequest, user: str, tell: Callable[[Applied], None]) -> None:
+        txn = decode(message)
+        if self._quota.admits(txn.cost, lambda _: tell(Applied(error=errors.NO_SPACE))):
             caller = AuthInfo(user, self._node.machine.auth.revision) if user else NOBODY
             self._node.propose("txn", txn, tell, caller)

@@ -10,6 +10,8 @@ from gauntlet.api import errors
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.reference.apply import Applied
 from gauntlet.reference.mvcc.compaction import CompactionJob
+from gauntlet.reference.mvcc.decoded import Delete, Put, Txn
+from gauntlet.reference.mvcc.txn import Outcome
 from gauntlet.reference.node import Node
 from gauntlet.reference.server.host import Clock
 from gauntlet.reference.server.metrics.tally import APPLY_BOUNDS, Histogram, Tally
@@ -76,31 +78,25 @@ class Applies:
         self._tally.puts += 1
         self._tally.put_bytes += len(request.key) + len(request.value)
 
-    def _delete(self, request: pb.DeleteRangeRequest, response: pb.DeleteRangeResponse) -> None:
+    def _delete(self, request: pb.DeleteRangeRequest, outcome: Outcome) -> None:
         self._tally.deletes += 1
 
-    def _txn(self, request: pb.TxnRequest, response: pb.TxnResponse) -> None:
-        if self._operations(request, response) > 1:
-            self._tally.txns += 1
-
-    def _operations(self, request: pb.TxnRequest, response: pb.TxnResponse) -> int:
-        """Counts the operations of the branch that was taken, nested ones too, unless they are read late."""
-        tally, done = self._tally, 0
-        taken = request.success if response.succeeded else request.failure
-        answered = response.responses
-        for number, asked in enumerate(taken[: len(answered)]):
-            kind = asked.WhichOneof("request")
-            if kind == "request_txn":
-                done += self._operations(asked.request_txn, answered[number].response_txn)
+    def _txn(self, request: Txn, outcome: Outcome) -> None:
+        """Counts the operations of the branch that was taken, nested ones too."""
+        tally, done, taken = self._tally, 0, outcome.operations[:]
+        for operation in taken:
+            if isinstance(operation, Outcome):
+                taken += operation.operations
                 continue
             done += 1
-            if kind == "request_put":
-                self._put(asked.request_put, None)
-            elif kind == "request_delete_range":
+            if isinstance(operation, Put):
+                tally.puts += 1
+                tally.put_bytes += len(operation.key) + len(operation.value)
+            elif isinstance(operation, Delete):
                 tally.deletes += 1
             else:
                 tally.ranges += 1
-        return done
+        tally.txns += done > 1
 
     def _grant(self, request: pb.LeaseGrantRequest, response: pb.LeaseGrantResponse) -> None:
         self._tally.leases_granted += 1

@@ -19,7 +19,7 @@ from gauntlet.api.wire.types import (
     StreamReceiver,
     UnaryHandler,
 )
-from gauntlet.reference.mvcc.checks import is_read_only
+from gauntlet.reference.formats.varint import take
 from gauntlet.reference.server.metrics.tally import APPLY_BOUNDS, Histogram, RpcTally, Tally
 from gauntlet.reference.services.base import CLIENT_VERSION, is_text
 from google.protobuf.message import Message
@@ -101,9 +101,10 @@ class Calls:
 
         def read(context: Context, request: pb.TxnRequest, reply: Reply) -> None:
             def answer(result: Answer) -> None:
-                if isinstance(result, pb.TxnResponse):
-                    self.tally.ranges += len(result.responses)
-                    self.tally.txns += len(result.responses) > 1
+                if isinstance(result, bytes):
+                    succeeded = result.startswith(b"\x10", take(result, 1)[1])  # the field behind the header
+                    self.tally.ranges += (count := len(request.success if succeeded else request.failure))
+                    self.tally.txns += count > 1
                 reply(result)
 
             handler(context, request, answer)
@@ -112,7 +113,11 @@ class Calls:
         self._unary.append(reads)
 
         def call(context: Context, request: pb.TxnRequest, reply: Reply) -> None:
-            (reads.call if is_read_only(request) else write)(context, request, reply)
+            for branch in (request.success, request.failure):
+                for op in branch:
+                    if not op.HasField("request_range"):
+                        return write(context, request, reply)
+            return reads.call(context, request, reply)
 
         return call
 
