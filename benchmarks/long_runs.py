@@ -31,7 +31,7 @@ from typing import Any, NamedTuple
 
 import psutil
 from gauntlet.harness import apart
-from gauntlet.harness.bench.results import Spread
+from gauntlet.harness.bench.intervals import Spread
 from gauntlet.workloads.registry import BUILT_IN, MIXED
 
 TOP = Path(__file__).resolve().parent.parent

@@ -24,6 +24,8 @@ RECORDED = {  # by members, load and callers; one caller's rate is the inverse o
     (1, "put", 100): 1.0,
     (1, "range", 1): 2.2,
     (1, "range", 100): 3.1,
+    (1, "kubernetes", 1): 0.7,
+    (1, "kubernetes", 100): 0.9,
     (1, "watch", 1): 0.7,
     (1, "watch", 100): 0.9,
     (1, "lease", 1): 1.3,
@@ -37,7 +39,7 @@ RECORDED = {  # by members, load and callers; one caller's rate is the inverse o
 def test_nothing_has_collapsed(nodes: int, tmp_path: Path) -> None:
     plan = BenchPlan(
         targets=(f"etcd:{witness()[0]}", "reference"),
-        loads=("put", "range", "watch", "lease") if nodes == 1 else ("put",),
+        loads=("put", "range", "kubernetes", "watch", "lease") if nodes == 1 else ("put",),
         nodes=(nodes,),
         in_flight=(1, 100),
         rates=NONE,
@@ -52,10 +54,10 @@ def test_nothing_has_collapsed(nodes: int, tmp_path: Path) -> None:
     assert not results.about["failures"]
     assert results.cells
     for cell in results.cells:
-        speed = results.speed(cell, "reference")
-        assert speed is not None, f"{cell.words()}: nothing was answered"
+        speeds = results.ratios(cell, "reference", "rate")
+        assert speeds, f"{cell.words()}: nothing was answered"
         # The best round: a collapse shows in all of them, a hiccup of the machine in one.
-        if speed.high < RECORDED[nodes, cell.load, cell.callers] / 2:
+        if max(speeds) < RECORDED[nodes, cell.load, cell.callers] / 2:
             if (busy := psutil.cpu_percent(interval=1.0)) > BUSY:
                 pytest.skip(f"{cell.words()} is slow, but other programs keep the cores {busy:.0f} % busy")
-            pytest.fail(f"{cell.words()}: {speed.high:.2f} of etcd's speed")
+            pytest.fail(f"{cell.words()}: {max(speeds):.2f} of etcd's speed")

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from gauntlet.harness import cli
+from gauntlet.harness.bench.baseline import WORSE, changes
 from gauntlet.harness.bench.cells import Cell, climb, in_order
 from gauntlet.harness.bench.generators import shares
 from gauntlet.harness.bench.job import Job, encoded, histogram
 from gauntlet.harness.bench.loads import Sizes
 from gauntlet.harness.bench.page import as_html
 from gauntlet.harness.bench.plan import BenchPlan, split_target
-from gauntlet.harness.bench.results import PERCENTILES, Results, Sample, regressions
+from gauntlet.harness.bench.results import PERCENTILES, Results, Sample
 from gauntlet.harness.bench.text import as_markdown, as_text
 
 SIZES = (("keys", 1000), ("value_size", 256))
@@ -46,7 +49,7 @@ def results(figures: dict[str, dict[Cell, dict[str, Sequence[float]]]]) -> Resul
     for target, cells in figures.items():
         for cell, named in cells.items():
             for number, values in enumerate(zip(*named.values(), strict=True), 1):
-                latencies = encoded([0.001] * 10) if not cell.once else b""
+                latencies = encoded([0.001] * 10_000) if not cell.once else b""
                 samples.append(Sample(cell, target, number, dict(zip(named, values, strict=True)), latencies))
     return Results(ABOUT, list(figures), samples)
 
@@ -55,11 +58,20 @@ def rates(*values: float) -> dict[Cell, dict[str, Sequence[float]]]:
     return {CLOSED: {"rate": values}}
 
 
+def regressions(before, now, threshold):
+    return [change for change in changes(before, now, threshold) if change.verdict == WORSE]
+
+
+def gate(folder, before, now, *options):
+    before.save(folder / "old")
+    now.save(folder / "new")
+    return cli.call(["bench", "--show", str(folder / "new"), "--baseline", str(folder / "old"), *options])
+
+
 def test_ratios_are_taken_within_a_round() -> None:
     """The machine was twice as slow in the second round, for both."""
     found = results({"a": rates(1000, 500, 1000), "b": rates(1100, 550, 1200)})
-    ratio = found.ratio(CLOSED, "b", "rate")
-    assert ratio == pytest.approx((1.1, 1.1, 1.2))
+    assert found.ratios(CLOSED, "b", "rate") == pytest.approx((1.1, 1.1, 1.2))
 
 
 @pytest.mark.parametrize(
@@ -75,18 +87,77 @@ def test_ratios_are_taken_within_a_round() -> None:
 )
 def test_one_target_is_held_against_its_own_figures(now: tuple[float, ...], worse: bool) -> None:
     before = results({"a": rates(1000, 1005, 990)})
-    assert any(each.sure for each in regressions(before, results({"a": rates(*now)}), 0.1)) is worse
+    assert bool(regressions(before, results({"a": rates(*now)}), 0.1)) is worse
 
 
-def test_what_is_worse_in_rounds_that_overlap_is_told(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    results({"a": rates(800, 1000, 1250)}).save(tmp_path / "old")
-    results({"a": rates(520, 650, 810)}).save(tmp_path / "new")
-    assert cli.call(["bench", "--show", str(tmp_path / "new"), "--baseline", str(tmp_path / "old")]) == 0
+def test_a_gate_names_what_is_undecided_and_fails_on_request(tmp_path, capsys):
+    before, now = results({"a": rates(800, 1000, 1250)}), results({"a": rates(520, 650, 810)})
+    assert gate(tmp_path, before, now) == 0
     said = capsys.readouterr().out
-    assert "(35% worse); the rounds overlap" in said
+    assert "undecided: a, put, 100 in flight: per second 650, was 1,000: 0.65 (0." in said
     assert "nothing is worse" not in said
+    assert gate(tmp_path, before, now, "--fail-undecided", "--json") == 2
+    printed = json.loads(capsys.readouterr().out)
+    assert (printed["exit_code"], printed["baseline"]["changes"][0]["verdict"]) == (2, "undecided")
+    steady = results({"a": rates(1000, 1001, 999)})
+    assert gate(tmp_path, steady, steady, "--fail-undecided") == 0
+
+
+@pytest.mark.parametrize(
+    ("about", "said"),
+    [
+        ({"loads": {"put": "2"}}, "the load put has changed since the baseline"),
+        ({"command": "gauntlet bench --connections 3"}, "--connections was 10, and is 3"),
+        ({"command": "gauntlet bench --tls"}, "--tls was off, and is on"),
+    ],
+)
+def test_a_gate_says_that_a_load_has_changed(about, said, tmp_path, capsys):
+    before = results({"a": rates(1000, 1001, 999)})
+    assert gate(tmp_path, before, now := replace(before, about=ABOUT | about)) == 0
+    assert said in capsys.readouterr().out
+    assert gate(tmp_path, before, now, "--fail-undecided") == 2
+
+
+@pytest.mark.parametrize(("count", "shown"), [(19, 0), (999, 1), (1000, 2), (10_000, 3)])
+def test_a_percentile_needs_ten_latencies_beyond_it(count, shown):
+    sample = Sample(CLOSED, "a", 1, dict.fromkeys(PERCENTILES, 1.0), encoded([0.001] * count))
+    heads = as_text(Results(ABOUT, ["a"], [sample]), None).splitlines()[1].replace(", ms", "").split()
+    assert heads == [*list(PERCENTILES)[:shown], "max"]
+
+
+def test_rates_that_come_in_steps_are_not_the_same_for_agreeing():
+    """Two batches of 400 ms end in each second, and a fifth more or less would not show."""
+    steps = {CLOSED: {"rate": (200,) * 5, "p50": (400,) * 5}}
+    assert as_text(results({"a": steps, "b": steps}), None).startswith("Too noisy to tell")
+
+
+@pytest.mark.parametrize("width", [40, 60, 80])
+def test_long_names_fit_too(width):
+    found = whole()
+    names = {"a": "etcd:3.7.4", "b <i>": "etcd:/home/somebody/src/etcd/bin/etcd --snapshot-count=1000 --x=y"}
+    samples = [replace(sample, target=names[sample.target]) for sample in found.samples]
+    text = as_text(Results(ABOUT, list(names.values()), samples), width)
+    assert max(map(len, text.splitlines())) <= width
+    assert "2.00 (2.00-2.00)" in text
+
+
+def test_json_has_intervals_and_conclusions(tmp_path, capsys):
+    whole().save(tmp_path / "saved")
+    assert cli.call(["bench", "--show", str(tmp_path / "saved"), "--json"]) == 0
+    printed = json.loads(capsys.readouterr().out)
+    assert [each["conclusion"] for each in printed["comparisons"]] == ["faster", "slower", "slower"]
+    assert printed["comparisons"][0]["speed"] == pytest.approx({"estimate": 2, "low": 2, "high": 2}, rel=0.01)
+    assert printed["measurements"][0]["figures"]["rate"] == 1100
+
+
+def test_a_target_may_be_given_twice():
+    assert list(BenchPlan(targets=("reference",) * 3).names) == ["reference", "reference #2", "reference #3"]
+
+
+def test_who_chooses_the_rounds_gets_no_more_unasked():
+    plans = (BenchPlan(), BenchPlan(rounds=3), BenchPlan(rounds=3, time_budget=50), BenchPlan(time_budget=0))
+    assert [plan.budget(10) for plan in plans] == [20, 0, 50, 0]
+    assert not BenchPlan(targets=("endpoints:127.0.0.1:1",), time_budget=50).budget(10)
 
 
 def test_a_page_says_which_versions_were_measured() -> None:
@@ -101,7 +172,7 @@ def test_several_targets_are_compared_by_their_ratios() -> None:
     assert not regressions(before, same, 0.1)
     (found,) = regressions(before, slower, 0.1)
     assert (found.target, found.figure) == ("b", "rate")
-    assert found.worse == pytest.approx(1 / 3)
+    assert found.ratio.middle == pytest.approx(2 / 3)
 
 
 def test_of_time_and_processors_less_is_better() -> None:
@@ -112,11 +183,11 @@ def test_of_time_and_processors_less_is_better() -> None:
 
 
 def whole() -> Results:
-    latencies = dict.fromkeys(PERCENTILES, (1.0, 1.0))
+    latencies = dict.fromkeys(PERCENTILES, (0.1, 0.1, 0.1))
     cells: dict[Cell, dict[str, Sequence[float]]] = {
-        CLOSED: {"rate": (1000, 1200), "cpu": (50, 60), "errors": (0, 0), **latencies},
-        **{opened(rate): {"rate": (rate, rate), **latencies} for rate in (100, 500, 1000, 1500)},
-        ONCE: {"seconds": (2.0, 4.0)},
+        CLOSED: {"rate": (1000, 1200, 1100), "cpu": (50, 60, 55), "errors": (0, 0, 0), **latencies},
+        **{opened(rate): {"rate": (rate, rate, rate), **latencies} for rate in (100, 500, 1000, 1500)},
+        ONCE: {"seconds": (2.0, 4.0, 3.0)},
     }
     double = {
         cell: {name: [value * 2 for value in values] for name, values in named.items()}
@@ -184,6 +255,8 @@ def test_a_plan_repeats_itself() -> None:
         ("--in-flight many", "'many' is no number"),
         ("--rates fast", "--rates takes auto, none or numbers"),
         ("--target simulated", "its time is virtual"),
+        ("--fail-undecided", "needs --baseline"),
+        ("--time-budget soon", "soon"),
         ("--threshold 10", "give it as 10%"),
         ("--baseline nowhere.json", "cannot be read"),
         ("--save nowhere/results.json", "cannot be written"),
@@ -228,9 +301,7 @@ def test_the_first_target_is_held_against_the_fastest_other_of_each_cell() -> No
     found = results(
         {name: rates(rate) | {ONCE: {"seconds": [took]}} for name, (rate, took) in figures.items()}
     )
-    assert "| put, 100 in flight | 1 | b | 0.50 (0.50-0.50) |\n| restart | 1 | c | 4.00 " in as_markdown(
-        found
-    )
+    assert "| put, 100 in flight | 1 | b | 0.50 |\n| restart | 1 | c | 4.00 " in as_markdown(found)
 
 
 def test_no_load_meets_the_keys_of_a_larger_one() -> None:
@@ -317,10 +388,11 @@ def test_what_else_can_be_measured(options: str, tmp_path: Path, monkeypatch: py
 @pytest.mark.parametrize(
     ("theirs", "said"),
     [
-        ((1200, 1300, 1100), "b is faster than a: 1.20 times its speed"),
-        ((500, 600, 900), "b is slower than a: 0.60 times its speed"),
-        ((1200, 1300, 990), "No measurable difference between b and a"),
-        ((1010, 1020, 1030), "No measurable difference between b and a"),
+        ((1200, 1210, 1190), "b is faster than a: 1.20 (1.16-1.24) times its speed"),
+        ((600, 610, 590), "b is slower than a: 0.60 (0.57-0.64) times its speed"),
+        ((410, 420, 1100), "Too noisy to tell b from a: 0.57 (0.08-4.31) times its speed"),
+        ((1010, 1015, 1020), "b is the same as a within 5%: 1.01 (1.00-1.03) times its speed"),
+        ((1030, 1040, 1050), "Too noisy to tell b from a: 1.04 (1.00-1.08) times its speed"),
         ((2000,), "Too few rounds to compare b with a: at least 3 are needed"),
     ],
 )

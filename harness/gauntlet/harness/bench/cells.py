@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import inspect
 import itertools
+import zlib
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final, Self
@@ -38,6 +40,10 @@ class Cell:
     @property
     def once(self) -> bool:
         return not (self.callers or self.rate)
+
+    @property
+    def speed_figure(self) -> str:
+        return "seconds" if self.once else "p99" if self.rate else "rate"
 
     def words(self, varied: Collection[str] = ()) -> str:
         """For people, with those of its sizes that are not the same everywhere."""
@@ -82,6 +88,16 @@ def _needs_whole_cluster(load: str) -> bool:
     return load in TIMED and TIMED[load].whole_store
 
 
+def version_of(load: str) -> str:
+    """Differs when the load asks for something else. That of a workload class is a checksum of its source."""
+    if ":" not in load:
+        return str((LOADS.get(load) or TIMED[load]).version)
+    try:
+        return f"{zlib.crc32(''.join(map(inspect.getsource, find(load))).encode()):08x}"
+    except (OSError, TypeError):  # it has no source
+        return "1"
+
+
 def size_names(load: str) -> tuple[str, ...]:
     if load in LOADS:
         return LOADS[load].sizes
@@ -98,7 +114,7 @@ def sizes_of(load: str, plan: BenchPlan) -> Iterator[Sizes]:
 
 
 def in_order(plan: BenchPlan) -> list[tuple[str, Sizes]]:
-    """All loads with few keys before any with more: keys that were written stay."""
+    """All loads with few keys before any with more: on a disposable cluster, keys that were written stay."""
     every = [(load, sizes) for load in plan.loads for sizes in sizes_of(load, plan)]
     return sorted(every, key=lambda each: each[1].keys if "keys" in size_names(each[0]) else min(plan.keys))
 

@@ -1,7 +1,8 @@
-"""The rounds: every target in turn, started fresh, with one measurement after the other.
+"""The rounds: each load on every target in turn, and each time on a new cluster with the same keys.
 
 A B B A A B ...: what the machine does meanwhile meets each of them as often, and neighbours are compared with
-each other. Members and clients talk directly; Toxiproxy stands between them only where a delay is asked for.
+each other. After the planned rounds, the cells that are undecided get more, while the time budget lasts.
+Members and clients talk directly; Toxiproxy stands between them only where a delay is asked for.
 """
 
 from __future__ import annotations
@@ -9,10 +10,11 @@ from __future__ import annotations
 import asyncio
 import shutil
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from itertools import count
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
@@ -26,11 +28,12 @@ from gauntlet.harness.bench.cells import (
     in_order,
     members,
     size_names,
-    sizes_of,
     units_of,
     varied,
+    version_of,
 )
 from gauntlet.harness.bench.channel import channel
+from gauntlet.harness.bench.conclusion import undecided
 from gauntlet.harness.bench.generator import send_all
 from gauntlet.harness.bench.generators import WARM_UP, BenchError, Generators, Load
 from gauntlet.harness.bench.histogram import Histogram
@@ -46,8 +49,8 @@ from gauntlet.harness.confinement.room import affordable
 from gauntlet.harness.confinement.terms import MIB, in_mib, new_run_prefix
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.versions import commit, versions
-from gauntlet.harness.redaction import redact, redact_json
-from gauntlet.harness.spec import TargetSpec
+from gauntlet.harness.redaction import redact_json
+from gauntlet.harness.spec import Kind
 from gauntlet.harness.targets import Member, Target, TargetOptions, TargetSpecError, create_target
 from gauntlet.harness.targets.foreign import not_offered
 from gauntlet.harness.targets.links import Toxic
@@ -56,101 +59,149 @@ from gauntlet.harness.tools.machine import machine
 from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
 
 STATUS: Final = "/etcdserverpb.Maintenance/Status"
+_KILLED: Final = (Kind.ETCD, Kind.REFERENCE)
+HOPS: Final = 4  # of a write and its response
 FILL: Final = 100  # keys written in one transaction
 FILL_BYTES: Final = 1 << 20
 
 # What a plan takes beside its measurements, in seconds, and the open loops until a target does not keep up.
-START_SECONDS, CELL_SECONDS, USUAL_RATES = 3.0, 0.3, 5
+START_SECONDS, CELL_SECONDS, USUAL_RATES = 2.0, 0.3, 5
 
 Say = Callable[[str], None]
+
+
+class Part(NamedTuple):
+    """What is measured on one cluster."""
+
+    nodes: int
+    load: str
+    sizes: Sizes
+
+    def has(self, cell: Cell) -> bool:
+        return replace(cell, callers=0, rate=0.0) == cell_of(self.load, self.nodes, self.sizes)
 
 
 class Comparison:
     """Use once."""
 
-    def __init__(self, plan: BenchPlan, directory: Path, say: Say) -> None:
-        """directory: where members have their disks while they run."""
+    def __init__(
+        self,
+        plan: BenchPlan,
+        directory: Path,
+        say: Say,
+        undecided: Callable[[Results], set[Cell]] = undecided,
+    ) -> None:
+        """directory: where members have their disks while they run. undecided: what needs further rounds."""
         self._plan = plan
         self._directory = directory
         self._say = say
+        self._undecided = undecided
         self._samples: list[Sample] = []
         self._versions: dict[str, str] = {}
         self._failures: list[str] = []
         self._caveats: list[str] = []
+        self._parts = [Part(nodes, load, sizes) for nodes in plan.nodes for load, sizes in in_order(plan)]
+        self._took: dict[Part, float] = {}  # seconds, the last time
 
     async def run(self) -> Results:
-        plan, begin = self._plan, machine()
-        self._say(f"about {minutes(plan):.1f} minutes")
-        plans = {target: await _within_room(plan, target) for target in plan.targets}
+        plan, begin, now = self._plan, machine(), asyncio.get_running_loop().time
+        planned = minutes(plan)
+        most = plan.budget(60 * planned) / 60 * (len(plan.targets) > 1 or self._undecided is not undecided)
+        further = f", and up to {most:.1f} while cells are undecided" * (most > planned)
+        self._say(f"about {planned:.1f} minutes{further}")
+        self._plans = {name: await _within_room(plan, target) for name, target in plan.names.items()}
+        loads = {load: version_of(load) for load in plan.loads}
         busy = await asyncio.to_thread(busy_share)
         disk = await asyncio.to_thread(fdatasync_ms, self._directory)
-        async with Generators(plan.processes, self._directory) as generators:
-            for nodes in plan.nodes:
-                for number in range(plan.rounds):
-                    for target in plan.targets[:: -1 if number % 2 else 1]:
-                        self._say(f"round {number + 1} of {plan.rounds}: {target}, {members(nodes)}")
-                        visit = _Visit(plans[target], nodes, target, number + 1, generators, self._say)
-                        try:
-                            await visit.run(self._directory / "members")
-                        except TargetSpecError:
-                            raise
-                        except HarnessError as error:  # what the others measure is worth having
-                            why = ": ".join(filter(None, (str(error), error.telling)))
-                            self._failures.append(f"{target}, {members(nodes)}: {why}")
-                            self._say(f"  {why}")
-                        self._samples += visit.samples
-                        self._caveats += visit.caveats
-                        self._versions[target] = visit.version or self._versions.get(target, "")
         about: dict[str, Any] = {
             "command": plan.command(),
-            "versions": {**versions(), "commit": commit()},
+            "rounds": plan.rounds,
+            "seconds": plan.seconds,
+            "given_rates": bool(plan.given_rates),
+            "loads": loads,
+        }
+        async with Generators(plan.processes, self._directory) as generators:
+            began = now()
+            for number in range(1, plan.rounds + 1):
+                for part in self._parts:
+                    await self._compare(part, number, generators)
+            await self._add_rounds(about, began + plan.budget(now() - began), generators)
+        about |= {
+            "versions": {**versions(), "commit": commit(), "targets": self._versions},
             "machine": {
                 "begin": begin,
                 "end": machine(),
                 "fdatasync_ms": round(disk, 3),
                 "busy": round(busy, 2),
             },
-            "rounds": plan.rounds,
-            "seconds": plan.seconds,
-            "given_rates": bool(plan.given_rates),
-            "failures": self._failures,
+            "failures": list(dict.fromkeys(self._failures)),
             "caveats": list(dict.fromkeys(self._caveats)),
         }
-        shown = {target: redact(target) for target in plan.targets}
-        about["versions"]["targets"] = {shown[name]: version for name, version in self._versions.items()}
-        samples = [replace(sample, target=shown[sample.target]) for sample in self._samples]
-        return Results(redact_json(about), tuple(shown.values()), samples)
+        return Results(redact_json(about), tuple(plan.names), self._samples)
+
+    async def _add_rounds(self, about: Mapping[str, Any], end: float, generators: Generators) -> None:
+        """Until the loop's time `end`, or a failure."""
+        now = asyncio.get_running_loop().time
+        for number in count(self._plan.rounds + 1):
+            wanted = self._undecided(Results(about, tuple(self._plan.names), self._samples[:]))
+            before = len(self._samples)
+            for part in self._parts:
+                cells = sorted(filter(part.has, wanted), key=lambda cell: (cell.rate, cell.callers))
+                if cells and now() + self._took[part] <= end and not self._failures:
+                    await self._compare(part, number, generators, cells)
+            if len(self._samples) == before:
+                return
+
+    async def _compare(
+        self, part: Part, number: int, generators: Generators, only: Sequence[Cell] = ()
+    ) -> None:
+        """One round of it. only: these cells instead of all."""
+        plan, now = self._plan, asyncio.get_running_loop().time
+        began, which = now(), f"{number}, for undecided cells" if only else f"{number} of {plan.rounds}"
+        for name, target in list(plan.names.items())[:: 1 if number % 2 else -1]:
+            self._say(f"round {which}: {name}, {members(part.nodes)}")
+            visit = _Visit(self._plans[name], part, name, number, generators, self._say)
+            try:
+                await visit.run(target, self._directory / "members", only)
+            except TargetSpecError:
+                raise
+            except HarnessError as error:  # what the others measure is worth having
+                why = ": ".join(filter(None, (str(error), error.telling)))
+                self._failures.append(f"{name}, {members(part.nodes)}: {why}")
+                self._say(f"  {why}")
+            self._samples += visit.samples
+            self._caveats += visit.caveats
+            self._versions[name] = visit.version or self._versions.get(name, "")
+        self._took[part] = now() - began
 
 
 class _Visit:
-    """One target in one round, from its start to its end."""
+    """One load on one target in one round, from the start of the cluster to its end."""
 
     def __init__(
-        self, plan: BenchPlan, nodes: int, name: str, number: int, generators: Generators, say: Say
+        self, plan: BenchPlan, part: Part, name: str, number: int, generators: Generators, say: Say
     ) -> None:
         self.version = ""
         self.samples: list[Sample] = []
         self._plan = plan
-        self._nodes = nodes
+        self._nodes, self._load, self._sizes = part
         self._name = name
         self._round = number
         self._generators = generators
         self._say = say
-        self._filled = (0, 0)  # keys that there are, and the bytes of their values
         self._varied = varied(plan)
         self.caveats: list[str] = []
         self._guard: Guard | None = None
-        self._writing = sum(_cells(plan, load) for load in plan.loads if writes(load))  # measurements to come
+        self._writing = _cells(plan, part.load, part.sizes) * writes(part.load)  # measurements to come
 
-    async def run(self, directory: Path) -> None:
+    async def run(self, given: str, directory: Path, only: Sequence[Cell]) -> None:
         """`samples` has what was measured, also when it fails."""
         plan = self._plan
-        spec, flags = split_target(self._name)
-        once = [TIMED[load] for load in plan.loads if load in TIMED]
+        spec, flags = split_target(given)
         options = TargetOptions(
             directory=directory,
             nodes=self._nodes,
-            spares=max((each.spares for each in once), default=0),
+            spares=TIMED[self._load].spares if self._load in TIMED else 0,
             flags=flags,
             tls=plan.tls,
             proxied=bool(plan.delay),
@@ -164,49 +215,58 @@ class _Visit:
                     slow = [Toxic("latency", way, {"latency": plan.delay}) for way in (UPSTREAM, DOWNSTREAM)]
                     await target.links.poison("delay", target.links.all(), slow)
                 self.version = ", ".join(dict.fromkeys(target.versions.values()))
-                if TargetSpec.parse(spec).external:
+                if target.spec.external:
                     self.caveats.append(
                         f"{spec} is a running cluster: it has its own size, whatever the tables say."
                     )
-                await (self._confined if plan.terms.confine(spec) else self._all_loads)(target)
+                await (self._confined if plan.terms.confine(spec) else self._all_cells)(target, only)
+                for member in target.members.values() if target.spec.kind in _KILLED else ():
+                    if member.running:
+                        await member.kill()  # a leader would wait for a successor, and the data goes anyway
         finally:
             shutil.rmtree(directory, ignore_errors=True)
 
-    async def _confined(self, target: Target) -> None:
-        plan = self._plan
-        budget = plan.write_budget / (plan.rounds * len(plan.nodes))
-        load = f"{', '.join(plan.loads)} as fast as it responds, up to {max(plan.in_flight):,} in flight"
+    async def _confined(self, target: Target, only: Sequence[Cell]) -> None:
+        """Beside its keys it gets a share of the write budget, by the number of its measurements."""
+        plan, parts = self._plan, in_order(self._plan)
+        spare = plan.write_budget / (plan.rounds * len(plan.nodes)) - sum(
+            _fill_mib(plan, *it) for it in parts
+        )
+        shares = sum(_cells(plan, *part) * writes(part[0]) or 1 for part in parts)
+        budget = _fill_mib(plan, self._load, self._sizes) + spare * (self._writing or 1) / shares
+        load = f"{self._load} as fast as it responds, up to {max(plan.in_flight):,} in flight"
         async with Claim(
             target, new_run_prefix(plan.prefix), budget, load, self._say, plan.allow_used_prefix
         ) as claim:
             self._guard = claim.guard
+            self._sizes = replace(self._sizes, prefix=_keys_of(claim.guard.prefix))
             self.caveats += filter(None, [claim.warning and f"{claim.warning}."])
-            await self._all_loads(target)
+            await self._all_cells(target, only)
         if claim.trouble:
             raise BenchError(claim.trouble)
 
-    async def _all_loads(self, target: Target) -> None:
-        for load, sizes in in_order(self._plan):
-            if self._guard is not None:
-                sizes = replace(sizes, prefix=_keys_of(self._guard.prefix))
-            await (self._once if load in TIMED else self._load)(target, load, sizes)
-
-    async def _load(self, target: Target, load: str, sizes: Sizes) -> None:
+    async def _all_cells(self, target: Target, only: Sequence[Cell]) -> None:
         """Closed loops, then open ones."""
-        plan, closed = self._plan, []
-        if "keys" in size_names(load) and load in LOADS:
+        plan, load, sizes = self._plan, self._load, self._sizes
+        if load in TIMED:
+            await self._once(target, load, sizes)
+            return
+        if _is_filled(load):
             await self._fill(target, sizes)
-        for callers in callers_of(load, plan, sizes):
-            cell = cell_of(load, self._nodes, sizes, callers=callers)
-            closed.append(await self._measure(target, cell, sizes))
+        if only:
+            for cell in only:
+                await self._measure(target, cell, sizes, HOPS * plan.delay / 1000 * bool(cell.rate))
+            return
+        closed = [
+            await self._measure(target, cell_of(load, self._nodes, sizes, callers=callers), sizes)
+            for callers in callers_of(load, plan, sizes)
+        ]
         peak, lag = max(each.rate for each in closed), min(_ms(each.latencies, 50) for each in closed) / 1000
         rates = plan.given_rates or (climb(peak) if plan.rates == AUTO else ())
         for rate in rates if plan.has_rates(load) else ():
             found = await self._measure(target, cell_of(load, self._nodes, sizes, rate=rate), sizes, lag)
             if plan.rates == AUTO and found.rate < KEEPS_UP * rate:
                 break
-        if load == "kubernetes":
-            self._filled = 0, 0  # it has deleted some
 
     async def _measure(self, target: Target, cell: Cell, sizes: Sizes, lag: float = 0.0) -> Load:
         plan, members = self._plan, list(target.members.values())
@@ -293,9 +353,6 @@ class _Visit:
 
     async def _fill(self, target: Target, sizes: Sizes) -> None:
         """Writes the keys that loads read and change."""
-        wanted = sizes.keys, sizes.value_size
-        if self._filled == wanted:
-            return
         member = next(iter(target.members.values()))
         to = channel(member.direct, member.tls, self._guard)
         try:
@@ -306,7 +363,6 @@ class _Visit:
             raise BenchError(f"{self._name} does not take the keys of the load: {error}") from error
         finally:
             await to.close()
-        self._filled = wanted
 
 
 async def _within_room(plan: BenchPlan, target: str) -> BenchPlan:
@@ -318,13 +374,9 @@ async def _within_room(plan: BenchPlan, target: str) -> BenchPlan:
     if any(flag.startswith(LEASING) for flag in flags):
         raise BenchError(f"{LEASING} cannot be confined to a key prefix: it needs --disposable")
     budget, _ = await affordable(spec, plan.terms)
-    key = Sizes(prefix=_keys_of(new_run_prefix(plan.prefix))).key(0)
-    fills = {
-        (sizes.keys, sizes.value_size)
-        for load, sizes in in_order(plan)
-        if load in TIMED or (load in LOADS and "keys" in size_names(load))
-    }
-    needed = plan.rounds * len(plan.nodes) * sum(keys * put_cost(len(key), size) for keys, size in fills)
+    needed = round(
+        plan.rounds * len(plan.nodes) * sum(_fill_mib(plan, *part) for part in in_order(plan)) * MIB
+    )
     if needed >= budget * MIB:
         limit = "--write-budget" if budget == plan.write_budget else "its quota"
         raise BenchError(
@@ -332,6 +384,16 @@ async def _within_room(plan: BenchPlan, target: str) -> BenchPlan:
             f" {in_mib(budget * MIB)}; use fewer --keys or --rounds, or --disposable"
         )
     return replace(plan, write_budget=budget)
+
+
+def _is_filled(load: str) -> bool:
+    return load in TIMED or (load in LOADS and "keys" in size_names(load))
+
+
+def _fill_mib(plan: BenchPlan, load: str, sizes: Sizes) -> float:
+    """What its keys take of a write budget."""
+    key = Sizes(prefix=_keys_of(new_run_prefix(plan.prefix))).key(0)
+    return _is_filled(load) * sizes.keys * put_cost(len(key), sizes.value_size) / MIB
 
 
 def _keys_of(run_prefix: str) -> bytes:
@@ -344,20 +406,17 @@ def _processes(target: Target) -> dict[int | None, tuple[float, int]]:
     return {pid: (each.cpu or 0.0, each.memory or 0) for pid, each in costs.items() if each}
 
 
-def _cells(plan: BenchPlan, load: str) -> int:
+def _cells(plan: BenchPlan, load: str, sizes: Sizes) -> int:
     """About how many measurements the load has on one target in one round."""
     open_loops = (len(plan.given_rates) or (USUAL_RATES if plan.rates == AUTO else 0)) * plan.has_rates(load)
-    return sum(
-        1 if load in TIMED else len(callers_of(load, plan, sizes)) + open_loops
-        for sizes in sizes_of(load, plan)
-    )
+    return 1 if load in TIMED else len(callers_of(load, plan, sizes)) + open_loops
 
 
 def minutes(plan: BenchPlan) -> float:
-    """About how long it takes, where the machine has nothing else to do."""
-    cells = sum(_cells(plan, load) for load in plan.loads)
-    visits = len(plan.targets) * len(plan.nodes) * plan.rounds
-    return visits * (START_SECONDS + cells * (plan.seconds * (1 + WARM_UP) + CELL_SECONDS)) / 60
+    """About how long the planned rounds take, where the machine has nothing else to do."""
+    cell = plan.seconds * (1 + WARM_UP) + CELL_SECONDS
+    one_round = sum(START_SECONDS + _cells(plan, *part) * cell for part in in_order(plan))
+    return len(plan.targets) * len(plan.nodes) * plan.rounds * one_round / 60
 
 
 async def _write_all(to: Http2Channel, sizes: Sizes) -> None:

@@ -1,82 +1,119 @@
-"""Is a target faster than the first? In a sentence, and as a chart of the ratios with their spread."""
+"""Is a target faster than the first? In a word, in a sentence, and as a chart of the ratios' intervals."""
 
 from __future__ import annotations
 
 import math
+import textwrap
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from html import escape
-from statistics import geometric_mean
 from typing import Final, NamedTuple
 
-from gauntlet.harness.bench.results import Spread
+from gauntlet.harness.bench.cells import Cell, members
+from gauntlet.harness.bench.intervals import LEAST_ROUNDS, Spread
+from gauntlet.harness.bench.results import Results
 
-FASTER, SLOWER, SAME = "faster", "slower", "no measurable difference"
-LEAST_ROUNDS: Final = 3
-LEAST_DIFFERENCE: Final = 1.05
-_COLOURS: Final = {FASTER: "var(--good)", SLOWER: "var(--bad)", SAME: "var(--soft)"}
-_LABELS, _AXIS, _NUMBERS, _ROW = 330, 560, 260, 22  # pixels
+MARGIN: Final = 0.05
+FASTER, SLOWER, SAME, NOISY = "faster", "slower", f"the same within {MARGIN:.0%}", "too noisy to tell"
+_COLOURS: Final = {FASTER: "var(--good)", SLOWER: "var(--bad)", SAME: "var(--text)", NOISY: "var(--soft)"}
+_SHORT: Final = {SAME: "same", NOISY: "too noisy"}
+_LABELS, _AXIS, _NUMBERS, _ROW = 330, 520, 300, 22  # pixels
 
 
 class Ratio(NamedTuple):
-    """The speed of a target in one measurement, relative to the first target."""
+    """The speed of a target in one cell, relative to the first target."""
 
+    cell: Cell
     name: str
     speed: Spread
     rounds: int
 
     @property
     def word(self) -> str:
-        """A difference needs every round on the same side."""
-        speed = self.speed
-        if self.rounds >= LEAST_ROUNDS and speed.low > 1 and speed.middle >= LEAST_DIFFERENCE:
-            return FASTER
-        if self.rounds >= LEAST_ROUNDS and speed.high < 1 and speed.middle <= 1 / LEAST_DIFFERENCE:
-            return SLOWER
+        return word_for(self.speed)
+
+
+def word_for(speed: Spread) -> str:
+    """A difference needs an interval without 1, and an estimate beyond the margin."""
+    most = 1 + MARGIN
+    if speed.low >= 1 / most and speed.high <= most:
         return SAME
+    if speed.low > 1 and speed.middle > most:
+        return FASTER
+    return SLOWER if speed.high < 1 and speed.middle < 1 / most else NOISY
 
 
-def conclusion(target: str, first: str, ratios: Sequence[Ratio]) -> str:
-    counts, total = Counter(each.word for each in ratios), len(ratios)
-    if max(each.rounds for each in ratios) < LEAST_ROUNDS:
+def ratios(results: Results, early: bool = False) -> dict[str, list[Ratio]]:
+    """By target, for all but the first. early: with the wider intervals that may end a cell's rounds."""
+    found: dict[str, list[Ratio]] = {}
+    sizes = len({cell.nodes for cell in results.cells}) > 1
+    for cell in results.compared:
+        name = cell.words(results.varied) + ": p99" * bool(cell.rate) + f", {members(cell.nodes)}" * sizes
+        for target in results.targets[1:]:
+            if speed := results.speed(cell, target, early):
+                rounds = len(results.ratios(cell, target, cell.speed_figure))
+                found.setdefault(target, []).append(Ratio(cell, name, speed, rounds))
+    return found
+
+
+def undecided(results: Results) -> set[Cell]:
+    """Those that are worth another round."""
+    return {
+        ratio.cell for its in ratios(results, early=True).values() for ratio in its if ratio.word == NOISY
+    }
+
+
+def conclusions(results: Results) -> dict[str, str]:
+    """A sentence for each target but the first."""
+    return {name: _conclusion(name, results.targets[0], its) for name, its in ratios(results).items()}
+
+
+def _conclusion(target: str, first: str, its: Sequence[Ratio]) -> str:
+    if max(ratio.rounds for ratio in its) < LEAST_ROUNDS:
         return f"Too few rounds to compare {target} with {first}: at least {LEAST_ROUNDS} are needed"
-    if counts[SAME] == total:
-        return f"No measurable difference between {target} and {first}"
-    most, other = (FASTER, SLOWER) if counts[FASTER] >= counts[SLOWER] else (SLOWER, FASTER)
-    mean = geometric_mean(each.speed.middle for each in ratios)
-    if total == 1:
-        return f"{target} is {most} than {first}: {mean:.2f} times its speed"
-    rest = "".join(f", {word} in {counts[word]}" for word in (other, SAME) if counts[word])
-    said = f"{target} is {most} than {first} in {counts[most]} of {total} measurements{rest}"
-    return f"{said}; {mean:.2f} times its speed in the geometric mean"
+    if len(its) > 1:
+        counts = Counter(ratio.word for ratio in its)
+        said = ", ".join(f"{word} in {counts[word]}" for word in _COLOURS if counts[word])
+        return f"{target} against {first}, in {len(its)} measurements: {said}"
+    word, speed = its[0].word, f"{its[0].speed} times its speed"
+    if word == NOISY:
+        return f"Too noisy to tell {target} from {first}: {speed}"
+    if word == SAME:
+        return f"{target} is the same as {first} within {MARGIN:.0%}: {speed}"
+    return f"{target} is {word} than {first}: {speed}"
 
 
-def _reach(ratios: Sequence[Ratio]) -> int:
-    """The chart goes so many doublings to either side of 1."""
-    furthest = max(abs(math.log2(value)) for each in ratios for value in each.speed)
-    return max(1, math.ceil(furthest))
+def _reach(its: Sequence[Ratio]) -> int:
+    """The chart goes so many doublings to either side of 1. Intervals may go further."""
+    return max(1, math.ceil(max(abs(math.log2(ratio.speed.middle)) for ratio in its) + 0.2))
 
 
 def _place(value: float, reach: int) -> float:
     """From 0 to 1."""
-    return (math.log2(value) / reach + 1) / 2
+    return (math.log2(min(max(value, 2.0**-reach), 2.0**reach)) / reach + 1) / 2
 
 
-def text_chart(ratios: Sequence[Ratio], width: int) -> Iterator[str]:
-    """`o` is the median, and the dashes reach from the worst round to the best."""
-    reach, names = _reach(ratios), max(len(each.name) for each in ratios)
-    columns = max(15, min(41, width - names - len("  00.00 slower  "))) - 1 | 1
+def text_chart(its: Sequence[Ratio], width: int) -> Iterator[str]:
+    """`o` is the estimate, and the dashes are its interval."""
+    reach, names = _reach(its), max(len(ratio.name) for ratio in its)
+    words = [f"{ratio.speed.middle:.2f} {_SHORT.get(ratio.word, ratio.word)}" for ratio in its]
+    room = width - max(map(len, words)) - 4
+    if room - names < 15:  # then a name has a line of its own
+        names = 0
+    columns = max(9, min(41, room - names)) - 1 | 1
     yield f"{'':{names}}  {f'1/{2**reach}':{columns // 2}}1{2**reach:>{columns // 2}}"
-    for each in ratios:
-        middle, low, high = (round(_place(value, reach) * (columns - 1)) for value in each.speed)
+    for ratio, word in zip(its, words, strict=True):
+        middle, low, high = (round(_place(value, reach) * (columns - 1)) for value in ratio.speed)
         bar = [" "] * low + ["-"] * (high - low + 1) + [" "] * (columns - high - 1)
+        bar[0] = "<" if ratio.speed.low < 2.0**-reach else bar[0]
+        bar[-1] = ">" if ratio.speed.high > 2.0**reach else bar[-1]
         bar[columns // 2], bar[middle] = "|", "o"
-        word = "" if each.word == SAME else each.word
-        yield f"{each.name:{names}}  {''.join(bar)}  {each.speed.middle:.2f} {word}".rstrip()
+        yield from () if names else textwrap.wrap(ratio.name, width)
+        yield f"{ratio.name if names else '':{names}}  {''.join(bar)}  {word}"
 
 
-def svg_chart(ratios: Sequence[Ratio]) -> str:
-    reach, height = _reach(ratios), _ROW * (len(ratios) + 1)
+def svg_chart(its: Sequence[Ratio]) -> str:
+    reach, height = _reach(its), _ROW * (len(its) + 1)
 
     def x(value: float) -> str:
         return f"{_LABELS + _AXIS * _place(value, reach):.1f}"
@@ -86,16 +123,15 @@ def svg_chart(ratios: Sequence[Ratio]) -> str:
         at, colour = x(2.0**power), "var(--line)" if power else "var(--text)"
         parts.append(f'<path d="M{at} {_ROW}V{height}" stroke="{colour}"/>')
         parts.append(f'<text x="{at}" y="14" text-anchor="middle">{2.0**power:.3g}&times;</text>')
-    for number, each in enumerate(ratios, 1):
-        y, colour, speed = _ROW * number + _ROW // 2, _COLOURS[each.word], each.speed
+    for number, ratio in enumerate(its, 1):
+        y, colour, speed = _ROW * number + _ROW // 2, _COLOURS[ratio.word], ratio.speed
         parts += [
-            f'<text x="{_LABELS - 20}" y="{y + 4}" text-anchor="end">{escape(each.name)}</text>',
+            f'<text x="{_LABELS - 20}" y="{y + 4}" text-anchor="end">{escape(ratio.name)}</text>',
             f'<path d="M{x(speed.low)} {y}H{x(speed.high)}" stroke="{colour}" stroke-width="3"/>',
             f'<circle cx="{x(speed.middle)}" cy="{y}" r="5" fill="{colour}"/>',
-            f'<text x="{_LABELS + _AXIS + 20}" y="{y + 4}" fill="{colour}">',
-            f"{speed.middle:.2f} {each.word}</text>",
+            f'<text x="{_LABELS + _AXIS + 20}" y="{y + 4}" fill="{colour}">{speed} {ratio.word}</text>',
         ]
     return (
         f'<svg viewBox="0 0 {_LABELS + _AXIS + _NUMBERS} {height}" font-size="13" fill="currentColor"'
-        f' role="img" aria-label="Speed ratios, with the range of the rounds">{"".join(parts)}</svg>'
+        f' role="img" aria-label="Speed ratios, with their confidence intervals">{"".join(parts)}</svg>'
     )

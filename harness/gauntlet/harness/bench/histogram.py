@@ -15,10 +15,16 @@ from typing import Final
 
 LONGEST_US: Final = 3_600_000_000
 DIGITS: Final = 3
+BEYOND: Final = 10  # latencies
 _BITS: Final = 10  # of a bucket's place within its doubling
 _ENVELOPE: Final = struct.Struct(">II")  # cookie, compressed length
 _HEADER: Final = struct.Struct(">IIIIQQd")  # cookie, length, index offset, digits, lowest, highest, ratio
 _ENVELOPE_COOKIE, _HEADER_COOKIE = 0x1C849314, 0x1C849313
+
+
+def supports(count: float, percentile: float) -> bool:
+    """Do so many latencies have enough beyond this percentile for it to mean something?"""
+    return round(count * (100 - percentile) / 100, 6) >= BEYOND
 
 
 class Histogram:

@@ -69,6 +69,9 @@ class Sizes:
 class Described:
     """Subclasses have a sentence for a docstring."""
 
+    version: ClassVar[int] = 1
+    """Raise it when the requests change, so that a comparison with a baseline can say so."""
+
     @classmethod
     def name(cls) -> str:
         return cls.__name__.lower()
@@ -225,6 +228,7 @@ class Kubernetes(Txn):
     and 4 delete one. Objects have 2,200 bytes. Of 57 watches with previous values, one gets their events."""
 
     usual_value_size = 2200
+    version = 2
 
     async def begin(self, channels: Sequence[Http2Channel]) -> Sequence[Calls]:
         """An API server has a connection for each kind of object."""

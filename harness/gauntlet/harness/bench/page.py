@@ -8,18 +8,16 @@ from itertools import groupby
 from typing import Final
 
 from gauntlet.harness.bench.cells import SIZES, Cell, members
-from gauntlet.harness.bench.conclusion import svg_chart
+from gauntlet.harness.bench.conclusion import conclusions, ratios, svg_chart
 from gauntlet.harness.bench.results import Results
 from gauntlet.harness.bench.text import (
     COLUMNS,
     MORE,
     Row,
     Table,
-    conclusions,
     head,
     how_to_read,
     machine_of,
-    ratios,
     rows,
     tables,
     title,
@@ -65,7 +63,7 @@ def _opening(results: Results) -> str:
     parts += (
         f"<section><h1>{html.escape(said[target])}.</h1>"
         f'<p class="lead">Speed of {html.escape(target)} relative to {html.escape(results.targets[0])}: the'
-        f" median and the range of the rounds.</p>{svg_chart(its)}</section>"
+        f" estimate and its confidence interval.</p>{svg_chart(its)}</section>"
         for target, its in ratios(results).items()
     )
     return "".join(parts)
@@ -80,12 +78,12 @@ def _curves(results: Results, nodes: int) -> Iterator[str]:
         for figure in ("p50", "p99"):
             curves: dict[str, Curve] = {
                 target: [
-                    (rate.middle, latency.middle)
+                    (rate.middle, latency)
                     for cell in cells
                     if 2 * len(results.of(cell, target)) >= results.about["rounds"]
                     and (rate := results.figure(cell, target, "rate"))
                     and rate.middle
-                    and (latency := results.figure(cell, target, figure))
+                    and (latency := results.shown(cell, target, figure))
                 ]
                 for target in results.targets
             }

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import itertools
 import math
 import shlex
 from dataclasses import dataclass
@@ -15,6 +16,7 @@ from gauntlet.harness.spec import Kind, TargetSpec
 
 AUTO, NONE, ALL = "auto", "none", "all"
 LEADER, SPREAD = "leader", "spread"
+ROUNDS = 5
 
 
 class Usual(tuple[int, ...]):
@@ -32,7 +34,7 @@ class BenchPlanError(HarnessError, ValueError):
 class BenchPlan:
     targets: tuple[str, ...] = ("reference",)
     loads: tuple[str, ...] = ("put", "range")  # or workload classes, as MODULE:CLASS
-    rounds: int = 5
+    rounds: int = ROUNDS
     seconds: float = 2.0  # of one measurement, after its warm-up
     nodes: tuple[int, ...] = (1,)  # members of the cluster
     in_flight: tuple[int, ...] = (1, 100, 1000)
@@ -53,6 +55,27 @@ class BenchPlan:
     write_budget: float = WRITE_BUDGET  # MiB on each, for all rounds together
     disposable: bool = False
     allow_used_prefix: bool = False
+    time_budget: float | None = None  # seconds in all; None: as `budget` says
+
+    @property
+    def names(self) -> dict[str, str]:
+        """The targets by what people are shown of them. One that is given again gets a number."""
+        found: dict[str, str] = {}
+        for target in self.targets:
+            numbered = (f"{redact(target)} #{number}" for number in itertools.count(2))
+            found[next(name for name in itertools.chain([redact(target)], numbered) if name not in found)] = (
+                target
+            )
+        return found
+
+    def budget(self, planned: float) -> float:
+        """Seconds in which further rounds may be added, where the planned ones took so many. There are none
+        for who chose the number of rounds, nor where the rounds share a write budget."""
+        if any(self.terms.confine(split_target(target)[0]) for target in self.targets):
+            return 0.0
+        if self.time_budget is None:
+            return 2 * planned if self.rounds == ROUNDS else 0.0
+        return self.time_budget
 
     @property
     def terms(self) -> Terms:
@@ -61,8 +84,6 @@ class BenchPlan:
     def __post_init__(self) -> None:
         if self.terms.mistake:
             raise BenchPlanError(self.terms.mistake)
-        if len(set(map(redact, self.targets))) < len(self.targets):
-            raise BenchPlanError("each --target is given once")
         if any(TargetSpec.parse(target).simulated for target in self.targets):
             raise BenchPlanError("--target simulated has no speed: its time is virtual")
         for field in dataclasses.fields(self):
@@ -70,7 +91,7 @@ class BenchPlan:
             numbers = [each for each in (value if isinstance(value, tuple) else (value,)) if _number(each)]
             least = (
                 0
-                if field.name in ("delay", "seed", "write_budget")
+                if field.name in ("delay", "seed", "write_budget", "time_budget")
                 else 1
                 if field.name != "seconds"
                 else 0.01

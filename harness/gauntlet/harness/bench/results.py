@@ -1,4 +1,4 @@
-"""What was measured, as a file, and what follows from it: medians, ratios with their spread, regressions.
+"""What was measured, as a file, and what follows from it: medians, and ratios with their intervals.
 
 A sample is one cell on one target in one round. Ratios are taken within a round, where the machine was the
 same, and to the first target.
@@ -7,14 +7,24 @@ same, and to the first target.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+import zlib
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from itertools import groupby
+from math import inf
 from pathlib import Path
-from statistics import median
+from statistics import median, median_low
+from struct import error as StructError
 from typing import Annotated, Any, Final, NamedTuple, Self
 
 import msgspec
-from gauntlet.harness.bench.cells import Cell
+from gauntlet.harness.bench.cells import KEEPS_UP, Cell, units_of
+from gauntlet.harness.bench.histogram import supports
+from gauntlet.harness.bench.intervals import Spread, error_rate, paired
+from gauntlet.harness.bench.job import histogram
+from gauntlet.harness.bench.loads import Sizes
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.formats import BASELINE_FORMAT, FIELD
 from gauntlet.harness.redaction import redact
@@ -23,6 +33,7 @@ from porcupine.history import HistoryError
 
 FORMAT: Final = BASELINE_FORMAT.version
 PERCENTILES: Final = {"p50": 50.0, "p99": 99.0, "p99.9": 99.9, "max": 100.0}
+WORST: Final = ("max", "errors")
 
 
 _Finite = Annotated[float, msgspec.Meta(gt=-1e300, lt=1e300)]  # against NaN, nothing would be a regression
@@ -57,7 +68,7 @@ class _SavedResults(msgspec.Struct):
             raise ValueError(f"a sample has the target {min(strays)!r}, which is not in `targets`")
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Sample:
     cell: Cell
     target: str
@@ -65,6 +76,14 @@ class Sample:
     figures: Mapping[str, float]  # by the names in FIGURES
     latencies: bytes = b""  # a histogram of us
     errors: Mapping[str, int] = field(default_factory=dict)
+
+    @cached_property
+    def count(self) -> int:
+        """Of its latencies; 0 where they cannot be read."""
+        try:
+            return histogram(self.latencies).get_total_count()
+        except (ValueError, zlib.error, StructError):
+            return 0
 
     def to_json(self) -> dict[str, Any]:
         found: dict[str, Any] = {
@@ -95,54 +114,41 @@ class Figure(NamedTuple):
     title: str
     unit: str
     lower: bool  # is less better?
-    judged: bool  # against a baseline
 
 
 FIGURES: Final = {
-    "rate": Figure("per second", "", lower=False, judged=True),
-    "saturation": Figure("keeps up with", "", lower=False, judged=False),
-    "p50": Figure("p50", "ms", lower=True, judged=False),
-    "p99": Figure("p99", "ms", lower=True, judged=True),
-    "p99.9": Figure("p99.9", "ms", lower=True, judged=False),
-    "max": Figure("max", "ms", lower=True, judged=False),
-    "cpu": Figure("CPU", "us", lower=True, judged=True),
-    "memory": Figure("memory", "MB", lower=True, judged=False),
-    "written": Figure("written", "B", lower=True, judged=False),
-    "syncs": Figure("syncs", "", lower=True, judged=False),
-    "client": Figure("client", "us", lower=True, judged=False),
-    "busy": Figure("client busy", "%", lower=True, judged=False),
-    "errors": Figure("errors", "", lower=True, judged=False),
-    "seconds": Figure("time", "s", lower=True, judged=True),
+    "rate": Figure("per second", "", lower=False),
+    "saturation": Figure("keeps up with", "", lower=False),
+    "p50": Figure("p50", "ms", lower=True),
+    "p99": Figure("p99", "ms", lower=True),
+    "p99.9": Figure("p99.9", "ms", lower=True),
+    "max": Figure("max", "ms", lower=True),
+    "cpu": Figure("CPU", "us", lower=True),
+    "memory": Figure("memory", "MB", lower=True),
+    "written": Figure("written", "B", lower=True),
+    "syncs": Figure("syncs", "", lower=True),
+    "client": Figure("client", "us", lower=True),
+    "busy": Figure("client busy", "%", lower=True),
+    "errors": Figure("errors", "", lower=True),
+    "seconds": Figure("time", "s", lower=True),
 }
 """CPU, bytes and syncs are for one request; memory is the most there was."""
 
 
-class Spread(NamedTuple):
-    """Of the rounds."""
-
-    middle: float
-    low: float
-    high: float
-
-    @classmethod
-    def of(cls, values: Iterable[float]) -> Self:
-        found = sorted(values)
-        return cls(median(found), found[0], found[-1])
-
-    def inverse(self) -> Spread:
-        return Spread(1 / self.middle, 1 / self.high, 1 / self.low)
-
-    def __str__(self) -> str:
-        return f"{self.middle:.2f} ({self.low:.2f}-{self.high:.2f})"
-
-
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Results:
     about: Mapping[str, Any]  # the command, the machine, versions: what a reader has to know
     targets: Sequence[str]
     samples: Sequence[Sample]
 
-    @property
+    @cached_property
+    def _samples(self) -> dict[tuple[Cell, str], list[Sample]]:
+        found: dict[tuple[Cell, str], list[Sample]] = {}
+        for sample in self.samples:
+            found.setdefault((sample.cell, sample.target), []).append(sample)
+        return found
+
+    @cached_property
     def cells(self) -> list[Cell]:
         """In the order of the loads; of each the closed loops first, then the open ones."""
         found = dict.fromkeys(sample.cell for sample in self.samples)
@@ -151,30 +157,94 @@ class Results:
             found, key=lambda cell: (cell.nodes, loads.index(cell.load), cell.sizes, cell.rate, cell.callers)
         )
 
+    @cached_property
+    def compared(self) -> list[Cell]:
+        """The cells that get a conclusion. Of open loops they are all that were asked for, or the one that
+        keeps the fastest target half busy."""
+        found: list[Cell] = []
+        for _, group in groupby(self.cells, lambda cell: (cell.nodes, cell.load, cell.sizes)):
+            cells = list(group)
+            found += [cell for cell in cells if not cell.rate]
+            if open_loops := [cell for cell in cells if cell.rate]:
+                found += open_loops if self.about.get("given_rates") else [self._half(open_loops)]
+        return found
+
+    @cached_property
+    def varied(self) -> set[str]:
+        """The sizes that are not the same in all cells of a load."""
+        seen: dict[tuple[str, str], set[int]] = {}
+        for cell in self.cells:
+            for name, value in cell.sizes:
+                seen.setdefault((cell.load, name), set()).add(value)
+        return {name for (_, name), values in seen.items() if len(values) > 1}
+
+    def _half(self, cells: Sequence[Cell]) -> Cell:
+        """Of the rates that were measured most often, the nearest to half of the highest saturation."""
+        half = max(self.saturation(cells[0], target) for target in self.targets) / 2
+        measured = Counter(sample.cell for sample in self._planned())
+        return min(cells, key=lambda cell: (-measured[cell], abs(cell.rate - half)))
+
+    def _planned(self) -> list[Sample]:
+        """Of the rounds that measure everything."""
+        return [sample for sample in self.samples if sample.round <= self.about.get("rounds", inf)]
+
+    def saturation(self, like: Cell, target: str) -> float:
+        """The highest planned rate of this load that the target kept up with: the median of the rounds."""
+        units = units_of(like.load, Sizes(watchers=dict(like.sizes).get("watchers", 1)))
+        highest: dict[int, float] = {}
+        for sample in self._planned():
+            rate = sample.cell.rate
+            if sample.target == target and rate and sample.cell == replace(like, rate=rate):
+                kept_up = sample.figures.get("rate", 0) >= KEEPS_UP * rate * units
+                highest[sample.round] = max(highest.get(sample.round, 0.0), rate * kept_up)
+        return median_low(highest.values() or [0.0])
+
     def of(self, cell: Cell, target: str) -> list[Sample]:
-        return [sample for sample in self.samples if sample.cell == cell and sample.target == target]
+        return self._samples.get((cell, target), [])
+
+    def values(self, cell: Cell, target: str, name: str) -> list[float]:
+        return [sample.figures[name] for sample in self.of(cell, target) if name in sample.figures]
 
     def figure(self, cell: Cell, target: str, name: str) -> Spread | None:
-        values = [sample.figures[name] for sample in self.of(cell, target) if name in sample.figures]
-        return Spread.of(values) if values else None
+        """The median and the range of the rounds."""
+        return Spread.of(values) if (values := self.values(cell, target, name)) else None
 
-    def ratio(self, cell: Cell, target: str, name: str) -> Spread | None:
-        """To the first target."""
+    def shown(self, cell: Cell, target: str, name: str) -> float | None:
+        """The median, or of WORST the worst round. None for a percentile of too few latencies."""
+        if (spread := self.figure(cell, target, name)) is None or name in WORST:
+            return spread and spread.high
+        if name in PERCENTILES:
+            counts = [sample.count for sample in self.of(cell, target) if sample.latencies]
+            if counts and not supports(median(counts), PERCENTILES[name]):
+                return None
+        return spread.middle
+
+    def ratios(self, cell: Cell, target: str, name: str) -> list[float]:
+        """To the first target, in each round that has both."""
         first = {sample.round: sample.figures.get(name) for sample in self.of(cell, self.targets[0])}
-        ratios = [
+        return [
             sample.figures[name] / base
             for sample in self.of(cell, target)
             if name in sample.figures and (base := first.get(sample.round))
         ]
-        return Spread.of(ratios) if ratios else None
 
-    def speed(self, cell: Cell, target: str) -> Spread | None:
-        """How many times as fast as the first target: by rate, by p99 in an open loop, else by time."""
-        name = "seconds" if cell.once else "p99" if cell.rate else "rate"
-        ratio = self.ratio(cell, target, name)
-        if ratio is None or not ratio.low:
+    def ratio(self, cell: Cell, target: str, name: str, early: bool = False) -> Spread | None:
+        """With its interval. early: the wider one that may end the cell's rounds."""
+        if not (ratios := self.ratios(cell, target, name)) or min(ratios) <= 0:
             return None
-        return ratio.inverse() if FIGURES[name].lower else ratio
+        error = error_rate(len(self.compared) * (len(self.targets) - 1), len(ratios) * early)
+        return paired(ratios, error, self._resolution(cell, target) if name == "rate" else 0.0)
+
+    def _resolution(self, cell: Cell, target: str) -> float:
+        """Callers that are answered together end whole batches within a measurement, so rates come in steps
+        of one latency. Two such roundings differ with a standard deviation of 0.4 steps."""
+        waits = [ms for name in (self.targets[0], target) for ms in self.values(cell, name, "p50")]
+        return 0.4 * median(waits or [0.0]) / 1000 / (self.about.get("seconds") or inf)
+
+    def speed(self, cell: Cell, target: str, early: bool = False) -> Spread | None:
+        """How many times as fast as the first target: by rate, by p99 in an open loop, else by time."""
+        ratio = self.ratio(cell, target, cell.speed_figure, early)
+        return ratio.inverse() if ratio and FIGURES[cell.speed_figure].lower else ratio
 
     def save(self, path: Path) -> None:
         lines = ",\n".join(json.dumps(sample.to_json()) for sample in self.samples)
@@ -200,58 +270,3 @@ class Results:
             raise HarnessError(f"{path} holds no benchmark: it is not JSON ({error})") from error
         except (ValueError, KeyError, TypeError, AttributeError) as error:
             raise HarnessError(f"{path} holds no benchmark: gauntlet bench --save writes one") from error
-
-
-class Regression(NamedTuple):
-    cell: Cell
-    target: str
-    figure: str
-    before: Spread
-    now: Spread
-
-    @property
-    def worse(self) -> float:
-        """By how much: 0.25 is a quarter of what it was."""
-        more = self.now.middle / self.before.middle - 1 if self.before.middle else 1.0
-        return more if FIGURES[self.figure].lower else -more
-
-    @property
-    def sure(self) -> bool:
-        """Is every round worse than any before? Else it may be chance."""
-        return (
-            self.now.low > self.before.high if FIGURES[self.figure].lower else self.now.high < self.before.low
-        )
-
-
-def judged_targets(before: Results, now: Results) -> Sequence[str]:
-    """All, or all but the first where both have the same one and others beside it."""
-    together = len(now.targets) > 1 and now.targets[0] == before.targets[0]
-    return now.targets[together:]
-
-
-def regressions(before: Results, now: Results, threshold: float) -> list[Regression]:
-    """What is worse than it was by more than the threshold, in the median of the rounds. So are errors in
-    every round where there were none.
-
-    Where there are several targets in both, ratios to the first are compared, which hold on another machine
-    too, and the first is not judged. One target alone is held against its own figures.
-    """
-    judged = judged_targets(before, now)
-    together = now.targets[0] not in judged
-    found = []
-    for cell in now.cells:
-        for target in judged:
-            old, new = before.figure(cell, target, "errors"), now.figure(cell, target, "errors")
-            if old and new and not old.high and new.low:
-                found.append(Regression(cell, target, "errors", old, new))
-            for name, figure in FIGURES.items():
-                if not figure.judged or (name == "rate" and cell.rate) or (name == "p99" and not cell.rate):
-                    continue
-                look = Results.ratio if together else Results.figure
-                old, new = look(before, cell, target, name), look(now, cell, target, name)
-                if old is None or new is None or not old.middle:
-                    continue
-                regression = Regression(cell, target, name, old, new)
-                if regression.worse > threshold:
-                    found.append(regression)
-    return found

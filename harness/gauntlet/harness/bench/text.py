@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import textwrap
-from collections import Counter
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 from itertools import groupby
-from statistics import median_low
 from typing import Final, NamedTuple
 
-from gauntlet.harness.bench.cells import KEEPS_UP, Cell, members, units_of
-from gauntlet.harness.bench.conclusion import Ratio, conclusion, text_chart
-from gauntlet.harness.bench.loads import Sizes
+from gauntlet.harness.bench.cells import Cell, members
+from gauntlet.harness.bench.conclusion import MARGIN, conclusions, ratios, text_chart, word_for
+from gauntlet.harness.bench.histogram import BEYOND
+from gauntlet.harness.bench.intervals import ERROR_RATE
 from gauntlet.harness.bench.results import FIGURES, Results
 from gauntlet.harness.plan import describe_target
 from gauntlet.harness.report import markdown
@@ -22,6 +20,8 @@ COLUMNS: Final = (
     "rate",
     "seconds",
     "speed",
+    "conclusion",
+    "rounds",
     "p50",
     "p99",
     "p99.9",
@@ -32,14 +32,13 @@ COLUMNS: Final = (
     "saturation",
 )
 MORE: Final = ("busy", "client", "written", "syncs")
-DISPENSABLE: Final = ("p50", "errors", "memory", "p99.9", "max", "saturation", *MORE)
+DISPENSABLE: Final = ("p99", "cpu", "p50", "errors", "rounds", "memory", "p99.9", "max", "saturation", *MORE)
 """What goes where there is no room, from the last one on."""
 
-WORST: Final = ("max", "errors")  # of these the worst round is shown
 BOUND: Final = 85  # per cent of a client's time
 
 SCREEN: Final = 24  # lines
-SPEED: Final = "speed"
+SPEED, CONCLUSION, ROUNDS = "speed", "conclusion", "rounds"
 BUSY: Final = 0.25  # of all cores, before the first round
 
 
@@ -74,17 +73,19 @@ def title(results: Results) -> str:
 def how_to_read(results: Results) -> list[str]:
     """For whoever meets these tables for the first time."""
     first, rounds = results.targets[0], results.about["rounds"]
+    further = ", and more while it was undecided" * any(sample.round > rounds for sample in results.samples)
+    start = "each load began on a new cluster" if "loads" in results.about else "the loads shared one store"
     said = [
-        f"Each figure is the median of {rounds} rounds, each with every target started fresh; max and errors"
-        f" are those of the worst round. Speed is relative to {first} within a round: 2 is twice the"
-        " throughput, or half the time (at a fixed rate: half the p99). The range of the rounds follows it. A"
-        " difference counts if it is 5% or more, and all of at least three rounds show it.",
+        f"Every cell had {rounds} rounds{further}, in which {start}. Figures are medians; max and errors are"
+        f" those of the worst round. A percentile is shown only with {BEYOND} latencies beyond it.",
+        f"Speed is relative to {first} within a round: 2 is twice the throughput, or half the time (at a"
+        " fixed rate: half the p99). It is the geometric mean of the rounds, followed by its confidence"
+        f" interval. All intervals together hold with {1 - ERROR_RATE:.0%} confidence. A difference needs an"
+        f" interval without 1, and an estimate of more than {MARGIN:.0%}.",
         '"In flight": the number of callers, each waiting for its response. "At N a second": requests are'
         ' sent on schedule, and latency counts from when they were due. "Keeps up with" is the highest such'
         " rate at which 95% were served in time; the row shows the rate nearest to half of the best"
         " target's.",
-        "The loads of a round share one store, which is not compacted: a target that writes faster carries"
-        " more revisions into the later loads.",
         "CPU is the processor time of all members for one request. On a shared machine it is more reliable"
         " than throughput.",
         "Memory is the members' peak. Written and syncs are per request. Client busy is the utilization of"
@@ -129,61 +130,16 @@ def warnings(results: Results) -> list[str]:
     return [said] * (busy > BUSY)
 
 
-def ratios(results: Results) -> dict[str, list[Ratio]]:
-    """By target, for all but the first: of the rows that the tables have."""
-    found: dict[str, list[Ratio]] = {}
-    sizes = len({cell.nodes for cell in results.cells}) > 1
-    for table in tables(results):
-        for row in table.rows:
-            if row.target != results.targets[0] and (speed := results.speed(row.cell, row.target)):
-                name = row.name + ": p99" * bool(row.cell.rate) + f", {members(table.nodes)}" * sizes
-                rounds = min(len(results.of(row.cell, each)) for each in (row.target, results.targets[0]))
-                found.setdefault(row.target, []).append(Ratio(name, speed, rounds))
-    return found
-
-
-def conclusions(results: Results) -> dict[str, str]:
-    """By target."""
-    return {name: conclusion(name, results.targets[0], each) for name, each in ratios(results).items()}
-
-
 def tables(results: Results) -> Iterator[Table]:
-    """Of open loops they have all that were asked for, or the one that keeps the fastest target half busy."""
-    for nodes, of_size in groupby(results.cells, lambda cell: cell.nodes):
-        requests: list[Cell] = []
-        once: list[Cell] = []
-        for _, group in groupby(of_size, lambda cell: (cell.load, cell.sizes)):
-            cells = list(group)
-            requests += [cell for cell in cells if cell.callers]
-            once += [cell for cell in cells if cell.once]
-            if open_loops := [cell for cell in cells if cell.rate]:
-                requests += open_loops if results.about.get("given_rates") else [_half(results, open_loops)]
-        if requests:
-            yield Table(nodes, False, rows(results, requests))
-        if once:
-            yield Table(nodes, True, rows(results, once))
-
-
-def _half(results: Results, cells: Sequence[Cell]) -> Cell:
-    """Of the rates that were measured most often, the nearest to half of the highest saturation."""
-    half = max(_saturation(results, cells[0], target) for target in results.targets) / 2
-    measured = Counter(sample.cell for sample in results.samples)
-    return min(cells, key=lambda cell: (-measured[cell], abs(cell.rate - half)))
-
-
-def _saturation(results: Results, like: Cell, target: str) -> float:
-    """The highest planned rate of this load that the target kept up with: the median of the rounds."""
-    units = units_of(like.load, Sizes(watchers=dict(like.sizes).get("watchers", 1)))
-    highest: dict[int, float] = {}
-    for sample in results.samples:
-        if sample.target == target and (rate := sample.cell.rate) and sample.cell == replace(like, rate=rate):
-            kept_up = sample.figures["rate"] >= KEEPS_UP * rate * units
-            highest[sample.round] = max(highest.get(sample.round, 0.0), rate * kept_up)
-    return median_low(highest.values() or [0.0])
+    for nodes, group in groupby(results.compared, lambda cell: cell.nodes):
+        cells = list(group)
+        for once in (False, True):
+            if chosen := [cell for cell in cells if cell.once == once]:
+                yield Table(nodes, once, rows(results, chosen))
 
 
 def rows(results: Results, cells: Sequence[Cell]) -> list[Row]:
-    names = _varied(results)
+    names = results.varied
     found = []
     for cell in cells:
         first = True
@@ -196,14 +152,17 @@ def rows(results: Results, cells: Sequence[Cell]) -> list[Row]:
 
 def _figures(results: Results, cell: Cell, target: str) -> dict[str, str]:
     found = {
-        name: _figure(name, spread.high if name in WORST else spread.middle)
+        name: _figure(name, value)
         for name in FIGURES
-        if (spread := results.figure(cell, target, name)) is not None
+        if (value := results.shown(cell, target, name)) is not None
     }
     if cell.rate:
-        found["saturation"] = _figure("rate", _saturation(results, cell, target))
+        found["saturation"] = _figure("rate", results.saturation(cell, target))
     if target != results.targets[0] and (speed := results.speed(cell, target)):
         found[SPEED] = f"{speed}{_bound(results, cell, target)}"
+        found[ROUNDS] = str(len(results.ratios(cell, target, cell.speed_figure)))
+        if cell in results.compared:
+            found[CONCLUSION] = word_for(speed)
     return found
 
 
@@ -215,25 +174,34 @@ def _bound(results: Results, cell: Cell, target: str) -> str:
 
 def as_text(results: Results, width: int | None) -> str:
     """width: columns; what does not fit is left out."""
+
+    def fill(text: str) -> str:
+        return textwrap.fill(text, width, subsequent_indent="  ") if width else text
+
     said = [*warnings(results), *conclusions(results).values()]
-    opening = "\n".join(
-        textwrap.fill(each, width, subsequent_indent="  ") if width else each for each in said
-    )
+    opening = "\n".join(map(fill, said))
     parts = [opening] * bool(said)
     for target, its in ratios(results).items():
-        parts.append("\n".join([f"speed of {target}", *text_chart(its, width or 100)]))
+        parts.append("\n".join([fill(f"speed of {target}"), *text_chart(its, width or 100)]))
+    labels = dict(zip(results.targets, results.targets, strict=True))
+    if width and max(map(len, labels)) > width // 4:
+        labels = {target: f"[{number}]" for number, target in enumerate(labels, 1)}
     for table in tables(results):
-        columns, stacked = table.columns((*COLUMNS, *MORE)), False
+        table = table._replace(rows=[row._replace(target=labels[row.target]) for row in table.rows])
+        columns, stacked = [name for name in table.columns((*COLUMNS, *MORE)) if name != CONCLUSION], False
         lines = _lines(table, columns, stacked)
         for name in (*reversed(MORE), "", *reversed(DISPENSABLE)):
             if width is not None and max(map(len, lines)) > width:
                 columns, stacked = [each for each in columns if each != name], stacked or not name
                 lines = _lines(table, columns, stacked)
-        parts.append("\n".join([table.title, *lines]))
-    parts += results.about.get("caveats", ())
+        parts.append("\n".join([table.title, *(fill(line) for line in lines)]))
+    parts += map(fill, results.about.get("caveats", ()))
     versions = results.about["versions"]["targets"]
-    tested = (describe_target(each, [versions.get(each, "")]) for each in results.targets)
-    parts.append("\n".join(textwrap.fill(f"target: {each}", width or 10_000) for each in tested))
+    tested = (
+        f"target{f' {label}' * (label != name)}: {describe_target(name, [versions.get(name, '')])}"
+        for name, label in labels.items()
+    )
+    parts.append("\n".join(map(fill, tested)))
     scrolls = sum(part.count("\n") + 2 for part in parts) > SCREEN
     return "\n\n".join(parts + [opening] * (scrolls and bool(said)))
 
@@ -306,8 +274,8 @@ def _against_the_fastest(results: Results) -> Iterator[str]:
 
 
 def head(name: str) -> str:
-    if name == SPEED:
-        return SPEED
+    if name not in FIGURES:
+        return name
     figure = FIGURES[name]
     return f"{figure.title}, {figure.unit}" if figure.unit else figure.title
 
@@ -316,12 +284,3 @@ def _figure(name: str, value: float) -> str:
     if name in ("rate", "written", "memory", "busy", "errors"):
         return f"{value:,.0f}"
     return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
-
-
-def _varied(results: Results) -> set[str]:
-    """The sizes that are not the same in all cells of a load."""
-    seen: dict[tuple[str, str], set[int]] = {}
-    for cell in results.cells:
-        for name, value in cell.sizes:
-            seen.setdefault((cell.load, name), set()).add(value)
-    return {name for (_, name), values in seen.items() if len(values) > 1}

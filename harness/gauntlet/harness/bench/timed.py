@@ -17,6 +17,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.wire.http2_client import Http2Channel
 from gauntlet.harness.bench.channel import channel
 from gauntlet.harness.bench.generator import send_all
+from gauntlet.harness.bench.histogram import supports
 from gauntlet.harness.bench.loads import PUT, RANGE, Described, Sizes
 from gauntlet.harness.bench.meter import process_cost
 from gauntlet.harness.confinement.guard import Guard
@@ -141,7 +142,9 @@ class Disturbing(Timed):
                 waits.append((time.monotonic() - asked) * 1000)
                 await asyncio.wait([work], timeout=BYSTANDER_PAUSE)
             requests, seconds, after = work.result(), time.monotonic() - begin, process_cost(leader.pid)
-        found = {"seconds": seconds, "p99": sorted(waits)[int(0.99 * len(waits))], "max": max(waits)}
+        found = {"seconds": seconds, "max": max(waits)}
+        if supports(len(waits), 99):
+            found["p99"] = sorted(waits)[int(0.99 * len(waits))]
         if before and after and before.written is not None and after.written is not None:
             found["written"] = (after.written - before.written) / requests
         return found

@@ -2,24 +2,25 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import sys
 from collections.abc import Callable, Sequence
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 from click.core import ParameterSource
+from gauntlet.harness.bench.intervals import LEAST_ROUNDS
 from gauntlet.harness.bench.plan import BenchPlan
 from gauntlet.harness.cli import completion, settings
 from gauntlet.harness.cli.commands.lists import Entry, show
 from gauntlet.harness.cli.completion import offer
 from gauntlet.harness.cli.help import command, option
-from gauntlet.harness.cli.options import TERMS, F, cluster, load, output, plan_options
-from gauntlet.harness.cli.terminal.layout import say, width_of
+from gauntlet.harness.cli.options import TERMS, F, cluster, load, output, plan_options, result_as_json
+from gauntlet.harness.cli.terminal.layout import folded, say, width_of
 from gauntlet.harness.cli.values import Duration, a_file, joined
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.tools.interrupt import answered_by, interrupted
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
     from gauntlet.harness.bench.cells import Cell
     from gauntlet.harness.bench.results import Results
 
-WORSE = 1
+WORSE, UNDECIDED, FAILED = 1, 2, 3
 _BENCH = BenchPlan()
 _list = partial(load, multiple=True, callback=joined)
 
@@ -60,7 +61,8 @@ def _sizes(name: str, about: str, group: str = "Load") -> Callable[[F], F]:
     metavar="TARGET",
     multiple=True,
     default=_BENCH.targets,
-    help="What to measure, followed by flags for its members; the others are compared with the first.",
+    help="What to measure, followed by flags for its members; the others are compared with the first."
+    " The same one twice shows the noise.",
     shell_complete=offer(completion.targets),
 )
 @_sizes("--nodes", "Members of the cluster; several sizes with commas, as in all such options.", "Cluster")
@@ -98,7 +100,13 @@ def _sizes(name: str, about: str, group: str = "Load") -> Callable[[F], F]:
     "--rounds",
     metavar="N",
     default=_BENCH.rounds,
-    help="Rounds; each measures every target on a new cluster.",
+    help="Rounds of every cell; each measures every target on a new cluster.",
+)
+@load(
+    "--time-budget",
+    type=Duration(),
+    help="Undecided cells get more rounds within this total time. Default: twice that of the first rounds;"
+    " none with --rounds.",
 )
 @load("--seconds", type=Duration(), default=_BENCH.seconds, help="Length of one measurement.")
 @output("--save", metavar="FILE", type=a_file, help="Write everything that was measured, as JSON.")
@@ -113,6 +121,8 @@ def _sizes(name: str, about: str, group: str = "Load") -> Callable[[F], F]:
     callback=_share,
     help="The regression that fails a comparison with --baseline.",
 )
+@output("--fail-undecided", is_flag=True, help="Exit with 2 where a comparison with --baseline cannot tell.")
+@result_as_json
 @output("--directory", "place", metavar="DIR", type=a_file, default=".", help="For the members' disks.")
 @option("--list", "listed", is_flag=True, help="Print the loads and exit.")
 @settings.no_config()
@@ -127,14 +137,19 @@ def bench(
     baseline: Path | None,
     threshold: float,
     again: Path | None,
+    fail_undecided: bool,
+    as_json: bool,
     **values: Any,
 ) -> int:
     """Measure how fast clusters respond, side by side, and what a request costs their members.
 
-    Exit codes: 0 done, 1 something is worse than in the baseline, 3 the harness failed or was interrupted.
+    Exit codes: 0 done, 1 something is worse than in the baseline, 2 see --fail-undecided, 3 the harness
+    failed or was interrupted.
     """
+    from gauntlet.harness.bench.as_json import as_json as for_programs
     from gauntlet.harness.bench.cells import check_loads
     from gauntlet.harness.bench.compare import Comparison
+    from gauntlet.harness.bench.conclusion import undecided
     from gauntlet.harness.bench.loads import LOADS
     from gauntlet.harness.bench.page import as_html
     from gauntlet.harness.bench.results import Results
@@ -145,25 +160,31 @@ def bench(
 
     if not (delay_ms := round(delay * 1000, 6)).is_integer():
         raise click.BadParameter(f"--delay takes whole milliseconds, not {delay_ms:g}")
-    if click.get_current_context().get_parameter_source("value_size") is ParameterSource.DEFAULT:
+    source = click.get_current_context().get_parameter_source
+    if source("value_size") is ParameterSource.DEFAULT:
         del values["value_size"]
+    if source("rounds") is not ParameterSource.DEFAULT and values["rounds"] == _BENCH.rounds:
+        values["time_budget"] = values["time_budget"] or 0.0
     plan = BenchPlan(loads=tuple(loads.split(",")), delay=int(delay_ms), **values)
     if listed:
         entries = [Entry(name, "Requests", each.about()) for name, each in LOADS.items()]
         entries += [Entry(name, "What happens once", each.about()) for name, each in TIMED.items()]
         note = "--load takes several with commas, and module:Class for a workload of your own."
-        return show(entries, note, False)
+        return show(entries, note, as_json)
     check_loads(plan)
     for path in (save, html, markdown):
         if path is not None and not os.access(path.parent, os.W_OK):
             raise HarnessError(f"{path} cannot be written")
     before = None if baseline is None else Results.load(baseline)
+    if fail_undecided and before is None:
+        raise click.UsageError("--fail-undecided needs --baseline")
     if again is not None:
         results = Results.load(again)
     else:
         settings.note_unread(plan.targets[0], settings.is_typed("targets"))
+        wanted = undecided if before is None else partial(_undecided, before, threshold)
         with answered_by(interrupted), scratch("gauntlet-bench-", place) as directory:
-            results = run_until_interrupted(Comparison(plan, directory.resolve(), say).run())
+            results = run_until_interrupted(Comparison(plan, directory.resolve(), say, wanted).run())
     if not results.samples:
         why = results.about["failures"] or ["no target can do these loads"]
         raise HarnessError(f"nothing was measured: {why[0]}")
@@ -173,44 +194,62 @@ def bench(
         if path is not None:
             path.write_text(write(results), encoding="utf-8")
             say(f"wrote {path}")
-    print(as_text(results, width_of(sys.stdout)))  # last: whoever reads it may have gone
-    settings.print_notes()
-    code = 0 if before is None else _judge(before, results, threshold)
-    if failures := results.about["failures"]:
+    if not as_json:
+        print(as_text(results, width_of(sys.stdout)))  # last: whoever reads it may have gone
+        settings.print_notes()
+    code, judged = (
+        (0, None) if before is None else _judge(before, results, threshold, fail_undecided, as_json)
+    )
+    failures = results.about["failures"]
+    if as_json:
+        code = FAILED if failures else code
+        more = {"baseline": judged, "passed_over": settings.notes(), "exit_code": code}
+        print(json.dumps(for_programs(results) | more, indent=2))
+    elif failures:
         raise HarnessError(f"not everything was measured: {failures[0]}")
     return code
 
 
-def _not_compared(cell: Cell, target: str, now: Results) -> str:
-    for other in now.cells:
-        if replace(other, sizes=cell.sizes) == cell and now.of(other, target):
-            names = dict(set(cell.sizes) ^ set(other.sizes))
-            return f"its sizes changed: {target}, {cell.words(names)}; now {other.words(names)}"
-    return f"in the baseline, but not measured now: {target}, {cell.words()}"
+def _undecided(before: Results, threshold: float, now: Results) -> set[Cell]:
+    """Of a baseline without intervals, no number of rounds decides anything."""
+    from gauntlet.harness.bench import baseline
+
+    found = baseline.changes(before, now, threshold, early=True)
+    return {
+        change.cell
+        for change in found
+        if change.verdict == baseline.UNDECIDED and len(before.of(change.cell, change.target)) >= LEAST_ROUNDS
+    }
 
 
-def _judge(before: Results, now: Results, threshold: float) -> int:
-    from gauntlet.harness.bench.results import FIGURES, judged_targets, regressions
+def _judge(
+    before: Results, now: Results, threshold: float, fail_undecided: bool, quietly: bool
+) -> tuple[int, dict[str, Any]]:
+    """The exit code, and the same for programs as it prints."""
+    from gauntlet.harness.bench import baseline
 
-    judged = judged_targets(before, now)
+    judged = baseline.judged_targets(before, now)
     for target in judged:
         if not any(before.of(cell, target) for cell in now.cells):
             raise HarnessError(
                 f"nothing that was measured is in the baseline: it lacks these loads on {target}"
             )
-    if now.targets[0] not in judged:
-        print(f"{now.targets[0]} is the yardstick, and is not checked: name what you test behind it")
-    for cell in before.cells:
-        for target in judged:
-            if before.of(cell, target) and not now.of(cell, target) and not cell.rate:  # rates vary
-                print(_not_compared(cell, target, now))
-    worse = regressions(before, now, threshold)
-    for each in worse:
-        doubt = "" if each.sure else "; the rounds overlap, so it may be chance: measure longer"
-        print(
-            f"worse than the baseline: {each.target}, {each.cell.words()}: {FIGURES[each.figure].title}"
-            f" {each.now.middle:.3g}, was {each.before.middle:.3g} ({each.worse:.0%} worse){doubt}"
+    differences, changes = list(baseline.differences(before, now)), baseline.changes(before, now, threshold)
+    worse = [change for change in changes if change.verdict == baseline.WORSE]
+    open_ones = [change for change in changes if change.verdict == baseline.UNDECIDED]
+    lines = [f"{now.targets[0]} is the yardstick, and is not checked: name what you test behind it"]
+    lines = lines * (now.targets[0] not in judged) + differences
+    lines += [f"undecided: {change.words()}" for change in open_ones]
+    lines += [f"worse than the baseline: {change.words()}" for change in worse]
+    if open_ones and not worse:
+        lines.append(
+            f"{len(open_ones)} of {len(changes)} figures may be worse than in the baseline by more than"
+            f" {threshold:.0%}: measure both with more --rounds"
         )
-    if not worse:
-        print(f"nothing is worse than in the baseline by more than {threshold:.0%}")
-    return WORSE if any(each.sure for each in worse) else 0
+    elif not worse:
+        lines.append(f"nothing is worse than in the baseline by more than {threshold:.0%}")
+    for line in () if quietly else lines:
+        print(folded(line, width_of(sys.stdout), indent="  "))
+    code = WORSE if worse else UNDECIDED if fail_undecided and (open_ones or differences) else 0
+    said = {"threshold": threshold, "differences": differences, "changes": [it.to_json() for it in changes]}
+    return code, said

@@ -1,0 +1,51 @@
+"""Results for programs: what the tables say. `Results.save` has every round."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from gauntlet.harness.bench.conclusion import MARGIN, SAME, conclusions, ratios
+from gauntlet.harness.bench.intervals import ERROR_RATE
+from gauntlet.harness.bench.results import FIGURES, Results
+from gauntlet.harness.bench.text import warnings
+from gauntlet.harness.records.formats import OUTPUT_FORMAT
+
+
+def as_json(results: Results) -> dict[str, Any]:
+    comparisons = [
+        {
+            "target": target,
+            "cell": ratio.cell.to_json(),
+            "name": ratio.name,
+            "speed": ratio.speed.to_json(),
+            "rounds": ratio.rounds,
+            "conclusion": "same" if ratio.word == SAME else ratio.word,
+        }
+        for target, its in ratios(results).items()
+        for ratio in its
+    ]
+    measurements = [
+        {
+            "target": target,
+            "cell": cell.to_json(),
+            "rounds": len(samples),
+            "figures": {
+                name: value for name in FIGURES if (value := results.shown(cell, target, name)) is not None
+            },
+        }
+        for cell in results.cells
+        for target in results.targets
+        if (samples := results.of(cell, target))
+    ]
+    return OUTPUT_FORMAT.stamped(
+        {
+            "targets": list(results.targets),
+            "conclusions": conclusions(results),
+            "warnings": warnings(results),
+            "confidence": 1 - ERROR_RATE,
+            "margin": MARGIN,
+            "comparisons": comparisons,
+            "measurements": measurements,
+            "about": dict(results.about),
+        }
+    )
