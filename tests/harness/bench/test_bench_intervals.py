@@ -54,8 +54,8 @@ def comparisons(count, noise, speed):
 
 @pytest.mark.parametrize("noise", NOISES)
 def test_at_most_one_in_twenty_comparisons_of_a_target_with_itself_claims_any_difference(noise):
-    found = comparisons(200, noise, 1.0)
-    assert sum(any(ratio.word in (FASTER, SLOWER) for ratio in its) for its in found) <= 10
+    found = comparisons(500, noise, 1.0)
+    assert sum(any(ratio.word in (FASTER, SLOWER) for ratio in its) for its in found) <= 25
 
 
 @pytest.mark.parametrize("noise", NOISES)

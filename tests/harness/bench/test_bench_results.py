@@ -390,7 +390,7 @@ def test_what_else_can_be_measured(options: str, tmp_path: Path, monkeypatch: py
     [
         ((1200, 1210, 1190), "b is faster than a: 1.20 (1.16-1.24) times its speed"),
         ((600, 610, 590), "b is slower than a: 0.60 (0.57-0.64) times its speed"),
-        ((410, 420, 1100), "Too noisy to tell b from a: 0.57 (0.08-4.31) times its speed"),
+        ((410, 420, 1100), "Too noisy to tell b from a: 0.57 (0.08-4.32) times its speed"),
         ((1010, 1015, 1020), "b is the same as a within 5%: 1.01 (1.00-1.03) times its speed"),
         ((1030, 1040, 1050), "Too noisy to tell b from a: 1.04 (1.00-1.08) times its speed"),
         ((2000,), "Too few rounds to compare b with a: at least 3 are needed"),

@@ -2,9 +2,10 @@
 
 Rules:
 1. All intervals of a benchmark together miss with a chance of at most ERROR_RATE (Bonferroni).
-2. Half of that is for the intervals that are shown. The other half is for stopping early: whoever looks after
+2. One share of that is for the intervals that are shown. Another is for stopping early: whoever looks after
    every round and stops at a difference would find one in the end. So a cell gets no more rounds only when a
-   wider interval decides it, and the shares of all looks add up to that half.
+   wider interval decides it, and all looks divide that share.
+3. The rest is a reserve for noise that is not normally distributed.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from statistics import fmean, median, stdev, variance
 from typing import Final, NamedTuple, Self
 
 ERROR_RATE: Final = 0.05
+_SHOWN, _EARLY = 0.5, 0.2  # shares of it
 LEAST_ROUNDS: Final = 3  # that have an interval
 WIDEST: Final = 1000.0  # factor to either side
 
@@ -51,8 +53,8 @@ class Spread(NamedTuple):
 
 def error_rate(comparisons: int, early_at: int = 0) -> float:
     """For one of so many comparisons. early_at: the round after which it may get no more."""
-    look = LEAST_ROUNDS / (early_at * (early_at + 1)) if early_at else 1.0
-    return ERROR_RATE / 2 / max(comparisons, 1) * look
+    share = _EARLY * LEAST_ROUNDS / (early_at * (early_at + 1)) if early_at else _SHOWN
+    return ERROR_RATE * share / max(comparisons, 1)
 
 
 def paired(ratios: Sequence[float], error: float, resolution: float = 0.0) -> Spread:
