@@ -39,7 +39,7 @@ from gauntlet.reference.mvcc import operations, txn
 from gauntlet.reference.mvcc.compaction import CompactionJob
 from gauntlet.reference.mvcc.decoded import Txn
 from gauntlet.reference.mvcc.store import Change, Store
-from gauntlet.reference.mvcc.watch import EVENTS_AT_ONCE, WatchHub
+from gauntlet.reference.mvcc.watch import WatchHub
 from gauntlet.reference.raft.types import ConfChange, ConfState, Snapshot
 from gauntlet.reference.request import Request
 from gauntlet.reference.steps import Steps, finished, in_order
@@ -115,6 +115,7 @@ class StateMachine:
         }
         self._handlers: dict[str, Callable[[Any, float], Applied]] = {
             **{name: _at_once(steps) for name, steps in self._steps.items()},
+            "txn": self._short_txn,
             "range": self._range,
             "put": self._put,
             "compaction": self._compaction,
@@ -266,10 +267,7 @@ class StateMachine:
             self._follow_lease(key, lease_id)
             if number % APPLIED_AT_ONCE == 0:
                 yield
-        if len(changes) > EVENTS_AT_ONCE:
-            yield from self.watches.notify_in_steps(self.store.current_revision, changes)
-        else:
-            self.watches.notify(self.store.current_revision, changes)
+        yield from self.watches.notify_in_steps(self.store.current_revision, changes)
 
     def _follow_lease(self, key: bytes, lease_id: int) -> None:
         lessor = self.lessor
@@ -308,6 +306,15 @@ class StateMachine:
         full = self._over_quota(request.cost)
         response, changes = yield from txn.write(self.store, request, self._lease_exists, late)
         yield from self._follow(changes)
+        return Applied(response, full)
+
+    def _short_txn(self, request: Txn, now: float) -> Applied:
+        """The same in one go."""
+        full = self._over_quota(request.cost)
+        response, changes = finished(txn.write(self.store, request, self._lease_exists))
+        for key, lease_id, _, _ in changes:
+            self._follow_lease(key, lease_id)
+        self.watches.notify(self.store.current_revision, changes)
         return Applied(response, full)
 
     def _compaction(self, request: pb.CompactionRequest, now: float) -> Applied:

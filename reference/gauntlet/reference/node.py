@@ -264,9 +264,9 @@ class Node:
         if len(data) > self.config.max_request_bytes:
             on_applied(Applied(error=errors.REQUEST_TOO_LARGE))
             return
-        request = Request(name, body, caller)
+        request = Request(name, body, caller, name == "put" or (name == "txn" and body.short))
         proposal = Proposal(request, on_applied, self._clock(), call)
-        if name != "put" and not as_leader and self.machine.is_long(name, body):
+        if not (request.short or as_leader) and self.machine.is_long(name, body):
             self.proposals.add_long(data, proposal)
         else:
             self.proposals.add(data, proposal, as_leader)
@@ -558,7 +558,7 @@ class Node:
                 proposal = unanswered.get(data)
                 # Whoever proposed it has it parsed already.
                 request = decode_request(data) if proposal is None else proposal.request
-                if request.name != "put" and machine.is_long(request.name, request.body):
+                if not request.short and machine.is_long(request.name, request.body):
                     self._long, self._paused_at = self._apply_in_steps(entry, request), began
                     break
                 result = machine.apply(entry.index, entry.term, request, now)

@@ -36,6 +36,7 @@ class Request:
     name: str
     body: Any
     caller: AuthInfo = NOBODY
+    short: bool = False  # known not to take steps
 
 
 def encode_request(name: str, body: Message | Txn, request_id: int, caller: AuthInfo = NOBODY) -> bytes:
@@ -69,7 +70,8 @@ def decode_request(data: bytes) -> Request:
     header = parsed.header
     user, revision = header.username, header.auth_revision
     body = decode(parsed.txn) if name == "txn" else getattr(parsed, name, None)
-    return Request(name, body, AuthInfo(user, revision) if user or revision else NOBODY)
+    caller = AuthInfo(user, revision) if user or revision else NOBODY
+    return Request(name, body, caller, name == "put" or (isinstance(body, Txn) and body.short))
 
 
 def _read_by_levels(data: bytes) -> pb.InternalRaftRequest:

@@ -56,8 +56,8 @@ FRAMES_A_LOOK = 4
 LITTLE, FEW_FRAMES = 1000, 12
 """So many bytes, or frames of them, are read whatever the time: it takes as long to let them wait."""
 LARGE_HEAD = 1024
-FEW_STREAMS = 8
-"""A client with no more, that makes one new call, asks for little."""
+FEW_STREAMS, BUSY_SECONDS = 8, 0.25
+"""A client that has had no more for so long, and makes one new call, asks for little."""
 
 Accept = Callable[["Connection", int, Head, bool], object]
 
@@ -79,6 +79,7 @@ class Connection:
         "_block_frames",
         "_block_stream",
         "_buffer",
+        "_busy_until",
         "_decoder",
         "_drain_state",
         "_head_bytes",
@@ -143,6 +144,7 @@ class Connection:
         self._pong = pong
         self._decoder = HeaderDecoder(limits.header_list_bytes)
         self._buffer = b""
+        self._busy_until = 0.0
         self._preface_left = frames.PREFACE
         self._settings_seen = False
         self._recv_left = limits.connection_window
@@ -196,9 +198,11 @@ class Connection:
         except ConnectionFault as fault:
             self.fail(fault.code, fault.reason.encode())
             return
+        if len(self.streams) > FEW_STREAMS:
+            self._busy_until = now + BUSY_SECONDS
         if position < len(data) and not self.closing:
             self._buffer = data[position:] if position else data
-        elif 0 < self.last_stream_id - known <= 2 and len(self.streams) <= FEW_STREAMS:
+        elif 0 < self.last_stream_id - known <= 2 and now >= self._busy_until:
             self.turns.favor()
 
     def fail(self, code: ErrorCode, debug: bytes = b"") -> None:

@@ -17,6 +17,7 @@ from gauntlet.reference.steps import Steps, finished
 
 # Reading a value may take as long as looking at so many keys.
 _VALUE = 8
+_FEW_KEYS = 32
 _WANTED = {
     pb.Compare.VERSION: "version",
     pb.Compare.CREATE: "create_revision",
@@ -65,11 +66,12 @@ class Txn:
 
     cost: bytes for the quota, of the larger branch; 0 when neither puts, so that deleting is always possible.
     read_only: one with nested txns does not count as such, whatever they do.
+    short: it cannot be long, whatever the store holds.
     """
 
     __slots__ = (
         *("_keys", "_nested", "_ranges", "compares", "cost", "failure", "message"),
-        *("range_compares", "read_only", "success"),
+        *("range_compares", "read_only", "short", "success"),
     )
 
     def __init__(self, message: pb.TxnRequest) -> None:
@@ -91,9 +93,9 @@ class Txn:
                 self.range_compares.append(compare)
                 self._ranges.append((compare.key, compare.range_end, False))
             keys += 1
-        for operations, branch in ((message.success, self.success), (message.failure, self.failure)):
+        for operations, branch in ((message.success[:], self.success), (message.failure[:], self.failure)):
             cost = 0
-            for op in operations[:]:
+            for op in operations:
                 kind = op.WhichOneof("request")
                 if kind == "request_range":
                     branch.append(read := op.request_range)
@@ -119,6 +121,7 @@ class Txn:
                     branch.append(None)
             most = cost if cost > most else most
         self._keys, self.cost, self.read_only = keys, most, not writes
+        self.short = keys <= _FEW_KEYS and not (self._ranges or self._nested)
         return self._nested
 
     def _add_nested(self) -> None:

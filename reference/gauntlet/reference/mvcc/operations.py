@@ -68,13 +68,15 @@ def range_body(view: View, request: pb.RangeRequest) -> tuple[bytes, int]:
     The bytes are a serialized RangeResponse without header. A serialized response that has nothing but the
     header, put before or after them, completes it: fields of a message may come in any order.
     """
-    key, end, limit = request.key, request.range_end, request.limit
+    key, end = request.key, request.range_end
+    if not (end or request.revision or request.count_only or request.keys_only or has_filters(request)):
+        entry = view.entry(key)  # most ranges are one key, as it is now
+        body = b"".join((_KVS, encode(len(entry[PAIR])), entry[PAIR], _COUNT, b"\x01")) if entry else b""
+        return body, view.current_revision
+    limit = request.limit
     if request.count_only:
         result = view.range(key, end, request.revision, 0, True)
         return last_fields(False, result.count), result.revision
-    if not end and not request.keys_only and not has_filters(request):
-        result = view.range(key, end, request.revision)  # most ranges are one key
-        return pair_fields(result.encoded) + last_fields(False, result.count), result.revision
     most = most_read(request)
     if is_plain(request):
         result = view.range(key, end, request.revision, most)

@@ -127,7 +127,7 @@ class Store:
 
     def entry(self, key: bytes) -> Entry | None:
         """Of one key at present."""
-        return next(iter(self.range(key, b"").entries), None)
+        return next(iter(self.range(key, b"").entries), None) if self.ahead else self.index.current(key)
 
     def bound(self, at: int) -> bytes:
         """Revision `at`, zero or less for the present, as the index takes it. COMPACTED, FUTURE_REV."""
@@ -190,7 +190,9 @@ class Store:
         rev = revision.key_of(main, sub)
         last = self.index.current(key)
         created, version = (main, 1) if last is None else (last[CREATED], last[VERSION] + 1)
-        raw = _PAIR % (encode(len(key)), key, encode(created), encode(main), encode(version))
+        modified = encode(main)
+        since = modified if last is None else encode(created)
+        raw = _PAIR % (encode(len(key)), key, since, modified, encode(version))
         if value:
             raw = b"".join((raw, _VALUE, encode(len(value)), value))
         if lease:

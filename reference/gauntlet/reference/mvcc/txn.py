@@ -59,7 +59,7 @@ class Outcome:
     fields: Fields
 
     def encoded(self) -> bytes:
-        """The response without its header."""
+        """The response without its header, once nothing is left to read for it."""
         return _encoded(self.fields)
 
 
@@ -141,13 +141,19 @@ def _check_revision(view: View, at: int) -> None:
 
 
 def _execute(view: View, outcome: Outcome, late: list[Late] | None) -> Steps[None]:
-    add = outcome.fields.append
+    add, begun = outcome.fields.append, False
     for op in outcome.operations:
+        if begun:
+            yield
+        begun = True
         if isinstance(op, Put):
             assert isinstance(view, WriteTxn), "only a txn that reads is carried out on the past"
             revision, previous = operations.put_in(view, op)
-            add(_response(_PUT, _header(revision) + (previous and field_bytes(_PREVIOUS_PUT, previous))))
-            yield
+            if previous:
+                add(_response(_PUT, _header(revision) + field_bytes(_PREVIOUS_PUT, previous)))
+            else:  # the same, where all lengths are one byte
+                size = len(number := encode(revision))
+                add(b"\x1a%c\x12%c\x0a%c\x18%b" % (size + 5, size + 3, size + 1, number))
         elif isinstance(op, Delete):
             assert isinstance(view, WriteTxn)
             fields = yield from _delete(view, op, late)
@@ -160,7 +166,6 @@ def _execute(view: View, outcome: Outcome, late: list[Late] | None) -> Steps[Non
                 yield from _execute(view, op, late)
             else:
                 late.append(partial(_reads_of, _as_it_is(view), op))
-                yield
         elif op is None:
             add(_NO_RESPONSE)
         else:
@@ -169,7 +174,6 @@ def _execute(view: View, outcome: Outcome, late: list[Late] | None) -> Steps[Non
                 yield from _read(view, op, fields)
             else:
                 late.append(partial(_read, _as_it_is(view), op, fields))
-                yield
 
 
 def _reads_of(view: Past, outcome: Outcome) -> Steps[list[Late]]:
@@ -231,7 +235,8 @@ def _response(tag: bytes, body: bytes) -> bytes:
     return b"".join((b"\x1a", encode(1 + len(size) + len(body)), tag, size, body))
 
 
-def _encoded(fields: Fields) -> bytes:
-    return b"".join(
-        [field if isinstance(field, bytes) else _response(field[0], _encoded(field[1])) for field in fields]
-    )
+def _encoded(fields: list[Any]) -> bytes:
+    for place, field in enumerate(fields):
+        if isinstance(field, tuple):
+            fields[place] = _response(field[0], _encoded(field[1]))
+    return b"".join(fields)

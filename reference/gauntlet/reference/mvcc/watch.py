@@ -244,6 +244,9 @@ class WatchHub:
         self._notified = revision
         if not changes or not self._synced.watchers:
             return
+        if len(changes) == 1:
+            self._notify_of_one(revision, changes[0])
+            return
         most = min(WATCHERS_PER_TURN, EVENTS_PER_TURN // len(changes))
         hits: dict[Watcher, list[int]] = {}
         crowded: Past | None = None
@@ -265,6 +268,22 @@ class WatchHub:
             elif watcher.state is State.SYNCED:  # no earlier sink of this commit cancelled it
                 watcher.next_revision = revision + 1
                 self._offer(watcher, revision, _events(self._store, changes, places, watcher.prev_kv, made))
+
+    def _notify_of_one(self, revision: int, change: Change) -> None:
+        """As most commits have."""
+        key, _, rev, _ = change
+        watching = self._synced.watching(key)
+        hits = [watcher for watcher in watching if watcher.next_revision <= revision and watcher.wants(rev)]
+        crowded = Past(self._store) if len(hits) > min(WATCHERS_PER_TURN, EVENTS_PER_TURN) else None
+        made: list[Events | None] = [None, None]  # without the previous pair, and with it
+        for watcher in hits:
+            if crowded:
+                self._outrun(watcher, revision, crowded)
+            elif watcher.state is State.SYNCED:
+                watcher.next_revision = revision + 1
+                if (events := made[previous := watcher.prev_kv]) is None:
+                    events = made[previous] = Events(event_of(change, self._store if previous else None), 1)
+                self._offer(watcher, revision, events)
 
     def sync(self, limit: int = 1000) -> bool:
         """One turn for those who are behind, reading about `limit` changes. Returns whether another turn now

@@ -9,7 +9,7 @@ import sys
 from collections.abc import Callable
 from typing import Any, NoReturn
 
-from gauntlet.api.memory import return_free_memory
+from gauntlet.api.memory import return_free_memory, reuse_free_memory
 from gauntlet.reference.backend import KEY
 from gauntlet.reference.formats.version import NewerFormatError
 from gauntlet.reference.membership import ClusterConfigError
@@ -28,7 +28,7 @@ from gauntlet.reference.server.listeners import Listeners
 from gauntlet.reference.server.log import Logger
 from gauntlet.reference.server.log_files import standard
 from gauntlet.reference.server.member import Member
-from gauntlet.reference.server.system import notify_systemd, real_host
+from gauntlet.reference.server.system import notify_systemd, real_host, real_loop
 from gauntlet.reference.server.tls import Contexts, provisional_certificates
 
 EXIT_FAILED = 1
@@ -40,8 +40,10 @@ def live(config: Config, log: Logger) -> int:
     """Runs a member until it is told to stop; returns the exit status."""
     # The disk thread hands its results over more often than Python's default of 5 ms would let it.
     sys.setswitchinterval(0.0005)
+    reuse_free_memory()
     try:
-        return asyncio.run(run(config, log, real_host()))
+        with asyncio.Runner(loop_factory=real_loop) as runner:
+            return runner.run(run(config, log, real_host()))
     except REFUSALS as error:
         return _failed(error)
     except OSError as error:

@@ -66,10 +66,10 @@ class Service:
 
     def only_a_header(self, revision: int) -> bytes:
         """A whole response that has nothing else: all kinds have the header in field 1."""
-        term = self.node.term
+        term = self.node.raft.raft.term
         if revision != self._encoded_revision or term != self._encoded_term:
-            header = b"".join((self._identity, b"\x18", encode(revision), b"\x20", encode(term)))
-            self._encoded = b"\x0a" + encode(len(header)) + header
+            header = b"%b\x18%b\x20%b" % (self._identity, encode(revision), encode(term))
+            self._encoded = b"\x0a%c%b" % (len(header), header)
             self._encoded_revision, self._encoded_term = revision, term
         return self._encoded
 
@@ -171,7 +171,7 @@ def leader_checked(node: Node, handler: UnaryHandler) -> UnaryHandler:
         metadata = context.metadata
         if node.learner and not _learner_answers(request):
             reply(errors.NOT_SUPPORTED_FOR_LEARNER)
-        elif CLIENT_VERSION in metadata and not is_text(metadata[CLIENT_VERSION]):
+        elif not ((version := metadata.get(CLIENT_VERSION, "")).isascii() or is_text(version)):
             reply(errors.INVALID_CLIENT_API_VERSION)
         elif not node.leadership.leader and metadata.get(REQUIRE_LEADER) == "true":
             reply(errors.NO_LEADER)

@@ -53,7 +53,7 @@ class KvService(Service):
     def _serve_range(self, context: Context, request: pb.RangeRequest, reply: Reply) -> None:
         """The pairs go out as they are stored; only the header is encoded anew."""
         store = self.node.machine.store
-        if long_reads.is_long(store, request):
+        if request.range_end and long_reads.is_long(store, request):
             self.run(context, self._long_range(request), reply)
             return
         body, revision = operations.range_body(store, request)
@@ -95,7 +95,7 @@ class KvService(Service):
     def _serve_txn(self, context: Context, request: Txn, reply: Reply) -> None:
         if not request.read_only:
             if self._quota.admits(request.cost, reply):
-                self._propose(context, "txn", request, reply)
+                (self.propose if request.short else self._propose)(context, "txn", request, reply)
             return
 
         def read() -> None:

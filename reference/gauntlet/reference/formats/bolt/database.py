@@ -12,7 +12,8 @@ Rules:
    it looks.
 4. A branch page has two children at least. bbolt ends the process where it has to merge the only one.
 5. A page is filled before the next is begun: etcd writes in key order. After deletions, a page that is nearly
-   empty is packed together with its neighbour.
+   empty is packed together with its neighbour. Many large pairs share leaves of several pages: one of 2 KB
+   would leave half of a page empty.
 6. A pinned state stays readable: its pages are not written over before it is let go.
 
 Two numbers order pages in time: when one was written and when it was given up. Pages written before the first
@@ -58,6 +59,7 @@ T = TypeVar("T")
 
 _FEW_PAIRS, _FEW_CHILDREN = 32, 8  # that a page may have left before it is packed together with the next
 _WRITE_BYTES = 1 << 20
+_WIDE_LEAF = 4  # pages
 
 
 class Write(NamedTuple):
@@ -192,10 +194,10 @@ class Database:
 
     def _pack_leaves(self, pairs: Sequence[Pair]) -> list[Node]:
         sizes = [ELEMENT_BYTES + len(key) + len(value) for key, value in pairs]
-        return [
-            self._write_leaf(pairs[low:high], size)
-            for low, high, size in _filled(sizes, self._meta.page_bytes, 1)
-        ]
+        room = self._meta.page_bytes
+        if len(sizes) > _FEW_PAIRS and 8 * sum(sizes) > len(sizes) * room:
+            room *= _WIDE_LEAF
+        return [self._write_leaf(pairs[low:high], size) for low, high, size in _filled(sizes, room, 1)]
 
     def _pack_branches(self, children: Sequence[Node]) -> list[Node]:
         sizes = [ELEMENT_BYTES + len(key) for key, _ in children]

@@ -113,10 +113,11 @@ class Calls:
         self._unary.append(reads)
 
         def call(context: Context, request: pb.TxnRequest, reply: Reply) -> None:
-            for branch in (request.success, request.failure):
-                for op in branch:
-                    if not op.HasField("request_range"):
-                        return write(context, request, reply)
+            for op in request.success[:]:
+                if not op.HasField("request_range"):
+                    return write(context, request, reply)
+            if not all(op.HasField("request_range") for op in request.failure):
+                return write(context, request, reply)
             return reads.call(context, request, reply)
 
         return call
