@@ -42,10 +42,6 @@ class _Reserved(socket.socket):
         raise BlockingIOError(errno.EAGAIN, "no descriptors to spare")
 
 
-def has_reserve(listener: socket.socket) -> bool:
-    return isinstance(listener, _Reserved)
-
-
 def open_socket(
     url: str, *, reuse_port: bool = False, reserve: int = 0, backlog: int = BACKLOG
 ) -> socket.socket:

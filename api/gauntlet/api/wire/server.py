@@ -20,7 +20,7 @@ from urllib.parse import urlsplit
 from gauntlet.api.wire.closing import close_once
 from gauntlet.api.wire.connection import Connection
 from gauntlet.api.wire.deadlines import Deadlines
-from gauntlet.api.wire.either import ACCEPTS, EitherListener
+from gauntlet.api.wire.either import EitherListener
 from gauntlet.api.wire.frames import PREFACE
 from gauntlet.api.wire.grpc import Dispatcher
 from gauntlet.api.wire.hpack_cache import Head
@@ -30,7 +30,7 @@ from gauntlet.api.wire.http2 import Http2Protocol
 from gauntlet.api.wire.http2_exchange import Exchange
 from gauntlet.api.wire.http_types import HttpHandler
 from gauntlet.api.wire.limits import Limits
-from gauntlet.api.wire.listening import SCHEMES, has_reserve, open_socket
+from gauntlet.api.wire.listening import SCHEMES, open_socket
 from gauntlet.api.wire.origin import unix_path
 from gauntlet.api.wire.status import go_quote
 from gauntlet.api.wire.turns import Turns
@@ -38,6 +38,8 @@ from gauntlet.api.wire.types import Method
 
 ALPN = ["h2", "http/1.1"]
 LONGEST_FIRST_LINE = 4096
+ACCEPTS = 100
+"""What asyncio calls the backlog: so many connections it accepts, or tries to, in one turn of the loop."""
 
 __all__ = ["Limits", "Server", "turns_of"]
 
@@ -126,9 +128,8 @@ class Server:
         if held.family == socket.AF_UNIX:
             path = unix_path(url)
             self._paths.append((path, os.stat(path).st_ino))
-        either = plain_too and ssl is not None
-        if either or (has_reserve(held) and not isinstance(loop, asyncio.BaseEventLoop)):
-            listener = EitherListener(held, ssl, self._sniffer, self.limits.preface_timeout, either)
+        if plain_too and ssl is not None:
+            listener = EitherListener(held, ssl, self._sniffer, self.limits.preface_timeout)
         elif held.family == socket.AF_UNIX:
             listener = await loop.create_unix_server(self._sniffer, sock=held, ssl=ssl, backlog=ACCEPTS)
         else:

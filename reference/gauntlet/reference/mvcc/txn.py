@@ -169,7 +169,8 @@ def _execute(view: View, outcome: Outcome, late: list[Late] | None) -> Steps[Non
         elif op is None:
             add(_NO_RESPONSE)
         else:
-            add((_RANGE, fields := [_header(view.current_revision)]))
+            fields = [_header(view.current_revision)]
+            add((_RANGE, fields))
             if late is None:
                 yield from _read(view, op, fields)
             else:

@@ -28,7 +28,7 @@ from gauntlet.reference.server.listeners import Listeners
 from gauntlet.reference.server.log import Logger
 from gauntlet.reference.server.log_files import standard
 from gauntlet.reference.server.member import Member
-from gauntlet.reference.server.system import notify_systemd, real_host, real_loop
+from gauntlet.reference.server.system import notify_systemd, real_host
 from gauntlet.reference.server.tls import Contexts, provisional_certificates
 
 EXIT_FAILED = 1
@@ -42,8 +42,8 @@ def live(config: Config, log: Logger) -> int:
     sys.setswitchinterval(0.0005)
     reuse_free_memory()
     try:
-        with asyncio.Runner(loop_factory=real_loop) as runner:
-            return runner.run(run(config, log, real_host()))
+        # Not uvloop: it always opens an io_uring, and the fault `power` cannot tell what such a process synced.
+        return asyncio.run(run(config, log, real_host()))
     except REFUSALS as error:
         return _failed(error)
     except OSError as error:

@@ -47,20 +47,6 @@ def real_host() -> Host:
     )
 
 
-def real_loop() -> asyncio.AbstractEventLoop:
-    """uvloop with an exact clock: its own counts milliseconds, and stands still during a turn."""
-    import uvloop
-
-    os.environ.setdefault(
-        "UV_USE_IO_URING", "0"
-    )  # whoever traces the member's system calls cannot see into it
-
-    class Loop(uvloop.Loop):
-        time = staticmethod(time.monotonic)
-
-    return Loop()
-
-
 def notify_systemd() -> None:
     """Reports that the member is ready, which a unit of Type=notify waits for. OSError."""
     if address := os.environ.get("NOTIFY_SOCKET"):

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
+from functools import partial
 
 from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
@@ -165,7 +166,7 @@ class WatchStream:
             key,
             request.range_end,
             request.start_revision,
-            lambda watcher, revision, events: self._deliver(watch_id, watcher, revision, events),
+            partial(self._deliver, watch_id),
             no_put=pb.WatchCreateRequest.NOPUT in request.filters,
             no_delete=pb.WatchCreateRequest.NODELETE in request.filters,
             prev_kv=request.prev_kv,

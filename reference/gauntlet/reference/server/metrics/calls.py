@@ -253,7 +253,7 @@ class _Stream:
     def _watch_sent(self, response: Any, rest: Rest | None, took: float) -> None:
         """`response` is encoded only where `rest` has events."""
         tally = self._tally
-        if events := len(rest or response.events):
+        if events := len(response.events if rest is None else rest):
             tally.events += events
             tally.watch_sends.observe(took)
             tally.watch_sends_per_event.observe(took / events)
