@@ -42,7 +42,7 @@ def live(config: Config, log: Logger) -> int:
     sys.setswitchinterval(0.0005)
     reuse_free_memory()
     try:
-        # Not uvloop: it always opens an io_uring, and the fault `power` cannot tell what such a process synced.
+        # Not uvloop: it always opens an io_uring, and then the fault `power` cannot tell what was synced.
         return asyncio.run(run(config, log, real_host()))
     except REFUSALS as error:
         return _failed(error)
