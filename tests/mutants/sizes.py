@@ -7,8 +7,7 @@ gauntlet run --target 'command:python sizes.py NAME {flags}'
 import sys
 
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.reference.mvcc.events import Events
-from gauntlet.reference.mvcc.watch import WatchHub
+from gauntlet.reference.mvcc.watch import Events, WatchHub
 from gauntlet.reference.services.kv import KvService
 from gauntlet.reference.services.watch import WatchStream
 
@@ -52,8 +51,7 @@ def deliveries(keep):
     original = WatchStream._deliver
 
     def deliver(self, watch_id, watcher, revision, events):
-        some = keep(watch_id, list(events))
-        kept = Events(pb.WatchResponse(events=some).SerializeToString(), len(some))
+        kept = Events(keep(watch_id, events))
         return bool(events and not kept) or original(self, watch_id, watcher, revision, kept)
 
     return WatchStream, "_deliver", deliver

@@ -49,7 +49,7 @@ SAFEGUARDS: dict[str, list[tuple[str, str, str, str]]] = {
         ("leases get their keys back", "apply.py", "self.lessor.attach(lease_id, key)", "pass"),
         ("long entries are checked", "apply.py", "self._check(request)\n            late", "late"),
         ("a replay makes no tokens", "apply.py", "index <= last_index", "False"),
-        ("nested puts count for the quota", "quota.py", "txn_cost(operation.request_txn)", "0"),
+        ("nested puts count for the quota", "mvcc/decoded.py", "op.cost if isinstance(op, Txn) else 0", "0"),
     ],
     "test_operations": [
         ("no compaction of the future", "mvcc/store.py", "at > self.current_revision", "False"),
@@ -85,12 +85,12 @@ SAFEGUARDS: dict[str, list[tuple[str, str, str, str]]] = {
     ],
     "test_auth_store test_apply test_node_auth": [
         ("a deleted role leaves its users", "auth/store.py", "self._take_role(user, name)", "pass"),
-        ("comparing is reading", "apply_auth.py", "in request.compare:", "in ():"),
+        ("comparing is reading", "apply_auth.py", "in txn.compares:", "in ():"),
         (
             "both branches need rights",
             "apply_auth.py",
-            "(*request.success, *request.failure)",
-            "request.success",
+            "txn.success + txn.failure",
+            "txn.success",
         ),
         ("leases are judged by new rights", "apply_auth.py", " or known.revision != revision", ""),
     ],

@@ -31,4 +31,4 @@ def check_txn(request, *limit):
 
 
 def events_of(changes):
-    return list(Events(b"".join(map(event_of, changes))))
+    return list(Events.joined(b"".join(map(event_of, changes)), len(changes)))

@@ -16,7 +16,7 @@ from gauntlet.api.wire.frames import ErrorCode
 from gauntlet.api.wire.grpc import Dispatcher
 from gauntlet.api.wire.limits import Limits
 from gauntlet.api.wire.sender import ANSWERS, Sender
-from gauntlet.reference.mvcc.events import Events
+from gauntlet.reference.mvcc.watch import Events
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -237,8 +237,7 @@ def test_what_many_slow_streams_are_sent_is_there_once(make_pair: Callable[..., 
     client, count = pair.client, 20
     pair.send(*(client.request(2 * number + 1, WATCH) for number in range(count)))
     streams = list(pair.connection.streams.values())
-    large = mvccpb.Event(kv=mvccpb.KeyValue(key=b"k", value=b"v" * 100_000))
-    events = Events(pb.WatchResponse(events=[large]).SerializeToString(), 1)
+    events = Events([mvccpb.Event(kv=mvccpb.KeyValue(key=b"k", value=b"v" * 100_000))])
     for stream in streams:
         stream.send(pb.WatchResponse(watch_id=7), events)
     assert {id(stream.pending[-1]) for stream in streams} == {id(events.encoded)}
@@ -246,7 +245,7 @@ def test_what_many_slow_streams_are_sent_is_there_once(make_pair: Callable[..., 
     for stream in streams:
         body = b"".join(data for kind, _, number, data in seen if (kind, number) == (frames.DATA, stream.id))
         assert int.from_bytes(body[1:5], "big") == len(body) - 5
-        assert pb.WatchResponse.FromString(body[5:]) == pb.WatchResponse(watch_id=7, events=[large])
+        assert pb.WatchResponse.FromString(body[5:]) == pb.WatchResponse(watch_id=7, events=events)
 
 
 def test_streams_take_turns(make_pair: Callable[..., Pair]) -> None:

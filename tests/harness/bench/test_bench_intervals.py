@@ -41,7 +41,7 @@ class Synthetic(compare.Comparison):
     async def concluded(self):
         for number in range(1, PLAN.rounds + 1):
             await self._compare(self._parts[0], number, None)
-        await self._add_rounds({}, asyncio.get_running_loop().time() + 3600, None)
+        await self._add_rounds(asyncio.get_running_loop().time() + 3600, None)
         return ratios(Results({}, tuple(PLAN.names), self._samples))["reference #2"]
 
 

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import json
+import signal
+import sys
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
+from subprocess import PIPE, Popen
 
 import pytest
 from gauntlet.harness import cli
@@ -148,6 +151,51 @@ def test_json_has_intervals_and_conclusions(tmp_path, capsys):
     assert [each["conclusion"] for each in printed["comparisons"]] == ["faster", "slower", "slower"]
     assert printed["comparisons"][0]["speed"] == pytest.approx({"estimate": 2, "low": 2, "high": 2}, rel=0.01)
     assert printed["measurements"][0]["figures"]["rate"] == 1100
+
+
+def test_a_strict_gate_does_not_pass_what_it_could_not_compare(tmp_path, capsys):
+    steady = rates(1000, 1001, 999)
+    before = results({"a": steady, "b": steady})
+    assert gate(tmp_path, before, results({"a": rates(0, 0, 0), "b": steady}), "--fail-undecided") == 2
+    assert "not compared, for lack of figures: b, put, 100 in flight" in capsys.readouterr().out
+    fixed = results({"a": steady | {opened(50): {"p99": (1, 1, 1)}}})
+    fixed = replace(fixed, about=ABOUT | {"given_rates": True})
+    assert gate(tmp_path, fixed, results({"a": steady}), "--fail-undecided") == 2
+    assert "not measured now: a, put at 50 a second" in capsys.readouterr().out
+
+
+def test_a_target_that_answers_nothing_is_slower():
+    assert as_text(results({"a": rates(9, 9, 9), "b": rates(0, 0, 0)}), None).startswith("b is slower")
+
+
+def test_few_latencies_are_compared_by_their_median():
+    few = encoded([0.001] * 100)
+    samples = [Sample(opened(50), name, 1, {"p50": p50, "p99": 9}, few) for name, p50 in (("a", 1), ("b", 4))]
+    assert Results(ABOUT, "ab", samples).speed(opened(50), "b").middle == pytest.approx(0.25)
+
+
+@pytest.mark.parametrize("field", ["machine", "failures", "versions"])
+def test_a_file_that_lacks_what_is_shown_is_refused(field, tmp_path, capsys):
+    replace(whole(), about=ABOUT | {field: None}).save(tmp_path / "saved")
+    assert cli.call(["bench", "--show", str(tmp_path / "saved")]) == 3
+    assert f"$.{field}" in capsys.readouterr().err
+
+
+@pytest.mark.integration
+def test_an_interrupted_comparison_keeps_what_it_has_measured(tmp_path):
+    load = "--load put --in-flight 2 --rates none --keys 10 --seconds 0.1 --rounds 1 --time-budget 10m"
+    command = f"-m gauntlet.harness bench --target reference --target reference {load} --save saved --json"
+    with Popen(
+        [sys.executable, *command.split()], cwd=tmp_path, stdout=PIPE, stderr=PIPE, text=True
+    ) as bench:
+        assert any(line.startswith("round 2, for undecided cells") for line in bench.stderr)
+        bench.send_signal(signal.SIGINT)
+        printed = json.loads(bench.communicate()[0])
+    assert (bench.returncode, printed["about"]["failures"]) == (3, ["it was interrupted"])
+    assert {sample.target for sample in Results.load(tmp_path / "saved").samples} == {
+        "reference",
+        "reference #2",
+    }
 
 
 def test_a_target_may_be_given_twice():

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 import shlex
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from itertools import pairwise
 from statistics import median
@@ -33,9 +33,10 @@ class Change(NamedTuple):
     now: float
     ratio: Spread
     verdict: str
+    remark: str = ""  # on what the figure is
 
     def words(self) -> str:
-        what = f"{self.target}, {self.cell.words()}: {FIGURES[self.figure].title}"
+        what = f"{self.target}, {self.cell.words()}: {FIGURES[self.figure].title}{self.remark}"
         ratio = f": {self.ratio} times as much" if 0 < self.ratio.middle < math.inf else ""
         return f"{what} {self.now:,.4g}, was {self.before:,.4g}{ratio}"
 
@@ -48,19 +49,27 @@ def judged_targets(before: Results, now: Results) -> Sequence[str]:
     return now.targets[together:]
 
 
+def _look(before: Results, now: Results) -> Callable[[Results, Cell, str, str], list[float]]:
+    return Results.values if now.targets[0] in judged_targets(before, now) else Results.ratios
+
+
+def _judged_figures(cell: Cell) -> tuple[str, ...]:
+    return "p99" if cell.rate else "rate", "cpu", "seconds"
+
+
 def changes(before: Results, now: Results, threshold: float, early: bool = False) -> list[Change]:
     """Worse is what is so by more than the threshold, with an interval that excludes no change; and errors in
     every round where there were none. Not worse is what has all of its interval within the threshold.
     early: with the wider intervals that may end a cell's rounds."""
     judged = judged_targets(before, now)
-    look = Results.values if now.targets[0] in judged else Results.ratios
+    look = _look(before, now)
     pairs, found = [], []
     for cell in now.cells:
         for target in judged:
             old, new = before.values(cell, target, "errors"), now.values(cell, target, "errors")
             if old and new and not any(old) and all(new):
                 found.append(Change(cell, target, "errors", 0, median(new), Spread(*[math.inf] * 3), WORSE))
-            for name in ("p99" if cell.rate else "rate", "cpu", "seconds"):
+            for name in _judged_figures(cell):
                 old, new = look(before, cell, target, name), look(now, cell, target, name)
                 if old and new and median(old):
                     pairs.append((cell, target, name, old, new))
@@ -70,7 +79,9 @@ def changes(before: Results, now: Results, threshold: float, early: bool = False
         else:
             ratio = Spread(median(new) / median(old), 0.0, math.inf)
         verdict = _verdict(old, new, ratio, FIGURES[name].lower, threshold)
-        found.append(Change(cell, target, name, median(old), median(new), ratio, verdict))
+        remark = f" relative to {now.targets[0]}" * (look is Results.ratios)
+        remark += " (of too few latencies)" * (now.shown(cell, target, name) is None)
+        found.append(Change(cell, target, name, median(old), median(new), ratio, verdict, remark))
     return found
 
 
@@ -87,10 +98,17 @@ def _verdict(old: list[float], new: list[float], ratio: Spread, lower: bool, thr
 
 def differences(before: Results, now: Results) -> Iterator[str]:
     """What makes the two hard to compare, in sentences."""
+    look = _look(before, now)
     for target in judged_targets(before, now):
-        for cell in before.cells:
-            if before.of(cell, target) and not now.of(cell, target) and not cell.rate:  # rates vary
-                yield _not_compared(cell, target, now)
+        for cell in (cell for cell in before.cells if before.of(cell, target)):
+            if not now.of(cell, target):
+                if not cell.rate or before.about.get("given_rates"):  # others vary
+                    yield _not_compared(cell, target, now)
+                continue
+            for name in _judged_figures(cell):
+                if look(before, cell, target, name) and not look(now, cell, target, name):
+                    what = f"{target}, {cell.words()}: {FIGURES[name].title}"
+                    yield f"not compared, for lack of figures: {what}"
     for load in dict.fromkeys(cell.load for cell in now.cells if cell in before.cells):
         if len({_version(before, load), _version(now, load)} - {None}) > 1:
             yield f"the load {load} has changed since the baseline: save a new one"

@@ -41,10 +41,6 @@ class Cell:
     def once(self) -> bool:
         return not (self.callers or self.rate)
 
-    @property
-    def speed_figure(self) -> str:
-        return "seconds" if self.once else "p99" if self.rate else "rate"
-
     def words(self, varied: Collection[str] = ()) -> str:
         """For people, with those of its sizes that are not the same everywhere."""
         sizes = [f"{value:,} {name.replace('_', ' ')}" for name, value in self.sizes if name in varied]

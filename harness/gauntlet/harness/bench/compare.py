@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import shutil
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from itertools import count
 from pathlib import Path
@@ -96,6 +96,7 @@ class Comparison:
         self._directory = directory
         self._say = say
         self._undecided = undecided
+        self._about: dict[str, Any] = {}
         self._samples: list[Sample] = []
         self._versions: dict[str, str] = {}
         self._failures: list[str] = []
@@ -110,40 +111,40 @@ class Comparison:
         further = f", and up to {most:.1f} while cells are undecided" * (most > planned)
         self._say(f"about {planned:.1f} minutes{further}")
         self._plans = {name: await _within_room(plan, target) for name, target in plan.names.items()}
-        loads = {load: version_of(load) for load in plan.loads}
         busy = await asyncio.to_thread(busy_share)
         disk = await asyncio.to_thread(fdatasync_ms, self._directory)
-        about: dict[str, Any] = {
+        self._about = {
             "command": plan.command(),
+            "versions": {**versions(), "commit": commit()},
+            "machine": {"begin": begin, "fdatasync_ms": round(disk, 3), "busy": round(busy, 2)},
             "rounds": plan.rounds,
             "seconds": plan.seconds,
             "given_rates": bool(plan.given_rates),
-            "loads": loads,
+            "loads": {load: version_of(load) for load in plan.loads},
         }
         async with Generators(plan.processes, self._directory) as generators:
             began = now()
             for number in range(1, plan.rounds + 1):
                 for part in self._parts:
                     await self._compare(part, number, generators)
-            await self._add_rounds(about, began + plan.budget(now() - began), generators)
-        about |= {
-            "versions": {**versions(), "commit": commit(), "targets": self._versions},
-            "machine": {
-                "begin": begin,
-                "end": machine(),
-                "fdatasync_ms": round(disk, 3),
-                "busy": round(busy, 2),
-            },
-            "failures": list(dict.fromkeys(self._failures)),
+            await self._add_rounds(began + plan.budget(now() - began), generators)
+        return self.results()
+
+    def results(self, *failures: str) -> Results:
+        """What has been measured so far."""
+        about = self._about | {
+            "versions": {**self._about.get("versions", {}), "targets": self._versions},
+            "machine": {**self._about.get("machine", {}), "end": machine()},
+            "failures": [*failures, *dict.fromkeys(self._failures)],
             "caveats": list(dict.fromkeys(self._caveats)),
         }
-        return Results(redact_json(about), tuple(plan.names), self._samples)
+        return Results(redact_json(about), tuple(self._plan.names), self._samples[:])
 
-    async def _add_rounds(self, about: Mapping[str, Any], end: float, generators: Generators) -> None:
+    async def _add_rounds(self, end: float, generators: Generators) -> None:
         """Until the loop's time `end`, or a failure."""
         now = asyncio.get_running_loop().time
         for number in count(self._plan.rounds + 1):
-            wanted = self._undecided(Results(about, tuple(self._plan.names), self._samples[:]))
+            wanted = self._undecided(Results(self._about, tuple(self._plan.names), self._samples[:]))
             before = len(self._samples)
             for part in self._parts:
                 cells = sorted(filter(part.has, wanted), key=lambda cell: (cell.rate, cell.callers))

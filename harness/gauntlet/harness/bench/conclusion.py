@@ -48,10 +48,13 @@ def ratios(results: Results, early: bool = False) -> dict[str, list[Ratio]]:
     found: dict[str, list[Ratio]] = {}
     sizes = len({cell.nodes for cell in results.cells}) > 1
     for cell in results.compared:
-        name = cell.words(results.varied) + ": p99" * bool(cell.rate) + f", {members(cell.nodes)}" * sizes
+        figure = results.speed_figure(cell)
+        name = (
+            cell.words(results.varied) + f": {figure}" * bool(cell.rate) + f", {members(cell.nodes)}" * sizes
+        )
         for target in results.targets[1:]:
             if speed := results.speed(cell, target, early):
-                rounds = len(results.ratios(cell, target, cell.speed_figure))
+                rounds = len(results.ratios(cell, target, figure))
                 found.setdefault(target, []).append(Ratio(cell, name, speed, rounds))
     return found
 

@@ -22,7 +22,7 @@ from typing import Annotated, Any, Final, NamedTuple, Self
 import msgspec
 from gauntlet.harness.bench.cells import KEEPS_UP, Cell, units_of
 from gauntlet.harness.bench.histogram import supports
-from gauntlet.harness.bench.intervals import Spread, error_rate, paired
+from gauntlet.harness.bench.intervals import WIDEST, Spread, error_rate, paired
 from gauntlet.harness.bench.job import histogram
 from gauntlet.harness.bench.loads import Sizes
 from gauntlet.harness.errors import HarnessError
@@ -54,6 +54,37 @@ class _SavedSample(msgspec.Struct):
     figures: dict[str, _Finite]
     latencies: str = ""
     errors: dict[str, int] = msgspec.field(default_factory=dict)
+
+
+class _Moment(msgspec.Struct):
+    at: str
+    cores: int
+    load: Annotated[list[float], msgspec.Meta(min_length=1)]
+
+
+class _Machine(msgspec.Struct):
+    begin: _Moment
+    end: _Moment
+    fdatasync_ms: float
+    busy: float = 0.0
+
+
+class _Versions(msgspec.Struct):
+    gauntlet: str
+    python: str
+    platform: str
+    commit: str
+    targets: dict[str, str]
+
+
+class _About(msgspec.Struct):
+    command: str
+    versions: _Versions
+    machine: _Machine
+    rounds: int
+    failures: list[str]
+    seconds: float = 0.0
+    caveats: list[str] = []
 
 
 class _SavedResults(msgspec.Struct):
@@ -230,7 +261,7 @@ class Results:
 
     def ratio(self, cell: Cell, target: str, name: str, early: bool = False) -> Spread | None:
         """With its interval. early: the wider one that may end the cell's rounds."""
-        if not (ratios := self.ratios(cell, target, name)) or min(ratios) <= 0:
+        if not (ratios := [max(ratio, 1 / WIDEST) for ratio in self.ratios(cell, target, name)]):
             return None
         error = error_rate(len(self.compared) * (len(self.targets) - 1), len(ratios) * early)
         return paired(ratios, error, self._resolution(cell, target) if name == "rate" else 0.0)
@@ -242,9 +273,22 @@ class Results:
         return 0.4 * median(waits or [0.0]) / 1000 / (self.about.get("seconds") or inf)
 
     def speed(self, cell: Cell, target: str, early: bool = False) -> Spread | None:
-        """How many times as fast as the first target: by rate, by p99 in an open loop, else by time."""
-        ratio = self.ratio(cell, target, cell.speed_figure, early)
-        return ratio.inverse() if ratio and FIGURES[cell.speed_figure].lower else ratio
+        """How many times as fast as the first target."""
+        ratio = self.ratio(cell, target, name := self.speed_figure(cell), early)
+        return ratio.inverse() if ratio and FIGURES[name].lower else ratio
+
+    def speed_figure(self, cell: Cell) -> str:
+        """In an open loop it is p99, or p50 where that has too few latencies."""
+        if not cell.rate:
+            return "seconds" if cell.once else "rate"
+        return "p50" if self.shown(cell, self.targets[0], "p99") is None else "p99"
+
+    def check_about(self, path: Path) -> None:
+        """HarnessError unless it has what the tables and pages need. A baseline needs none of it."""
+        try:
+            msgspec.convert(self.about, _About, strict=False)
+        except msgspec.ValidationError as error:
+            raise HarnessError(f"{path} holds no whole benchmark: in `about`: {error}") from error
 
     def save(self, path: Path) -> None:
         lines = ",\n".join(json.dumps(sample.to_json()) for sample in self.samples)

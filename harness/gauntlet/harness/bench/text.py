@@ -79,8 +79,9 @@ def how_to_read(results: Results) -> list[str]:
         f"Every cell had {rounds} rounds{further}, in which {start}. Figures are medians; max and errors are"
         f" those of the worst round. A percentile is shown only with {BEYOND} latencies beyond it.",
         f"Speed is relative to {first} within a round: 2 is twice the throughput, or half the time (at a"
-        " fixed rate: half the p99). It is the geometric mean of the rounds, followed by its confidence"
-        f" interval. All intervals together hold with {1 - ERROR_RATE:.0%} confidence. A difference needs an"
+        " fixed rate: half the p99, or p50 if latencies are few). It is the geometric mean of the rounds,"
+        " followed by its confidence interval."
+        f" All intervals together hold with {1 - ERROR_RATE:.0%} confidence. A difference needs an"
         f" interval without 1, and an estimate of more than {MARGIN:.0%}.",
         '"In flight": the number of callers, each waiting for its response. "At N a second": requests are'
         ' sent on schedule, and latency counts from when they were due. "Keeps up with" is the highest such'
@@ -160,7 +161,7 @@ def _figures(results: Results, cell: Cell, target: str) -> dict[str, str]:
         found["saturation"] = _figure("rate", results.saturation(cell, target))
     if target != results.targets[0] and (speed := results.speed(cell, target)):
         found[SPEED] = f"{speed}{_bound(results, cell, target)}"
-        found[ROUNDS] = str(len(results.ratios(cell, target, cell.speed_figure)))
+        found[ROUNDS] = str(len(results.ratios(cell, target, results.speed_figure(cell))))
         if cell in results.compared:
             found[CONCLUSION] = word_for(speed)
     return found
@@ -268,7 +269,7 @@ def _against_the_fastest(results: Results) -> Iterator[str]:
             ]
             if speeds:
                 speed, other = max(speeds)
-                what = f"{name}: p99" if cell.rate else name
+                what = f"{name}: {results.speed_figure(cell)}" if cell.rate else name
                 cells = (what, str(cell.nodes), other, f"{speed.inverse()}{_bound(results, cell, other)}")
                 yield f"| {' | '.join(map(markdown.as_text, cells))} |"
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Sequence
+from functools import cached_property
+from typing import Any
 
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb
@@ -16,22 +18,35 @@ _DELETE, _PAIR, _PREVIOUS = b"\x08\x01", b"\x12", b"\x1a"
 _MOD_REVISION = b"\x18"
 
 
-class Events:
+class Events(Sequence[mvccpb.Event]):
     """What some watchers are given at once. `encoded`: as the last field of a WatchResponse. `texts`: the
-    same in other forms. Going through them decodes them."""
+    same in other forms. They are decoded only for who looks at them."""
 
-    __slots__ = ("_count", "encoded", "texts")
+    _decoded: list[mvccpb.Event] | None = None
 
-    def __init__(self, encoded: bytes = b"", count: int = 0) -> None:
-        self.encoded = encoded
+    def __init__(self, events: Iterable[mvccpb.Event] = ()) -> None:
+        self._decoded = list(events)
         self.texts: dict[str, bytes] = {}
-        self._count = count
+        self._count = len(self._decoded)
+
+    @classmethod
+    def joined(cls, encoded: bytes, count: int) -> Events:
+        events = cls.__new__(cls)
+        events.encoded, events.texts, events._count = encoded, {}, count
+        return events
+
+    @cached_property
+    def encoded(self) -> bytes:
+        encoded: bytes = pb.WatchResponse(events=self._decoded).SerializeToString()
+        return encoded
 
     def __len__(self) -> int:
         return self._count
 
-    def __iter__(self) -> Iterator[mvccpb.Event]:
-        return iter(pb.WatchResponse.FromString(self.encoded).events)
+    def __getitem__(self, place: Any) -> Any:
+        if self._decoded is None:
+            self._decoded = pb.WatchResponse.FromString(self.encoded).events[:]
+        return self._decoded[place]
 
 
 def event_of(change: Change, past: Store | None = None) -> bytes:

@@ -160,7 +160,7 @@ def _events(store: Store, changes: list[Change], places: list[int], previous: bo
     events = made.get(chosen := (tuple(places), previous))
     if events is None:
         fields = [event_of(changes[place], store if previous else None) for place in places]
-        events = made[chosen] = Events(b"".join(fields), len(fields))
+        events = made[chosen] = Events.joined(b"".join(fields), len(fields))
     return events
 
 
@@ -282,7 +282,8 @@ class WatchHub:
             elif watcher.state is State.SYNCED:
                 watcher.next_revision = revision + 1
                 if (events := made[previous := watcher.prev_kv]) is None:
-                    events = made[previous] = Events(event_of(change, self._store if previous else None), 1)
+                    field = event_of(change, self._store if previous else None)
+                    events = made[previous] = Events.joined(field, 1)
                 self._offer(watcher, revision, events)
 
     def sync(self, limit: int = 1000) -> bool:

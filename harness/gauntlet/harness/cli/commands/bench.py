@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import re
 import sys
@@ -146,6 +145,7 @@ def bench(
     Exit codes: 0 done, 1 something is worse than in the baseline, 2 see --fail-undecided, 3 the harness
     failed or was interrupted.
     """
+    import msgspec
     from gauntlet.harness.bench.as_json import as_json as for_programs
     from gauntlet.harness.bench.cells import check_loads
     from gauntlet.harness.bench.compare import Comparison
@@ -179,12 +179,17 @@ def bench(
     if fail_undecided and before is None:
         raise click.UsageError("--fail-undecided needs --baseline")
     if again is not None:
-        results = Results.load(again)
+        (results := Results.load(again)).check_about(again)
     else:
         settings.note_unread(plan.targets[0], settings.is_typed("targets"))
         wanted = undecided if before is None else partial(_undecided, before, threshold)
         with answered_by(interrupted), scratch("gauntlet-bench-", place) as directory:
-            results = run_until_interrupted(Comparison(plan, directory.resolve(), say, wanted).run())
+            comparison = Comparison(plan, directory.resolve(), say, wanted)
+            try:
+                results = run_until_interrupted(comparison.run())
+            except KeyboardInterrupt:
+                if not (results := comparison.results("it was interrupted")).samples:
+                    raise
     if not results.samples:
         why = results.about["failures"] or ["no target can do these loads"]
         raise HarnessError(f"nothing was measured: {why[0]}")
@@ -204,7 +209,7 @@ def bench(
     if as_json:
         code = FAILED if failures else code
         more = {"baseline": judged, "passed_over": settings.notes(), "exit_code": code}
-        print(json.dumps(for_programs(results) | more, indent=2))
+        print(msgspec.json.format(msgspec.json.encode(for_programs(results) | more)).decode())
     elif failures:
         raise HarnessError(f"not everything was measured: {failures[0]}")
     return code
@@ -246,10 +251,14 @@ def _judge(
             f"{len(open_ones)} of {len(changes)} figures may be worse than in the baseline by more than"
             f" {threshold:.0%}: measure both with more --rounds"
         )
+    elif not changes:
+        lines.append("no figure could be compared with the baseline")
     elif not worse:
         lines.append(f"nothing is worse than in the baseline by more than {threshold:.0%}")
     for line in () if quietly else lines:
         print(folded(line, width_of(sys.stdout), indent="  "))
-    code = WORSE if worse else UNDECIDED if fail_undecided and (open_ones or differences) else 0
+    code = (
+        WORSE if worse else UNDECIDED if fail_undecided and (open_ones or differences or not changes) else 0
+    )
     said = {"threshold": threshold, "differences": differences, "changes": [it.to_json() for it in changes]}
     return code, said
