@@ -130,6 +130,7 @@ REASONS = {
     **dict.fromkeys(("reads_without_quorum", "follower_reads_too_early"), "broken: [^;]*real_time"),
     "commit_without_majority": rf"{WRONG_DATA}|committed",
     "learner_promoted_unready": "promoted a learner that never started",
+    "event_lost": "watch: [^;]*; broken: |observer missed a value",  # an observer has a watch of one key
     "event_sent_twice": "watch: [^;]*; broken: |observation went back",
     "lease_ends_early": "lease ended early|two holders at once|holder lost its key",
     "lease_never_ends": "lease outlived its TTL",

@@ -15,6 +15,7 @@ from support import wait_until
 pytestmark = pytest.mark.nightly
 Same = Callable[..., None]
 
+TIMED_OUT = ("DEADLINE_EXCEEDED", "CANCELLED")  # the latter where etcd notices before the client
 LOCK, UNLOCK = "v3lockpb.Lock/Lock", "v3lockpb.Lock/Unlock"
 ELECTION = "v3electionpb.Election/"
 PUT, RANGE, DELETE = "etcdserverpb.KV/Put", "etcdserverpb.KV/Range", "etcdserverpb.KV/DeleteRange"
@@ -55,7 +56,8 @@ def test_locks(same: Same) -> None:
         note("etcdserverpb.Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=0xB))
         notes.append(third.result())
         # One whose deadline passes, and one that is cancelled, leave no key behind.
-        notes.append(client.later(LOCK, lpb.LockRequest(name=b"n", lease=0xD), timeout=0.5).result()[0])
+        late = client.later(LOCK, lpb.LockRequest(name=b"n", lease=0xD), timeout=0.5)
+        notes.append(late.result()[0] in TIMED_OUT)
         wait_until(lambda: len(keys(client, b"n/")) == 1)
         fourth = client.later(LOCK, lpb.LockRequest(name=b"n", lease=0xD))
         wait_until(lambda: len(keys(client, b"n/")) == 2)
@@ -119,7 +121,7 @@ def test_elections(same: Same) -> None:
         third.call.cancel()
         wait_until(lambda: len(keys(client, b"e/")) == 2)
         late = client.later(ELECTION + "Campaign", epb.CampaignRequest(name=b"e", lease=0xC), timeout=0.5)
-        notes.append(late.result()[0])
+        notes.append(late.result()[0] in TIMED_OUT)
         wait_until(lambda: len(keys(client, b"e/")) == 2)
         notes.append(second.done())
         note("Resign", epb.ResignRequest(leader=first))
