@@ -112,7 +112,7 @@ def test_what_is_read_later_is_what_was_there(seed: int) -> None:
             in_steps.put(b"k%02d" % source.randrange(40), b"later%d" % number)
         finished(txn.delete_range(in_steps, pb.DeleteRangeRequest(key=b"k1", range_end=b"k2")))
         in_steps.compact(in_steps.current_revision).step(1000)
-        finished(txn.complete(in_steps, late))
+        finished(txn.complete(in_steps, response, late))
         assert response.encoded() == expected.encoded()
         at_once, in_steps = filled(seed + 100), filled(seed + 100)
 
@@ -124,14 +124,14 @@ def test_an_answer_that_tells_the_same_again_and_again_is_refused(monkeypatch: p
     get = pb.RequestOp(request_range=pb.RangeRequest(key=b"k"))
     some = pb.RequestOp(request_txn=pb.TxnRequest(success=[get] * 20))
     late: list[txn.Late] = []
-    finished(txn.write(store, decode(pb.TxnRequest(success=[some] * 2)), lambda _: False, late))
-    finished(txn.complete(store, late))
+    response, _ = finished(txn.write(store, decode(pb.TxnRequest(success=[some] * 2)), lambda _: False, late))
+    finished(txn.complete(store, response, late))
     late.clear()
     response, _ = finished(
         txn.write(store, decode(pb.TxnRequest(success=[some] * 20)), lambda _: False, late)
     )
     with pytest.raises(RpcError) as refused:
-        finished(txn.complete(store, late))
+        finished(txn.complete(store, response, late))
     assert refused.value == txn.TOO_LARGE
     assert len(response.encoded()) < 1_200_000
 

@@ -111,7 +111,7 @@ def sizes_of(load: str, plan: BenchPlan) -> Iterator[Sizes]:
 
 def in_order(plan: BenchPlan) -> list[tuple[str, Sizes]]:
     """All loads with few keys before any with more: on a disposable cluster, keys that were written stay."""
-    every = [(load, sizes) for load in plan.loads for sizes in sizes_of(load, plan)]
+    every = dict.fromkeys((load, sizes) for load in plan.loads for sizes in sizes_of(load, plan))
     return sorted(every, key=lambda each: each[1].keys if "keys" in size_names(each[0]) else min(plan.keys))
 
 
@@ -121,7 +121,7 @@ def cell_of(load: str, nodes: int, sizes: Sizes, callers: int = 0, rate: float =
 
 def callers_of(load: str, plan: BenchPlan, sizes: Sizes) -> Sequence[int]:
     units = units_of(load, sizes)
-    return [count for count in sorted(plan.in_flight) if count * units <= MOST_UNITS] or [1]
+    return [count for count in sorted(set(plan.in_flight)) if count * units <= MOST_UNITS] or [1]
 
 
 def units_of(load: str, sizes: Sizes) -> int:

@@ -101,7 +101,7 @@ class Comparison:
         self._versions: dict[str, str] = {}
         self._failures: list[str] = []
         self._caveats: list[str] = []
-        self._parts = [Part(nodes, load, sizes) for nodes in plan.nodes for load, sizes in in_order(plan)]
+        self._parts = [Part(nodes, *part) for nodes in dict.fromkeys(plan.nodes) for part in in_order(plan)]
         self._took: dict[Part, float] = {}  # seconds, the last time
 
     async def run(self) -> Results:
@@ -230,9 +230,8 @@ class _Visit:
     async def _confined(self, target: Target, only: Sequence[Cell]) -> None:
         """Beside its keys it gets a share of the write budget, by the number of its measurements."""
         plan, parts = self._plan, in_order(self._plan)
-        spare = plan.write_budget / (plan.rounds * len(plan.nodes)) - sum(
-            _fill_mib(plan, *it) for it in parts
-        )
+        keys = sum(_fill_mib(plan, *part) for part in parts)
+        spare = plan.write_budget / (plan.rounds * len(plan.nodes)) - keys
         shares = sum(_cells(plan, *part) * writes(part[0]) or 1 for part in parts)
         budget = _fill_mib(plan, self._load, self._sizes) + spare * (self._writing or 1) / shares
         load = f"{self._load} as fast as it responds, up to {max(plan.in_flight):,} in flight"

@@ -90,11 +90,11 @@ def read(store: Store, txn: Txn) -> Steps[tuple[Outcome, int]]:
     now = Past(store)
     outcome = _choose_path(now, txn, (yield from compares.judge(now, txn.range_compares)), lambda _: False)
     yield from _execute(now, outcome, late)
-    yield from complete(store, late)
+    yield from complete(store, outcome, late)
     return outcome, now.current_revision
 
 
-def complete(store: Store, late: Iterable[Late]) -> Steps[None]:
+def complete(store: Store, outcome: Outcome, late: Iterable[Late]) -> Steps[None]:
     """Reads what is left for an answer. TOO_LARGE: one value may be asked for a hundred thousand times."""
     left = 2 * store.backend.sizes().in_use + _SPARE
     waiting = deque(late)
@@ -105,6 +105,10 @@ def complete(store: Store, late: Iterable[Late]) -> Steps[None]:
         elif (left := left - found) < 0:
             raise TOO_LARGE.fresh()
         yield
+    for place, field in enumerate(outcome.fields):  # nested txns may have a hundred thousand responses
+        if isinstance(field, tuple):
+            outcome.fields[place] = _response(field[0], _encoded(field[1]))
+            yield
 
 
 def _choose_path(view: View, txn: Txn, judged: dict[Compare, bool], lease_exists: LeaseExists) -> Outcome:

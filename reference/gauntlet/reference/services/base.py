@@ -90,7 +90,7 @@ class Service:
         self.guard.propose(context, name, request, answer)
 
     def _completed(self, result: Applied) -> Steps[Any]:
-        yield from txn.complete(self.node.machine.store, result.late)
+        yield from txn.complete(self.node.machine.store, result.response, result.late)
         return self._stamped(result)
 
     def _stamped(self, result: Applied) -> Any:

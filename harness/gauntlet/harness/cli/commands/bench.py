@@ -257,8 +257,7 @@ def _judge(
         lines.append(f"nothing is worse than in the baseline by more than {threshold:.0%}")
     for line in () if quietly else lines:
         print(folded(line, width_of(sys.stdout), indent="  "))
-    code = (
-        WORSE if worse else UNDECIDED if fail_undecided and (open_ones or differences or not changes) else 0
-    )
+    doubtful = open_ones or differences or not changes
+    code = WORSE if worse else UNDECIDED if fail_undecided and doubtful else 0
     said = {"threshold": threshold, "differences": differences, "changes": [it.to_json() for it in changes]}
     return code, said
