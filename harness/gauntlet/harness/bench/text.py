@@ -76,8 +76,8 @@ def how_to_read(results: Results) -> list[str]:
     further = ", and more while it was undecided" * any(sample.round > rounds for sample in results.samples)
     start = "each load began on a new cluster" if "loads" in results.about else "the loads shared one store"
     said = [
-        f"Every cell had {rounds} rounds{further}, in which {start}. Figures are medians; max and errors are"
-        f" those of the worst round. A percentile is shown only with {BEYOND} latencies beyond it.",
+        f"Every cell had {rounds} rounds{further}. In a round, {start}. Figures are medians; max and errors"
+        f" are those of the worst round. A percentile is shown only with {BEYOND} latencies beyond it.",
         f"Speed is relative to {first} within a round: 2 is twice the throughput, or half the time (at a"
         " fixed rate: half the p99, or p50 if latencies are few). It is the geometric mean of the rounds,"
         " followed by its confidence interval."
