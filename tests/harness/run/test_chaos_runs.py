@@ -24,7 +24,8 @@ def two_faults_were_felt(result: RunResult) -> bool:
 
 
 def check_whole(plan: Plan, folder: Path) -> None:
-    result = conclusive_run(plan, folder, enough=two_faults_were_felt)
+    longer = dataclasses.replace(plan, duration=16.0)  # the first fault alone can take eight seconds
+    result = conclusive_run(longer, folder, enough=two_faults_were_felt)
     result.check()
     assert two_faults_were_felt(result)
     assert (result.directory.path / "leaders.jsonl").stat().st_size > 0

@@ -62,10 +62,10 @@ class BenchPlan:
         """The targets by what people are shown of them. One that is given again gets a number."""
         found: dict[str, str] = {}
         for target in self.targets:
-            numbered = (f"{redact(target)} #{number}" for number in itertools.count(2))
-            found[next(name for name in itertools.chain([redact(target)], numbered) if name not in found)] = (
-                target
-            )
+            name, numbers = redact(target), itertools.count(2)
+            while name in found:
+                name = f"{redact(target)} #{next(numbers)}"
+            found[name] = target
         return found
 
     def budget(self, planned: float) -> float:
