@@ -14,12 +14,12 @@ SORTED_AT_ONCE = 4000
 
 def finished(steps: Steps[T]) -> T:
     """What they come to, in one go."""
-    try:
-        while True:
+    while True:
+        try:
             next(steps)
-    except StopIteration as end:
-        value: T = end.value
-        return value
+        except StopIteration as end:
+            value: T = end.value
+            return value
 
 
 def in_order(

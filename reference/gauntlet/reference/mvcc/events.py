@@ -9,7 +9,7 @@ from typing import Any
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb
 from gauntlet.reference.formats.varint import encode
-from gauntlet.reference.mvcc.revision import TOMBSTONE_LENGTH, main_of
+from gauntlet.reference.mvcc.revision import is_tombstone, main_of
 from gauntlet.reference.mvcc.store import Change, Store
 
 # Tags: of WatchResponse, of Event, and of KeyValue.
@@ -53,7 +53,7 @@ def event_of(change: Change, past: Store | None = None) -> bytes:
     """As a field of a WatchResponse; with the previous pair, if `past` still has one."""
     key, _, rev, pair = change
     kind = previous = before = b""
-    if len(rev) == TOMBSTONE_LENGTH:
+    if is_tombstone(rev):
         kind, pair = _DELETE, pair + _MOD_REVISION + encode(main_of(rev))
     if past is not None and (main := main_of(rev)) > past.compact_revision:
         previous = past.index.previous(key, rev, main)

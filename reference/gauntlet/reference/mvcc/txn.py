@@ -68,7 +68,7 @@ def write(
 ) -> Steps[tuple[Outcome, list[Change]]]:
     """Carries out a txn. Raises what its path would raise first, having changed nothing. `late` gets what is
     left to read for the answer; without it all of that is read meanwhile."""
-    change = WriteTxn(store)
+    change = store.write()
     judged = (yield from compares.judge(change, txn.range_compares)) if txn.range_compares else {}
     outcome = _choose_path(change, txn, judged, lease_exists)
     yield from _execute(change, outcome, late)
@@ -79,7 +79,7 @@ def delete_range(
     store: Store, request: pb.DeleteRangeRequest, late: list[Late] | None = None
 ) -> Steps[tuple[Outcome, list[Change]]]:
     """The same for a delete; it cannot fail."""
-    change = WriteTxn(store)
+    change = store.write()
     fields = yield from _delete(change, request, late)
     return Outcome(True, [], True, fields), change.end()
 

@@ -171,7 +171,7 @@ def leader_checked(node: Node, handler: UnaryHandler) -> UnaryHandler:
         metadata = context.metadata
         if node.learner and not _learner_answers(request):
             reply(errors.NOT_SUPPORTED_FOR_LEARNER)
-        elif not ((version := metadata.get(CLIENT_VERSION, "")).isascii() or is_text(version)):
+        elif CLIENT_VERSION in metadata and not is_text(metadata[CLIENT_VERSION]):
             reply(errors.INVALID_CLIENT_API_VERSION)
         elif not node.leadership.leader and metadata.get(REQUIRE_LEADER) == "true":
             reply(errors.NO_LEADER)
