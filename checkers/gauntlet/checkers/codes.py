@@ -75,6 +75,7 @@ class Code(StrEnum):
     MISSING_PREV_KV_AT_CANCEL = "missing previous value while it was cancelled"
     NEEDLESS_COMPACTION_NOTICE = "needless compaction notice"
     NEGATIVE_REVISION_COMPACTED = "watch from a negative revision ended as compacted"
+    PROGRESS_BEFORE_START = "progress before the start"
     PROGRESS_OVERTOOK_EVENT = "progress overtook an event"
     PROGRESS_OVERTOOK_FIRST_EVENTS = "progress overtook first events"
     PROGRESS_WENT_BACK = "progress went back"

@@ -106,6 +106,7 @@ class Plan:
     epoch: float = 0.0  # seconds of load between two checks of a long run; 0: as the workload says
     allow_used_prefix: bool = False  # use the prefix even where the run's keys harm another client
     profile: str = ""  # how the store differs from etcd: the name of an API, or a file
+    episodes: tuple[str, ...] = ()  # in place of steady load and a schedule of faults (faults/episode.py)
 
     def __post_init__(self) -> None:
         for name in ("nodes", "clients", "keys"):
@@ -252,6 +253,8 @@ class Plan:
             return "the command has no {flags}"
         if field in _EXTERNAL[1:] and not self.foreign:
             return "it is for --target endpoints:..."
+        if field in ("duration", "left_out", "allow_missing_faults", "fault_scale") and self.episodes:
+            return "--episode decides about the faults and the time"
         if field in ("left_out", "allow_missing_faults") and self.phases:
             return "--plan says what the faults are"
         return ""
@@ -405,7 +408,13 @@ DEFAULT = Plan()
 # the faults are drawn by the seed where none are named.
 SIMULATED = Plan(target="simulated", workload="", faults="", duration=9.0, rate=20.0, clients=6, keys=4)
 
-_OPTIONS = {"flags": "--flag", "checks": "--check", "phases": "--plan", "locks": "--lock"}
+_OPTIONS = {
+    "flags": "--flag",
+    "checks": "--check",
+    "phases": "--plan",
+    "locks": "--lock",
+    "episodes": "--episode",
+}
 _NEVER = ("keep_data", "application", "standing")
 _EXTERNAL = ("prefix", "disposable", "write_budget", "allow_used_prefix")  # make a difference only there
 _WITH_SECRETS = ("target", "flags", "env", "application", "ready", "toxiproxy")

@@ -76,11 +76,12 @@ class Directory:
                 _apply(self._safe, names)
         self.unsynced.clear()
         self.names = dict(self._safe)
-        for node in self.names.values():
+        for name, node in self.names.items():
             if isinstance(node, Directory):
                 node.lose_power(random, fates, last)
-            else:
-                node.lose_power(random, fates)
+                continue
+            node.lose_power(random, its := Counter[str]())
+            fates.update(fate if last is None or fate == "kept" else f"{fate} ({name})" for fate in its)
 
 
 def _apply(names: dict[str, File | Directory], changes: dict[str, File | Directory | None]) -> None:

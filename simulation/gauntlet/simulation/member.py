@@ -33,6 +33,7 @@ class SimulatedMember(Member):
         self._join = join
         self._aims = aims
         self.process = process
+        self.in_episodes = False  # then it crashes at once, and after a pause reads its connections in turn
         self.version = VERSION
         held = process.config.snapshot_count + process.config.catch_up_entries
         self.log_entries = held if held <= MOST_MISSED else None
@@ -45,6 +46,11 @@ class SimulatedMember(Member):
     def ended(self) -> str | None:
         """Why it first died without an excuse. A fault that restarts it does not hide that."""
         return self._ended_before or (None if self.excused or self.turned_away else self.process.ended)
+
+    @property
+    def flags(self) -> list[str]:
+        """Of its etcd; none where it runs our node, which gets its settings directly."""
+        return []
 
     @property
     def turned_away(self) -> bool:
@@ -81,7 +87,8 @@ class SimulatedMember(Member):
         failed is not waited for: it would end by itself meanwhile."""
         process = self._living()
         try:
-            if self._aims and self._random.random() < 0.5 and process.files.refused == self._refused_before:
+            aims = self._aims and not self.in_episodes
+            if aims and self._random.random() < 0.5 and process.files.refused == self._refused_before:
                 await self._aim()
         finally:
             if process.running:
@@ -101,7 +108,10 @@ class SimulatedMember(Member):
         self._living().pause()
 
     async def resume(self) -> None:
-        self._living().resume()
+        process = self._living()
+        if self.in_episodes:
+            process.machine.read_in_turn(self._random)
+        process.resume()
 
     @property
     def must_stop_in_time(self) -> bool:
@@ -110,13 +120,13 @@ class SimulatedMember(Member):
 
     async def terminate(self, grace: float = 10.0) -> int:
         process = self._living()
-        slowed = process.slowed
+        slowed, life = process.slowed, process.life
         process.terminate()
         with suppress(TimeoutError):
             async with asyncio.timeout(grace):
-                while process.running:  # noqa: ASYNC110 - there is no event for it
+                while process.life is life:  # noqa: ASYNC110 - there is no event for it
                     await asyncio.sleep(0.01)
-        if process.running:
+        if process.life is life:
             if self.must_stop_in_time and not process.paused and process.slowed == slowed:
                 process.errors.append(f"it did not exit within {grace:g} s of the signal")
             process.kill()
@@ -137,7 +147,7 @@ class SimulatedMember(Member):
         weights = (1, 1, 4 if process.member is None else 1)
         [trigger] = self._random.choices((None, Trigger.RENAME, Trigger.LONG_WRITE), weights)
         process.lose_power_after(syncs, trigger)
-        for _ in range(POWER_TRIES):
+        for _ in range(0 if self.in_episodes else POWER_TRIES):
             if not process.running:
                 break
             await asyncio.sleep(0.05)

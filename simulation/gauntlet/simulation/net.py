@@ -5,7 +5,7 @@ Rules:
 1. A connection delivers what was written in order, after a delay. What a reader does not take holds up the
    writer, as the buffers of two sockets would.
 2. A process that ends closes its connections; a machine without power says nothing: who writes to it or dials
-   it waits, until the machine is back and resets what it does not know.
+   it waits, until the machine is back and resets what it does not know, or TCP gives up (dead_peers.py).
 3. The first packet of a dial may be lost, and is sent again after a second; it may arrive twice, and then the
    listener sees a connection that never says anything.
 4. A link stands between one dialer and one listener (targets/links.py), and does to its connections what
@@ -19,15 +19,18 @@ from __future__ import annotations
 import asyncio
 import errno
 import math
+import os
 import socket
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from random import Random
 from typing import Any
 from urllib.parse import urlsplit
 
 from gauntlet.harness.targets.links import HELD_MS
 from gauntlet.harness.toxiproxy.adapter import ToxicState
+from gauntlet.simulation.dead_peers import RETRANSMISSIONS, KeepAlive
 from gauntlet.simulation.world import SECOND, World
 
 Address = tuple[str, int]
@@ -36,6 +39,7 @@ Factory = Callable[[], asyncio.Protocol]
 BUFFER = 200_000  # bytes that two sockets hold between a writer and a reader
 LARGEST_READ = 256 << 10
 DIAL_AGAIN = SECOND
+TURN = SECOND // 1000  # between two connections that a process reads in turn
 _EOF, _RESET = "eof", "reset"
 
 
@@ -92,6 +96,12 @@ class Machine:
         connections, self.connections = self.connections, {}
         for connection in connections:
             connection.process_ended()
+
+    def read_in_turn(self, random: Random) -> None:
+        """What has piled up is read one connection after the other, in any order."""
+        waiting = [end for end in self.connections if end.has_input]
+        for turn, end in enumerate(random.sample(waiting, len(waiting))):
+            end.unread_until = self.network.world.now + turn * TURN
 
     def open_socket(self, url: str, /, *, reuse_port: bool = False, reserve: int = 0) -> ListeningSocket:
         """There is no limit of open files here."""
@@ -322,8 +332,12 @@ class Transport(asyncio.Transport):
         self.loop = loop
         self.machine = machine
         self.stream = stream
+        self.keep_alive = KeepAlive()
+        self.unread_until = 0  # ns
         self._network = network
         self._world = network.world
+        self._heard = network.world.now  # of the other end, last
+        self._retransmits = False
         self._link = link
         self._name = b"%d%c" % (number, ord(stream[0]))
         self._protocol: Any = None
@@ -407,6 +421,10 @@ class Transport(asyncio.Transport):
 
     # What the network does.
 
+    @property
+    def has_input(self) -> bool:
+        return bool(self._inbox)
+
     def accepted(self, factory: Factory) -> None:
         """The listener's process takes the connection up; it may be over already."""
         if not self._lost:
@@ -418,14 +436,38 @@ class Transport(asyncio.Transport):
         if not self._lost:
             if not self._sent_end and self.machine.powered:
                 self._send(_RESET if self._inbox else _EOF, 0)
+            elif not self.machine.powered:
+                self.peer.probe()
             self._over()
 
-    def fail(self) -> None:
+    def fail(self, error: int = errno.ECONNRESET) -> None:
         """The connection is torn down under this end."""
         if not self._lost:
-            self.loop.call_soon(
-                self._lose, ConnectionResetError(errno.ECONNRESET, "Connection reset by peer")
-            )
+            self.loop.call_soon(self._lose, OSError(error, os.strerror(error)))
+
+    def probe(self) -> None:
+        """The other end is gone without a word. It has answered every probe so far."""
+        if probes := self.keep_alive.probes:
+            since = self._world.now - (self._world.now - self._heard) % probes[0]
+            self._try_at([since + after for after in probes])
+
+    def _try_at(self, moments: Sequence[int]) -> None:
+        """Sends a packet to the end that is gone at each of them but the last, and then gives up."""
+        if not self._lost:
+            self._world.at(moments[0], self._tried, moments[1:])
+
+    def _tried(self, later: Sequence[int]) -> None:
+        if not later:
+            self.fail(errno.ETIMEDOUT)
+        elif self.peer.machine.powered:
+            self.fail()
+        else:
+            self._try_at(later)
+
+    def retransmit(self) -> None:
+        if not self._retransmits:
+            self._retransmits = True
+            self._try_at([self._world.now + after for after in RETRANSMISSIONS])
 
     def _send(self, piece: bytes | str, size: int) -> None:
         """What is written at one moment travels together, unless a limit on bandwidth counts its bytes."""
@@ -466,7 +508,9 @@ class Transport(asyncio.Transport):
 
     def arrive(self, packet: list[bytes | str]) -> None:
         if not self.machine.powered:
+            self.peer.retransmit()
             return
+        self._heard = self._world.now
         if self._lost:
             if isinstance(packet[0], bytes):
                 self.peer.fail()
@@ -482,6 +526,9 @@ class Transport(asyncio.Transport):
             self.loop.call_soon(self._read)
 
     def _read(self) -> None:
+        if self._world.now < self.unread_until:
+            self._world.at(self.unread_until, self.loop.call_soon, self._read)
+            return
         self._reading = False
         inbox = self._inbox
         slices = self._link.slices(self.peer.stream) if self._link is not None and self._link.toxics else None

@@ -6,7 +6,7 @@ small messages split what belongs together, few ticks to an election make candid
 
 from __future__ import annotations
 
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from random import Random
 
 from gauntlet.simulation.net import Conditions
@@ -57,6 +57,14 @@ class Options:
             clock_drift=pick((0.0, 0.0001, 0.01)),
             commit_ms=pick((100, 500, 2000)),
         )
+
+    def for_episodes(self, short_log: bool) -> Options:
+        """Nothing takes longer than it has to: an episode costs CPU for as long as it lasts."""
+        quick = replace(self, election_ms=500, heartbeat_ms=100, loss=0.0, lost_dials=0.0)
+        quick = replace(quick, latency_ms=min(self.latency_ms, 5.0), disk_ms=min(self.disk_ms, 2.0))
+        if short_log:
+            return replace(quick, snapshot_count=10, catch_up_entries=min(self.catch_up_entries, 5))
+        return quick
 
     def __str__(self) -> str:
         return " ".join(f"{field.name}={getattr(self, field.name)}" for field in fields(self))

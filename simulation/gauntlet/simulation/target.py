@@ -16,6 +16,7 @@ from datetime import UTC, datetime
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.formats import RUN_FORMAT
 from gauntlet.harness.records.rundir import SIMULATION
+from gauntlet.harness.redaction import redact_arguments
 from gauntlet.harness.targets.base import (
     CLOCK,
     DISK,
@@ -105,6 +106,8 @@ class SimulatedTarget(Target):
         options = self.options
         world = World(options.seed)
         chosen = self._chosen or self._suited(Options.drawn(world.random("options")))
+        if options.episodes and self._chosen is None:
+            chosen = chosen.for_episodes(options.short_log)
         if options.verbose:
             options.say(f"seed {options.seed}: {chosen}")
         try:
@@ -118,7 +121,8 @@ class SimulatedTarget(Target):
                 self.only_our_node,
             )
             for name, process in cluster.processes.items():
-                self._simulated[name] = self._make_member(cluster, process)
+                member = self._simulated[name] = self._make_member(cluster, process)
+                member.in_episodes = options.episodes
         except UsageError as error:
             raise TargetSpecError(f"{self.name}: {error}") from error
         if options.story:
@@ -155,6 +159,7 @@ class SimulatedTarget(Target):
             "seconds": world.seconds,
             "events": world.happened,
             "lives": {name: process.lives for name, process in processes.items()},
+            "flags": {name: redact_arguments(member.flags) for name, member in self._simulated.items()},
             "unsynced": dict(sorted(fates.items())),
             "checkpoints": world.checkpoints,
         }

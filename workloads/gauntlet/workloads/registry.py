@@ -24,6 +24,7 @@ from gauntlet.workloads.membership import Membership
 from gauntlet.workloads.objects import Counter, Queue, Set
 from gauntlet.workloads.overload import Overload
 from gauntlet.workloads.register import Register
+from gauntlet.workloads.sizes import Sizes
 from gauntlet.workloads.txn import Txn
 from gauntlet.workloads.watchers import Watchers
 from gauntlet.workloads.watches import Watch
@@ -34,7 +35,7 @@ GROUP = "gauntlet.workloads"  # of entry points
 BUILT_IN: tuple[type[Workload], ...] = (
     *(KV, Txn, Watch, Lease, Lock, Election, Kubernetes),
     *(Register, Append, WR, Set, Counter, Queue, Auth, Membership, Api),
-    *(Edges, Bulk, Watchers, Overload, Contention, Heavy),
+    *(Edges, Bulk, Watchers, Overload, Contention, Heavy, Sizes),
 )
 MIXED = "mixed"
 

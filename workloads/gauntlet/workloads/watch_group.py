@@ -50,6 +50,12 @@ class WatchGroup:
         """Waits until every active watcher has received the revision."""
         await self._until(lambda: min(self.revisions.values(), default=revision) >= revision)
 
+    async def follow(self, seconds: float) -> None:
+        """Waits for so long, whatever comes."""
+        await asyncio.sleep(seconds)
+        if self._ended:
+            raise TimeoutError
+
     async def _until(self, done: Callable[[], bool]) -> None:
         while not done():
             if self._ended:

@@ -202,6 +202,8 @@ class Workload:
         """This client's source of random choices, derived from the run's seed."""
         self.swarm: Swarm = place.shared.setdefault("swarm", Swarm(settings.seed))
         self._written = 0
+        self._has_begun = False
+        self._one_step_at_a_time = asyncio.Lock()
         self._elsewhere: Client | None = None
         self._everywhere: list[Client] = []
         self._steps = _marked(type(self), "weight")
@@ -338,6 +340,7 @@ class Workload:
                 with setting_up():
                     begun = await _attempt(_if_possible, self.begin)
                 if begun:
+                    self._has_begun = True
                     around += (
                         asyncio.create_task(self._beside(method), name=f"{self.name()} {method.__name__}")
                         for method in _marked(type(self), "beside")
@@ -358,7 +361,8 @@ class Workload:
         for _ in range(NOTHING):
             (method,) = self.random.choices(self._steps, self._weights)
             try:
-                await _attempt(method, self)
+                async with self._one_step_at_a_time:
+                    await _attempt(method, self)
                 return
             except (NothingToDo, Avoided):
                 continue
@@ -370,6 +374,30 @@ class Workload:
             await _attempt(_if_possible, method, self, etcd)
             if self.place.pace is not None:
                 await self.place.pace()
+
+
+def steps_of(kind: type[Workload]) -> dict[str, Step]:
+    """By the name of the workload and of the method, as `lease.revoke`."""
+    return {f"{kind.name()}.{method.__name__}": method for method in _marked(kind, "weight")}
+
+
+def has_begun(workload: Workload) -> bool:
+    return workload._has_begun
+
+
+async def take_step(workload: Workload, method: Step | None = None) -> bool:
+    """This step or a drawn one, after the one that the client is taking. False if it has nothing to do."""
+    if not workload._has_begun:
+        return False
+    if method is None:
+        await workload._step()
+        return True
+    try:
+        async with workload._one_step_at_a_time:
+            await _attempt(method, workload)
+    except (NothingToDo, Avoided):
+        return False
+    return True
 
 
 async def _attempt(method: Callable[..., Awaitable[object]], *arguments: object) -> bool:

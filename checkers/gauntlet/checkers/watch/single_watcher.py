@@ -8,7 +8,8 @@ Source: etcd's API guarantees for watches, and its watch server (release 3.7). F
 4. atomic: all events of a revision are in one list; the fragments of an answer are one list, and nothing
    else comes between them.
 5. bookmarkable: after a progress notification at revision P only events above P come, and P never falls.
-6. resumable: a watch from revision S gets nothing older than S.
+6. resumable: a watch from revision S gets nothing older than S, nor a notification that would make it
+   resume there.
 7. is_create: create_revision = mod_revision just for the event that makes the key, whose version is 1.
 8. prev_kv: only if asked for; older than the event; of the version before; none for a key that is made.
 9. compacted: a watcher is cut off as compacted only when what it still needs lies below the compaction.
@@ -313,6 +314,13 @@ class SingleWatcher:
                 f"notified {told(delivery)} of progress up to {delivery.revision} only."
             )
             self._fail("bookmarkable", Code.PROGRESS_WENT_BACK, text, (self.last_in, None), (delivery, None))
+        start = self.watcher.request.start_revision
+        if delivery.revision + 1 < start and not self.watcher.early_progress:  # else it was meant for others
+            text = (
+                f"{self.watcher} was notified {told(delivery)} of progress up to revision "
+                f"{delivery.revision}. A client that resumes after that gets events from before its start."
+            )
+            self._fail("resumable", Code.PROGRESS_BEFORE_START, text, (delivery, None))
         if self.mark is None or delivery.revision > self.mark.revision:
             self.mark = delivery
 

@@ -13,6 +13,7 @@ from gauntlet.harness.analysis.cluster import Cluster
 from gauntlet.harness.analysis.liveness import check_liveness
 from gauntlet.harness.analysis.member_logs import check_logs
 from gauntlet.harness.confinement.terms import in_mib
+from gauntlet.harness.faults.episode import TRAP
 from gauntlet.harness.records import earlier
 from msgspec import to_builtins
 from porcupine.search import Verdict
@@ -45,6 +46,13 @@ def check_faults(run: Run, _tally: Tally, cluster: Cluster) -> CheckResult:
         )
     if cluster.members.ended_before_faults:
         return CheckResult("faults", Verdict.UNKNOWN, "the application ended before the first fault", details)
+    played = cluster.members.episodes
+    if played and not any(episode.taken for episode in played):
+        return CheckResult("faults", Verdict.UNKNOWN, "no stimulus found anything to do", details)
+    if (missed := [each for each in refused if each.name == TRAP]) and not any(
+        each.sprung for each in played
+    ):
+        return CheckResult("faults", Verdict.UNKNOWN, str(missed[0].evidence.refused), details)
     if cluster.idle_sites:
         never = f"no lock was delayed at {', '.join(cluster.idle_sites)}"
         return CheckResult("faults", Verdict.UNKNOWN, never, details)

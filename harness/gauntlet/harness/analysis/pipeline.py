@@ -45,6 +45,7 @@ from gauntlet.harness.records.schema import FaultRecord, Results, Undecided, fau
 from gauntlet.harness.records.versions import gauntlet_version
 from gauntlet.harness.spec import Kind
 from gauntlet.workloads.registry import Judged, UnknownWorkload, judged_by
+from gauntlet.workloads.sizes import Sizes
 from msgspec import ValidationError, convert, to_builtins
 from porcupine.certificate import FORMAT as CERTIFICATE_FORMAT
 from porcupine.files import read_lines
@@ -134,6 +135,7 @@ def judge(
         members_of(directory), faults_of(directory), left_out, interrupted, checked, named_in_vain(stored)
     )
     beside = (*BESIDE, *(name for each in cluster.faults for name in each.checks))
+    beside += Sizes.checks * bool(plan.episodes and not plan.profile)
     absent = {
         "logs": plan.foreign,
         "guard": cluster.members.guard is None,

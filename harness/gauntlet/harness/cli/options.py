@@ -97,6 +97,10 @@ _HELP = {
     FAULTS: {
         "faults": ("--faults NAMES", "Faults and groups from `gauntlet faults`, with commas."),
         "phases": ("--plan FILE", "A TOML file with the faults, instead of --faults; see docs/faults.md."),
+        "episodes": (
+            "--episode EPISODE",
+            "A stimulus, actions and an audit, instead of load and faults; see docs/episodes.md.",
+        ),
         "left_out": (
             "--left-out NAMES",
             "Faults to skip, or none; no other is skipped because of this machine.",

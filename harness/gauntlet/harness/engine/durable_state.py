@@ -41,9 +41,16 @@ class DurableState:
         await asyncio.gather(*map(self._read, self._members))
 
     async def _read(self, member: str) -> None:
-        """A member that does not serve is left alone."""
         etcd = self._clients.connect(member)
         self._load.hidden.append(etcd.number)
+        await self.read(etcd)
+        if self._run.epochs > 1:
+            await self._clients.release([etcd])
+
+    async def read(self, etcd: Client) -> None:
+        """A member that does not serve is left alone."""
+        if etcd.member not in self._members:
+            return
         judged = {*checks(self._run.workloads), *self._run.plan.checks}
         with suppress(RpcError, Avoided):
             await etcd.call("Cluster/MemberList", pb.MemberListRequest(linearizable=True))
@@ -51,10 +58,8 @@ class DurableState:
             if "auth" in judged and self._clients.is_root:
                 await _read_rights(etcd)
             if "lease" in judged:  # a write shows that it has replayed its log, so its list must be exact
-                await etcd.put(f"{self._run.prefix}/liveness/state", member)
+                await etcd.put(f"{self._run.prefix}/liveness/state", etcd.member)
                 await etcd.call("Lease/LeaseLeases", pb.LeaseLeasesRequest())
-        if self._run.epochs > 1:
-            await self._clients.release([etcd])
 
 
 async def _read_rights(etcd: Client) -> None:

@@ -12,6 +12,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from gauntlet.harness.engine.stimuli import check_episodes, faults_named
 from gauntlet.harness.faults import FaultPlan, Phase, make_plan, parse_faults
 from gauntlet.harness.faults.fault import APPLICATION, USERS, Fault
 from gauntlet.harness.faults.plan import LONG
@@ -31,6 +32,9 @@ _ALLOW: Final = "--allow-missing-faults (in pytest: --gauntlet-allow-missing-fau
 
 def choose(plan: Plan, target: Target) -> tuple[Plan, FaultPlan]:
     """The schedule, and the plan that gives it on any machine. NotPossible where there is none."""
+    if plan.episodes:
+        check_episodes(plan, target)
+        return plan, FaultPlan()
     if plan.phases:
         written = read_plan(
             Path(plan.phases), target.member_names, str(plan.seed), _capabilities(plan, target)
@@ -87,6 +91,8 @@ def is_punctual(plan: Plan) -> bool:
 
 def possible(plan: Plan, faults: FaultPlan, more: bool = False) -> list[type[Fault]]:
     """The kinds of faults for which a run has to be set up. more: with those that may be drawn later."""
+    if plan.episodes:
+        return faults_named(plan)
     later = _kinds(plan) if (more or plan.relayed) and not plan.phases else []
     return [each.fault for each in faults.faults] + [
         each for each in later if each.name() not in faults.refused

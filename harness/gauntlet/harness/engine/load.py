@@ -14,6 +14,7 @@ from gauntlet.harness.engine.evidence import Evidence
 from gauntlet.harness.engine.old_keys import epoch_prefix
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import Pace
+from gauntlet.harness.engine.stimuli import helpers
 from gauntlet.harness.engine.usage import Usage
 from gauntlet.harness.faults.fault import MEMBERS, USERS
 from gauntlet.harness.records.schema import Clients
@@ -24,7 +25,8 @@ from gauntlet.workloads.long_lived import LongLived
 from gauntlet.workloads.maintenance import Maintenance
 from gauntlet.workloads.probe import Probe
 from gauntlet.workloads.registry import BUILT_IN, MIXED, checks
-from gauntlet.workloads.workload import Place, Settings, Swarm, Workload
+from gauntlet.workloads.sizes import Sizes
+from gauntlet.workloads.workload import Place, Settings, Swarm, Workload, has_begun
 
 
 class Load:
@@ -53,6 +55,11 @@ class Load:
         self._resting = False  # between two generations
         self._shared: dict[type[Workload], dict[str, Any]] = {kind: {} for kind in self._kinds}
         self._pace = Pace(plan.rate)
+        self._may_step, self._may_restart = (
+            asyncio.Event(),
+            asyncio.Event(),
+        )  # the latter for `beside` methods
+        self.rest(False)
         for kind in dict.fromkeys(run.workloads):
             self.evidence.require(
                 self._name(kind), (rpc for rpc in _needs(kind) if rpc not in run.profile.lacks)
@@ -74,10 +81,19 @@ class Load:
             addresses=target.reserved_addresses,
             connect_probe=partial(self._noted, clients.connect, kind, probe=True),
             connect_lanes=partial(self._lanes, clients, kind),
-            pace=None if kind in (Probe, Maintenance, LongLived) else self._pace.wait,
+            pace=None if kind in (Probe, Maintenance, LongLived) else self._paced,
         )
         prefix = epoch_prefix(plan.prefix, epoch if kind in self._again else 0)
         return kind(etcd, Settings(plan.seed, plan.clients, plan.keys, prefix), place)
+
+    def rest(self, resting: bool, but_beside: bool = False) -> None:
+        """Resting clients take only the steps that they are given."""
+        for allowed, now in ((self._may_step, not resting), (self._may_restart, but_beside or not resting)):
+            allowed.set() if now else allowed.clear()
+
+    async def _paced(self) -> None:
+        await self._may_restart.wait()
+        await self._pace.wait()
 
     def start(self, turn: Callable[[], Awaitable[bool]]) -> None:
         self._turn = turn
@@ -87,7 +103,18 @@ class Load:
         async def unless_resting() -> bool:
             return await self._turn() and not self._resting
 
+        async def in_episodes() -> bool:
+            if not has_begun(workload):
+                return await self._turn()
+            if isinstance(workload, Maintenance):
+                return False
+            while await self._may_step.wait() and await self._turn():
+                if self._may_step.is_set():
+                    return True
+            return False
+
         turn = unless_resting if type(workload) in self._again else self._turn
+        turn = in_episodes if self._run.plan.episodes else turn
         return asyncio.create_task(workload.live(turn), name=f"client {workload.etcd.number}")
 
     async def end_generation(self, seconds: float) -> None:
@@ -133,6 +160,8 @@ class Load:
         elif kind is LongLived:
             self.probes.append(client.number)
             self._prompt.append(client.number)
+        elif kind is Sizes and kind not in self._run.workloads:
+            self.hidden.append(client.number)
         elif kind is not Maintenance:
             self._own.append(client.number)
             if self._unanswered is not None:
@@ -177,6 +206,9 @@ def _beside(run: PreparedRun) -> list[type[Workload]]:
     """Somebody administers the cluster, unless it is somebody else's or `unattended`. Under faults each
     member is probed, if a check looks at that; but not in simulated time, where calls are what costs. An
     application that runs without a workload has the store to itself."""
+    if run.plan.episodes:
+        kinds = (kind for kind in helpers(run.plan, run.target) if kind not in run.workloads)
+        return [kind for kind in kinds for _ in range(len(run.target.members) if kind is Sizes else 1)]
     lasting: list[type[Workload]] = [LongLived] * run.has_long_lived
     if not (run.workloads and run.target.can(PROCESS) and run.target.whole):
         return lasting

@@ -35,11 +35,13 @@ from gauntlet.harness.engine.aftermath import (
     until_leases_end,
 )
 from gauntlet.harness.engine.application import Application
+from gauntlet.harness.engine.audit import Audit
 from gauntlet.harness.engine.borders import BACKLOG, Borders, Stage
 from gauntlet.harness.engine.carry import Carry
 from gauntlet.harness.engine.clients import CONNECT_SECONDS, ClientPool
 from gauntlet.harness.engine.compaction_probe import CompactionProbe
 from gauntlet.harness.engine.durable_state import DurableState
+from gauntlet.harness.engine.episode_player import EpisodePlayer, Scene
 from gauntlet.harness.engine.epoch import Epochs, Notes
 from gauntlet.harness.engine.fault_choice import extensions, is_punctual, named_faults
 from gauntlet.harness.engine.liveness import Liveness
@@ -71,6 +73,10 @@ DRAIN_SECONDS = 5.0  # until every member has told of the last change
 LOST_SECONDS = 1.0  # the same where a member ended by itself: the others may have no quorum
 EXPIRY_SECONDS = 14.0  # a short TTL, and the delays that the lease check allows
 QUIET_END = 15.0  # seconds of a run that is long enough for one
+BRIEF_ENDS = 0.8
+KEEP_ALIVE_SECONDS = (
+    35.0  # more for simulated etcd: only its probe tells it of a peer that has lost its power
+)
 OVERTIME = 8.0  # seconds of load after the faults; etcd adds no member for five after one has reconnected
 TRIAL_SECONDS = 600.0  # a trial ends its calls itself
 ROOM = 64 << 20  # bytes; with fewer free, etcd cannot begin a segment of its log
@@ -99,6 +105,7 @@ class Play:
         self._stack = AsyncExitStack()
         self._loading = True
         self._patience = max(HEALTHY_SECONDS, FOR_EACH_MEMBER * self.plan.nodes)
+        self._patience += KEEP_ALIVE_SECONDS * self.plan.spec.simulated_etcd
         self._application = Application(prepared, epochs.root, self.members) if self.plan.relayed else None
         self._over = enough if prepared.epoch else None  # ends the load and the faults before their time
         if self._application:
@@ -340,7 +347,7 @@ class Play:
         self._load.start(turn)
         clients = self._load.tasks
         schedule = self._schedule = Schedule(self.prepared.faults, context, self._faults, self._patience)
-        faults = asyncio.create_task(self._break(schedule), name="faults")
+        faults = asyncio.create_task(self._break(schedule, context), name="faults")
         borders = await self._start_borders(schedule)
         over = asyncio.create_task(self._until_over(faults), name="end of load")
         asked = asyncio.create_task(self.stop.wait(), name="stop")
@@ -394,7 +401,7 @@ class Play:
             asyncio.create_task(borders.seal(), name="seal"),
         ]
 
-    async def _break(self, schedule: Schedule) -> None:
+    async def _break(self, schedule: Schedule, context: FaultContext) -> None:
         """A schedule that breaks off leaves everything healed and takes something from the run's worth; a
         Toxiproxy that does not obey is a failed run."""
         if self._ends_quietly():
@@ -404,6 +411,9 @@ class Play:
         schedule.over = self._over
         self.view.active = lambda: schedule.active
         try:
+            if self.plan.episodes:
+                await self._play_episodes(schedule, context)
+                return
             planned = len(self.prepared.faults.faults)
             await schedule.run(self.clock, extensions(self.plan, self.target, planned), self.plan.unlimited)
             self.members.ended_before_faults = planned > 0 and not schedule.records
@@ -417,9 +427,19 @@ class Play:
                 if self._over and not self._application:
                     self._over.set()
 
+    async def _play_episodes(self, schedule: Schedule, context: FaultContext) -> None:
+        audit = Audit(self.prepared, self._load, self._clients, self._durable, self._scope())
+        self._recorder.taps.append(audit.note)
+        scene = Scene(self.prepared, self._load, audit, schedule, context, self.clock, self._recorder)
+        try:
+            await EpisodePlayer(scene, self.members.episodes).run()
+        finally:
+            self._loading = False
+            self._load.rest(False)
+
     def _after_phase(self, faults: Sequence[Mapping[str, Any]]) -> None:
         self._clients.end_phase()
-        self._durable.read_after(faults if self._loading else ())
+        self._durable.read_after(faults if self._loading and not self.plan.episodes else ())
 
     def _end_load_early(self) -> None:
         if not self._load.evidence.missing:
@@ -469,6 +489,11 @@ class Play:
     def _found_down(self) -> bool:
         return bool(self.members.died or self.members.unhealthy)
 
+    @property
+    def _ends_briefly(self) -> bool:
+        """Most runs of episodes: each of those has had its audit, and these steps cost as much as several."""
+        return bool(self.plan.episodes) and Random(f"{self.plan.seed}:brief end").random() < BRIEF_ENDS
+
     async def _recover(self) -> None:
         self.phase("waiting until every member serves")
         begin = self.clock.seconds()
@@ -482,7 +507,7 @@ class Play:
         self.members.recovery_seconds = round(self.clock.seconds() - begin, 3)
 
     async def _try_services(self) -> None:
-        if self._found_down or self.members.workload is None:
+        if self._found_down or self.members.workload is None or self._ends_briefly:
             return
         self.phase("trying every service at every member")
         await self._log_in()
@@ -504,7 +529,12 @@ class Play:
         it may not list them, only if it is about leases."""
         of_leases = any(workload.checks[:1] == ("lease",) for workload in self._load.workloads)
         simulated, listable = self.plan.spec.simulated, self.target.whole and not self.plan.confined
-        if self._found_down or not of_leases or not (simulated or self.prepared.faults.faults):
+        if (
+            self._ends_briefly
+            or self._found_down
+            or not of_leases
+            or not (simulated or self.prepared.faults.faults)
+        ):
             return
         self.phase("letting leases run out")
         if listable and not simulated:

@@ -17,6 +17,7 @@ from gauntlet.harness.confinement.terms import DISPOSABLE, new_run_prefix
 from gauntlet.harness.engine.epochs import count_epochs, has_own_classes, needs_new_clusters, plan_of
 from gauntlet.harness.engine.fault_choice import choose, possible
 from gauntlet.harness.engine.observer import Observer
+from gauntlet.harness.engine.stimuli import faults_named
 from gauntlet.harness.errors import unknown
 from gauntlet.harness.faults import FaultPlan, parse_faults
 from gauntlet.harness.faults.application import NEXT, OfApplication
@@ -273,7 +274,8 @@ def _by_member(settings: Sequence[str], nodes: int) -> dict[str, tuple[str, ...]
 
 def _new_target(plan: Plan, members: Path, observer: Observer) -> Target:
     def may_come(*faults: type[Fault]) -> bool:
-        return bool(plan.phases) or any(issubclass(kind, faults) for kind in parse_faults(plan.faults))
+        kinds = faults_named(plan) if plan.episodes else parse_faults(plan.faults)
+        return bool(plan.phases) or any(issubclass(kind, faults) for kind in kinds)
 
     flags, assigned = _by_member(plan.flags, plan.nodes), _by_member(plan.env, plan.nodes)
     env = {member: dict(each.split("=", 1) for each in its) for member, its in assigned.items()}
@@ -290,6 +292,7 @@ def _new_target(plan: Plan, members: Path, observer: Observer) -> Target:
         lock_delays=plan.lock_delays if plan.delays_locks else "",
         interleaving=plan.interleaving,
         coverage=plan.coverage,
+        episodes=bool(plan.episodes),
         story=observer.story,
         verbose=observer.verbose,
         say=observer.say,

@@ -18,8 +18,8 @@ Rules:
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
 from itertools import chain
 from typing import Any, Protocol
 
@@ -34,6 +34,8 @@ from gauntlet.harness.tasks import ended, shielded
 _HEALING = 2.0  # seconds that it may take
 _HEAL_TRIES = 3
 _LAST_QUIET = 1.5  # seconds, of a drawn plan that has taken longer than its duration
+
+Inject = Callable[[PlannedFault, FaultContext], "asyncio.Task[None]"]
 
 
 class Clock(Protocol):
@@ -142,20 +144,31 @@ class Schedule:
         return await self._wait(max(0.0, (moment - clock.ns()) / 1e9))
 
     async def _phase(self, phase: Phase, clock: Clock) -> None:
-        """Its records are written when it is over, however it ends."""
-        first, self.phase = len(self.records), phase
-        begin = clock.ns()
+        self.phase = phase
+        async with self.one_phase(clock) as inject:
+            tasks = [inject(planned, self._context) for planned in phase.faults]
+            await asyncio.wait(tasks, return_when=asyncio.FIRST_EXCEPTION)
+
+    @asynccontextmanager
+    async def one_phase(self, clock: Clock) -> AsyncIterator[Inject]:
+        """Gives what carries a fault out, with its times counted from then. Faults that are still in force at
+        the end are cut short. The records are written when it is over, however it ends."""
+        first = len(self.records)
         running: dict[asyncio.Task[None], PlannedFault] = {}
-        for planned in phase.faults:
-            running[asyncio.create_task(self._one(planned, clock, begin, running))] = planned
-        tasks = list(running)
+
+        def inject(planned: PlannedFault, context: FaultContext) -> asyncio.Task[None]:
+            task = asyncio.create_task(self._one(planned, context, clock, clock.ns(), running))
+            running[task] = planned
+            return task
+
         try:
             try:
-                await asyncio.wait(tasks, return_when=asyncio.FIRST_EXCEPTION)
+                yield inject
             finally:
-                await shielded(self._end(tasks))
-            await self._target.wait_healthy(self._recovery)
-            self.recovered_ns = clock.ns()
+                await shielded(self._end(list(running)))
+            if running:
+                await self._target.wait_healthy(self._recovery)
+                self.recovered_ns = clock.ns()
             for record in self.records[first:]:
                 record["served_ns"] = self.recovered_ns
             self.after_phase(self.records[first:])
@@ -178,13 +191,14 @@ class Schedule:
     async def _one(
         self,
         planned: PlannedFault,
+        context: FaultContext,
         clock: Clock,
         begin: int,
         phase: Mapping[asyncio.Task[None], PlannedFault],
     ) -> None:
         if not await self._until(clock, begin + int(planned.start * 1e9)):
             return
-        fault = planned.fault(planned.id, planned.params, self._context)
+        fault = planned.fault(planned.id, planned.params, context)
         start = clock.ns()
         evidence: dict[str, Any] = {"applied": False, "took_effect": False}
         self._active[planned.id], self._begun[planned.id] = fault, start
@@ -195,7 +209,7 @@ class Schedule:
             while outlasted := _outlasted(planned.fault, phase, (clock.ns() - begin) / 1e9):
                 await asyncio.wait(outlasted)
             evidence["took_effect"] = await fault.took_effect()
-            final = next(each.faults for each in reversed(self.plan.phases) if each.faults)
+            final = next((each.faults for each in reversed(self.plan.phases) if each.faults), ())
             last = planned in final and sum(not task.done() for task in phase) == 1
             if last and evidence["took_effect"]:
                 self.before_last_heal()

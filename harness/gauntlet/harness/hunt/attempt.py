@@ -26,7 +26,7 @@ from gauntlet.harness.instrumented.coverage import PROFILE
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RunDirectory, read_lines
 from gauntlet.harness.records.runs import RunSummary, summary
-from gauntlet.harness.records.schema import faults_of, members_of
+from gauntlet.harness.records.schema import Played, faults_of, members_of
 from gauntlet.harness.run import RunResult, record
 from gauntlet.harness.targets.base import TargetError, TargetSpecError
 from gauntlet.harness.tools.launcher import end_with
@@ -52,6 +52,7 @@ class Outcome:
     written: int | None = None  # bytes of the write budget, where a confined run has accounted for them
     sites: tuple[str, ...] = ()  # at which locks were delayed, where there are symptoms
     coverage: str = ""  # the run's profile, until the hunt has merged it
+    episodes: tuple[Played, ...] = ()  # those that began
 
     def __str__(self) -> str:
         said = self.failed or "; ".join(self.reasons) or self.verdict.value
@@ -122,7 +123,7 @@ def attempt(plan: Plan, path: Path, observer: Observer | None = None) -> Outcome
     lines = read_lines(played.history_file) if shows else ()
     rpcs = {each["id"]: each["rpc"] for each in lines if "rpc" in each}
     told = json.loads(directory.simulation_file.read_text(encoding="utf-8")) if simulated else {}
-    stored = directory.read_plan()
+    stored, members = directory.read_plan(), members_of(directory)
     return Outcome(
         replace(plan, left_out=stored["left_out"]),
         result.verdict,
@@ -134,9 +135,10 @@ def attempt(plan: Plan, path: Path, observer: Observer | None = None) -> Outcome
         digest=told.get("digest", ""),
         summary=summary(directory.path),
         directory=directory.path,
-        written=account.written if (account := members_of(directory).guard) else None,
+        written=members.guard.written if members.guard else None,
         sites=tuple(stored.get("delayed_at", ())) if shows else (),
         coverage=(directory.path / PROFILE).read_text(encoding="utf-8") if plan.coverage else "",
+        episodes=tuple(members.episodes),
     )
 
 

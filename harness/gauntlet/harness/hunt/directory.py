@@ -2,6 +2,7 @@
 
     hunt.json        what was asked for, and what members can be told
     runs.jsonl       a line for each run that ended, with the second of the hunt at which it did
+    episodes.json    which sites each stimulus reaches, and what has been tried at each
     runs/            the run directories that are shown: of each finding the first run, and the smallest
     findings/NAME/   report.md for the store's maintainers, the same as report.html, and finding.json
     index.html       the findings, and all runs
@@ -23,6 +24,7 @@ from typing import Any, Final
 
 import msgspec
 from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.hunt.aim import Table
 from gauntlet.harness.hunt.attempt import Outcome, tested_in
 from gauntlet.harness.hunt.findings import Finding, Findings
 from gauntlet.harness.hunt.report import REPORT
@@ -40,6 +42,8 @@ from porcupine.files import only_utf8, plain_or_gzip, read_document, read_lines
 from porcupine.search import Verdict
 
 HUNT: Final = HUNT_FILE
+TABLE: Final = "episodes.json"
+TABLE_SECONDS: Final = 20.0  # between two writes of it
 FINDING: Final = "finding.json"
 
 
@@ -94,8 +98,8 @@ def _complete_lines(path: Path) -> list[str]:
 
 def _stored(name: str, outcome: Outcome) -> dict[str, Any]:
     """Readers of format 1 refuse further fields inside an outcome, so those stand beside it."""
-    value, tested = replace(outcome, plan=outcome.plan.redacted()).to_json(), ""
-    del value["coverage"]
+    value, tested = replace(outcome, plan=outcome.plan.redacted(), episodes=()).to_json(), ""
+    del value["coverage"], value["episodes"]
     if value["summary"]:
         del value["summary"]["test"]
         tested = value["summary"].pop("tested")
@@ -135,6 +139,7 @@ class HuntDirectory:
         self._runs = self.path / "runs"
         self.coverage = Profile.read(self.path)
         self._read()
+        self.table, self._learned, self._table_due = self._read_table(), False, 0.0
         self._number = len(self.outcomes)
         self._began = time.monotonic()
         self._log = LineWriter(self._runs_file)
@@ -160,6 +165,20 @@ class HuntDirectory:
 
     def close(self) -> None:
         self._log.close()
+        self._write_table()
+
+    def _read_table(self) -> Table:
+        if not plain_or_gzip(file := self.path / TABLE):
+            return Table()
+        with _reading(file):
+            HUNT_FORMAT.check(value := read_document(file, json.loads), file)
+            return msgspec.convert(value, Table)
+
+    def _write_table(self) -> None:
+        if self._learned:
+            value = HUNT_FORMAT.stamped(msgspec.to_builtins(self.table, order="deterministic"))
+            write_lines(self.path / TABLE, (msgspec.json.encode(value).decode(), "\n"))
+            self._learned, self._table_due = False, self.seconds + TABLE_SECONDS
 
     @property
     def seconds(self) -> float:
@@ -178,7 +197,12 @@ class HuntDirectory:
         return self._runs / f"{self._number:05}-{plan.workload.replace(':', '.')}-{plan.seed}"
 
     def note(self, outcome: Outcome) -> None:
-        self.outcomes.append(outcome)
+        if outcome.plan.episodes:
+            self.table.learn(outcome)
+            self._learned = True
+        if self.seconds > self._table_due:
+            self._write_table()
+        self.outcomes.append(replace(outcome, episodes=()))
         self._log.write(HUNT_FORMAT.stamped({"at": round(self.seconds, 3), **_stored("outcome", outcome)}))
         self._log.flush()
 

@@ -19,16 +19,18 @@ from random import Random
 from typing import Any, Final
 
 from gauntlet.harness.engine.epochs import count_epochs
+from gauntlet.harness.engine.stimuli import faults_named
 from gauntlet.harness.faults import Command, known_faults, make_plan, parse_faults
 from gauntlet.harness.faults.recovery import SnapshotRecovery
 from gauntlet.harness.instrumented.settings import drawn_delays
-from gauntlet.harness.plan import SIMULATED, Plan
+from gauntlet.harness.plan import DEFAULT, SIMULATED, Plan
 from gauntlet.harness.profile import read_profile
 from gauntlet.harness.spec import Kind, TargetSpec
 from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.base import FAILPOINTS, TargetSpecError
-from gauntlet.harness.targets.programs import Program, programs_of
+from gauntlet.harness.targets.programs import Program, programs_of, respelled
 from gauntlet.workloads.registry import BUILT_IN, MIXED, find
+from gauntlet.workloads.sizes import Sizes
 
 # In simulated time: few kinds at a time, so that some runs have much of each.
 GROUPS: Final = ("all", "all", "peer,process", "machine", "power,kill", "power")
@@ -57,6 +59,21 @@ CALM: Final = 5  # runs without faults, for each round of those
 # With simulated etcd a restart costs little, and many clients cost much.
 SIMULATED_FAULTS: Final = {"": 3, "kill": 5, "power": 2}
 SIMULATED_CARDS: Final = CARDS | {"api": 4, MIXED: 1, "watch": 3, "kv": 2, "membership": 2, "heavy": 0}
+STEADY: Final = 12  # with simulated etcd one run of so many has no episodes, and costs as much as three with
+EPISODIC: Final = 4  # with other targets one of so many has them
+EPISODE_SIZES: Final = (*[1] * 9, *[3] * 10, 5)
+# By how much of a member only they reach. `sizes` runs beside all others too.
+EPISODE_CARDS: Final = dict.fromkeys(CARDS, 1) | {
+    "sizes": 30,
+    "auth": 15,
+    "lease": 8,
+    "membership": 8,
+    "api": 6,
+    "watch": 5,
+    "heavy": 0,
+    MIXED: 0,
+    **dict.fromkeys(("kv", "txn", "lock", "election", "kubernetes"), 3),
+}
 DURATIONS: Final = (10.0, 15.0, 20.0, 25.0, 35.0)  # of runs with faults
 
 # Each line is one thing to change, with the ways to do it. A flag that is still experimental in some version
@@ -106,6 +123,8 @@ FIXED: Final = "Only the default"  # says our node of flags that it takes for et
 def with_seed(plan: Plan, seed: int) -> Plan:
     """The plan of a simulated run for one seed, which draws the workload and the faults where none are named.
     The simulator draws the rest, down to the machines."""
+    if plan.episodes:
+        return replace(plan, seed=seed, workload=plan.workload or Sizes.name(), faults=plan.faults or "none")
     random = Random(f"{seed}:plan")
     light = [each.name() for each in BUILT_IN if not each.stress]
     workload, faults = random.choice(light), random.choice(GROUPS)
@@ -167,6 +186,40 @@ def drawn(
     return replace(plan, epoch=plan.duration) if count_epochs(plan, True) > 1 else plan  # to shrink it
 
 
+def has_episodes(seed: int, target: str, given: Mapping[str, Any]) -> bool:
+    """Not where somebody has described a steady load, or has commands for faults."""
+    if given.keys() & {"duration", "lock_delays"} or commanded(given.get("faults", "none")):
+        return False
+    return seed % STEADY != 0 if TargetSpec.parse(target).simulated_etcd else seed % EPISODIC == 0
+
+
+def commanded(faults: str) -> bool:
+    """Do commands of the user's break the cluster? Then all runs have the same one."""
+    return any(issubclass(kind, Command) for kind in parse_faults(faults))
+
+
+def for_episodes(seed: int, target: str, given: Mapping[str, Any], settings: Sequence[Sequence[str]]) -> Plan:
+    """As `drawn`, for a run that is yet to get its episodes, unless they are given."""
+    spec, random = TargetSpec.parse(target), Random(f"{seed}:hunt")
+    confined = spec.external and not given.get("disposable")
+    cards = {name: times for name, times in EPISODE_CARDS.items() if name in CONFINED_CARDS or not confined}
+    workload = given.get("workload") or read_profile(given.get("profile", "")).workload
+    workload = workload or (Sizes.name() if "episodes" in given else _dealt(seed, "episodes", cards))
+    named = [kind.name() for kind in faults_named(Plan(episodes=given.get("episodes", ())))]
+    nodes, _ = _cluster(random, target, given, ",".join(named) or given.get("faults", "none"), EPISODE_SIZES)
+    chosen = {"workload": workload, "rate": 40.0, "timeout": 1.0, "keys": random.choice((1, 2, 4)), **given}
+    chosen.setdefault("clients", nodes + 1 if workload != MIXED else _crowds(MIXED)[0])
+    chosen["strict"] = given.get("strict", False) and random.random() < 0.5
+    chosen["flags"] = (
+        *given.get("flags", ()),
+        *_flags(random, _left_open(settings, given), (0.15, 0.6, 0.6)),
+    )
+    if spec.etcds and random.random() < 0.5:
+        chosen["env"] = (VERIFY, *given.get("env", ()))
+    defaults = replace(SIMULATED, faults=DEFAULT.faults) if spec.simulated else DEFAULT
+    return replace(defaults, **chosen | {"target": target, "seed": seed, "nodes": nodes})
+
+
 def _crowds(workload: str) -> tuple[int, ...]:
     """Numbers of clients: in a mixed run every kind has one, or more often two, who can meet."""
     kinds = len(find(MIXED))
@@ -184,7 +237,9 @@ def _dealt(seed: int, what: str, cards: Mapping[str, int]) -> str:
     return deck[card][1]
 
 
-def _cluster(random: Random, target: str, given: Mapping[str, Any], faults: str) -> tuple[int, Target]:
+def _cluster(
+    random: Random, target: str, given: Mapping[str, Any], faults: str, among: Sequence[int] = SIZES
+) -> tuple[int, Target]:
     """Of a size that the target can have, and that is enough for each named fault, and one of each group."""
 
     def of(nodes: int) -> tuple[int, Target]:
@@ -192,7 +247,7 @@ def _cluster(random: Random, target: str, given: Mapping[str, Any], faults: str)
         there = create_target(target, options)
         return len(there.member_names), there
 
-    sizes = random.sample(SIZES, len(SIZES))
+    sizes = random.sample(among, len(among))
     if "nodes" in given:
         return of(given["nodes"])
     least = max(
@@ -250,8 +305,10 @@ def _left_open(settings: Sequence[Sequence[str]], given: Mapping[str, Any]) -> l
     ]
 
 
-def _flags(random: Random, settings: Sequence[Sequence[str]]) -> tuple[str, ...]:
-    share = random.choice((0.0, 0.0, 0.15, 0.6))
+def _flags(
+    random: Random, settings: Sequence[Sequence[str]], shares: Sequence[float] = (0.0, 0.0, 0.15, 0.6)
+) -> tuple[str, ...]:
+    share = random.choice(shares)
     return tuple(random.choice(ways) for ways in settings if random.random() < share)
 
 
@@ -287,12 +344,7 @@ def settings_of(help: str) -> list[list[str]]:
     said = re.findall(r"--([a-z][\w-]+)(.*?)(?=--[a-z]|\Z)", help, re.DOTALL)
     known = {name for name, _ in said} - {name for name, about in said if FIXED in about}
 
-    def spelled(flag: str) -> str | None:
-        name = flag[2:].partition("=")[0]
-        names = (name, f"experimental-{name}")
-        return next((flag.replace(name, each, 1) for each in names if each in known), None)
-
-    found = [[flag for way in ways if (flag := spelled(way)) is not None] for ways in SETTINGS]
+    found = [[flag for way in ways if (flag := respelled(way, known)) is not None] for ways in SETTINGS]
     if "feature-gates" in known:
         gates = [gate for gate in GATES if gate.partition("=")[0] in help]
         sets = (each for size in range(len(gates)) for each in combinations(gates, size + 1))

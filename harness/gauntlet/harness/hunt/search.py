@@ -12,10 +12,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from gauntlet.harness.faults import Command, parse_faults
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.budget import Budget, Spent
 from gauntlet.harness.hunt.directory import HuntDirectory
+from gauntlet.harness.hunt.draw import commanded
 from gauntlet.harness.hunt.findings import Finding, Findings
 from gauntlet.harness.hunt.shrink import Repeats, showing, shrink
 from gauntlet.harness.hunt.workers import Workers
@@ -27,11 +27,6 @@ TRIES: Final = 10  # of the smallest run, to say how often it shows the finding
 
 class _Broken(Exception):
     """No further run may begin."""
-
-
-def commanded(faults: str) -> bool:
-    """Do commands of the user's break the cluster? Then all runs have the same one."""
-    return any(issubclass(kind, Command) for kind in parse_faults(faults))
 
 
 class Search:

@@ -18,11 +18,20 @@ from gauntlet.harness.confinement.terms import MIB
 from gauntlet.harness.engine.observer import Stop, Stopped
 from gauntlet.harness.engine.prepare import prepare
 from gauntlet.harness.errors import HarnessError, counted
+from gauntlet.harness.hunt.aim import Table
 from gauntlet.harness.hunt.budget import Budget
 from gauntlet.harness.hunt.directory import HUNT, HuntDirectory
-from gauntlet.harness.hunt.draw import RATES, drawn, found_programs, settable
+from gauntlet.harness.hunt.draw import (
+    RATES,
+    commanded,
+    drawn,
+    for_episodes,
+    found_programs,
+    has_episodes,
+    settable,
+)
 from gauntlet.harness.hunt.findings import Findings
-from gauntlet.harness.hunt.search import Search, commanded, every
+from gauntlet.harness.hunt.search import Search, every
 from gauntlet.harness.hunt.simulate import warm_up
 from gauntlet.harness.hunt.workers import Workers, WorkersLost
 from gauntlet.harness.instrumented.build import can_build
@@ -50,6 +59,7 @@ def hunt_for(
     dask: str | None,
     fail_fast: bool,
     say: Say,
+    shrink: bool = True,
 ) -> tuple[HuntDirectory, Search, bool]:
     """The last of the three says whether it was interrupted."""
     if out is not None and (out / HUNT).exists():
@@ -69,7 +79,7 @@ def hunt_for(
         if plan.spec.simulated and dask is None:
             warm_up()
         workers = _workers(directory.asked["given"], jobs or directory.asked.get("jobs"), dask)
-        search, interrupted = asyncio.run(_go(directory, fail_fast, workers, budget, say, out))
+        search, interrupted = asyncio.run(_go(directory, fail_fast, workers, budget, say, out, shrink))
     finally:
         directory.close()
     return directory, search, interrupted
@@ -115,6 +125,7 @@ def _begin(
     if dask is None and Plan(given["target"]).spec.local:
         require_linux(given["target"])
     asked: dict[str, Any] = {"given": given, "seconds": seconds, "jobs": jobs, "settings": []}
+    asked["episodes"] = True  # a hunt of an earlier release goes on without
     plan = prepare(next(_plans(asked)), path).plan
     _one_at_a_time(given, jobs, dask)
     asked["settings"] = settable(plan.target, say, plan.coverage)
@@ -141,18 +152,32 @@ def _draws_delays(plan: Plan, dask: str | None, say: Say) -> bool:
     return True
 
 
-def _plans(asked: Mapping[str, Any], done: Collection[int] = ()) -> Iterator[Plan]:
-    """Of one seed after the other, without those that had their run."""
+def _plans(
+    asked: Mapping[str, Any], done: Collection[int] = (), table: Table | None = None
+) -> Iterator[Plan]:
+    """Of one seed after the other, without those that had their run. Episodes are drawn only with a table."""
     given = dict(asked["given"])
     target, first = given.pop("target"), given.pop("first")
     given = {name: tuple(value) if isinstance(value, list) else value for name, value in given.items()}
     for seed in itertools.count(first):
-        if seed not in done:
+        if seed in done:
+            continue
+        if "episodes" in given:
+            yield for_episodes(seed, target, given, asked["settings"])
+        elif table is not None and asked.get("episodes") and has_episodes(seed, target, given):
+            yield table.with_episodes(for_episodes(seed, target, given, asked["settings"]))
+        else:
             yield drawn(seed, target, given, asked["settings"], asked.get("delays", False))
 
 
 async def _go(
-    directory: HuntDirectory, fail_fast: bool, workers: Workers, budget: float, say: Say, shown: Path
+    directory: HuntDirectory,
+    fail_fast: bool,
+    workers: Workers,
+    budget: float,
+    say: Say,
+    shown: Path,
+    shrink: bool,
 ) -> tuple[Search, bool]:
     """Until the time is up, or somebody asks to stop: then the second is true."""
     loop, stop = asyncio.get_running_loop(), Stop()
@@ -167,12 +192,13 @@ async def _go(
         return seconds < until and not enough
 
     def left() -> float:
-        return 0.0 if search.broken else until * (1 + AFTERWARDS) - directory.seconds
+        return 0.0 if search.broken or not shrink else until * (1 + AFTERWARDS) - directory.seconds
 
     async def work() -> None:
         async with workers:
             _set_terms(search, directory.asked, budget, say)
-            await search.seek(_plans(directory.asked, {each.plan.seed for each in directory.outcomes}), more)
+            done = {each.plan.seed for each in directory.outcomes}
+            await search.seek(_plans(directory.asked, done, directory.table), more)
             if more() and not search.within_budget:
                 say("the search ends early, because its --write-budget is used up")
             if search.unexamined and left() > 0:

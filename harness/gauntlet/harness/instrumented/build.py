@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 import shutil
 import sys
 import tempfile
@@ -11,7 +10,7 @@ import time
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from hashlib import sha256
 from pathlib import Path
 from typing import Final
@@ -30,12 +29,13 @@ _PROGRESS_SECONDS: Final = 15.0
 
 @dataclass(frozen=True, slots=True)
 class Binary:
-    """`digest` tells apart binaries that may run differently."""
+    """`digest` tells apart binaries that may run differently. `help`: what it prints for --help."""
 
     path: Path
     version: str
     go: str
     digest: str
+    help: str = field(default="", repr=False)
 
 
 def is_checkout(word: str) -> bool:
@@ -95,7 +95,6 @@ class Build:
         return f"{'checkout' if root else self.source}{kinds}-{_digest(files)}"
 
     def _compile(self, folder: Path, say: Say) -> None:
-        _toolchain(str(self))
         say(f"{self}: fetching the modules")
         path, began = folder / "etcd", time.monotonic()
         with self.module() as (go, flags), ThreadPoolExecutor(1) as pool:
@@ -109,6 +108,7 @@ class Build:
             compiling.result()
         version = etcd_version_in(ask([str(path), "--version"]))
         about = {"version": version, "go": go.version, "digest": _digest([path])}
+        about["help"] = ask([str(path), "--help"])
         (folder / _ABOUT).write_text(json.dumps(about))
 
     @contextmanager
@@ -123,9 +123,11 @@ class Build:
                 shutil.copyfile(path, copy)
             go("mod", "init", MODULE)
             if root := self.checkout:
+                go.select(root / "server")
                 go("mod", "edit", f"-require={SERVER}@v3.0.0", *_replacements(go, root / "server"))
             else:
                 go("get", f"{SERVER}@v{self.source}")
+                go.select(go.module)
             server = Path(go("list", "-m", "-f", "{{.Dir}}", SERVER).strip())
             tags = "-tags=" + ",".join(
                 ["faketime"] * self.simulated + ["etcd35"] * (server / "wal/wal.go").exists()
@@ -140,25 +142,30 @@ class Build:
 
 
 class Go:
-    """The installed Go, under another path: it refuses overlays for a toolchain in its module cache."""
+    """The installed Go, and after `select` the toolchain that it has chosen. That one gets another path: Go
+    refuses overlays for a toolchain in its module cache."""
 
     def __init__(self, work: Path, purpose: str) -> None:
-        self.version, root = _toolchain(purpose)
         self.root, self.module, self._purpose = work / "go", work / "module", purpose
-        self.root.symlink_to(root)
+        self.version = ""
+        self._program, self._settings = find_go(purpose), {"GOWORK": "off"}
 
     def __call__(self, *arguments: str) -> str:
-        settings = {"GOROOT": str(self.root), "GOTOOLCHAIN": "local", "GOWORK": "off"}
-        return run_go([str(self.root / "bin" / "go"), *arguments], self.module, self._purpose, **settings)
+        return run_go([self._program, *arguments], self.module, self._purpose, **self._settings)
 
-
-def _toolchain(purpose: str) -> tuple[str, str]:
-    """Its version and its root."""
-    go = find_go(purpose)
-    found = re.search(r"go(1\.\d+)\S*", run_go([go, "version"], Path("/"), purpose))
-    if found is None or found[1] not in overlay.SUPPORTED:
-        raise overlay.unsupported(found[0] if found else go)
-    return found[0], run_go([go, "env", "GOROOT"], Path("/"), purpose).strip()
+    def select(self, module: Path) -> None:
+        """As Go would for building that module. If the overlay does not fit that one, and Go may download
+        toolchains, the newest that it fits."""
+        command = [self._program, "env", "GOVERSION", "GOROOT", "GOTOOLCHAIN"]
+        version, root, setting = run_go(command, module, self._purpose, **self._settings).splitlines()
+        if not overlay.fits(version) and setting.endswith("auto"):
+            newest = f"go{overlay.SUPPORTED[-1]}.0"
+            version, root, _ = run_go(command, Path("/"), self._purpose, GOTOOLCHAIN=newest).splitlines()
+        if not overlay.fits(version):
+            raise overlay.unsupported(version)
+        self.root.symlink_to(root)
+        self.version, self._program = version.split()[0], str(self.root / "bin" / "go")
+        self._settings |= {"GOROOT": str(self.root), "GOTOOLCHAIN": "local"}
 
 
 def _replacements(go: Go, server: Path) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""The overlay for `go build`: edited copies of some files of the installed Go's library.
+"""The overlay for `go build`: edited copies of some files of Go's library.
 
 In real time only the locks change. For the simulator the runtime also gets one thread, seeded scheduling and
 clocks that are set from outside; whatever would reveal the real machine gets a constant; and sockets, files
@@ -53,8 +53,6 @@ _REPLACED: Final = {
         "netFD.writeBuffers": "return v.WriteTo(fd.gauntlet)",
         "TCPConn.readFrom": "return genericReadFrom(c, r)",
         "TCPConn.writeTo": "return genericWriteTo(c, w)",
-        "TCPConn.SetKeepAlive": "return nil",
-        "TCPConn.SetKeepAlivePeriod": "return nil",
     },
 }
 _HOOKED: Final = {
@@ -67,6 +65,11 @@ _HOOKED: Final = {
     "os/signal": ("Notify",),
     "net": ("Dialer.DialContext", "ListenConfig.Listen"),
 }
+
+
+def fits(version: str) -> bool:
+    """version: as Go spells it, `go1.26.8`."""
+    return ".".join(re.findall(r"\d+", version)[:2]) in SUPPORTED
 
 
 def unsupported(version: str) -> ToolError:
@@ -107,6 +110,8 @@ def _simulate(library: _Library) -> None:
     library.begin("runtime", "selectgo", "GauntletTick != nil", "GauntletTick()")
     library.begin("syscall", "openat", "gauntletHidden(path)", "return -1, ENOENT")
     library.edit("net", r"^type netFD struct \{", r"\g<0> gauntlet GauntletSocket")
+    for option in ("SO_KEEPALIVE", "TCP_KEEPIDLE", "TCP_KEEPINTVL", "TCP_KEEPCNT"):
+        library.edit("net", rf"pfd(?=\.SetsockoptInt\(syscall\.\w+, syscall\.{option},)", "gauntlet")
     for package, functions in _REPLACED.items():
         for function, code in functions.items():
             library.begin(package, function, "true", code)

@@ -162,6 +162,12 @@ KNOWN_BUGS: Final = (
         shows.codes(Code.PROGRESS_OVERTOOK_EVENT, Code.PROGRESS_WENT_BACK),
     ),
     KnownBug(
+        "etcd#20221",
+        "a watch from a future revision gets older events or notifications",
+        "3.4-3.4.38 3.5-3.5.22 3.6-3.6.2",
+        shows.codes(Code.PROGRESS_BEFORE_START, Code.EVENT_BEFORE_START),
+    ),
+    KnownBug(
         "progress before a new watch",
         "a progress notification can overtake the first events of a later watch",
         "3.4-",

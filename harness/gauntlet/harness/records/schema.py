@@ -165,6 +165,21 @@ class Border(Struct):
     revision: int
 
 
+class Played(Struct):
+    """An episode. `member`: the one that its actions hit. `visits`: by role and site, until the first action;
+    `complete` if that was after the stimulus. `cost`: its CPU, in seconds of an idle cluster."""
+
+    episode: str
+    start_ns: int
+    member: str = ""
+    taken: bool = False  # the stimulus had something to do
+    sprung: bool = False
+    acted: bool = False
+    complete: bool = False
+    cost: float = 0.0
+    visits: dict[str, dict[str, int]] = {}
+
+
 class Members(Struct):
     """members.json."""
 
@@ -185,10 +200,11 @@ class Members(Struct):
     exits: list[Exit] = []
     ended_before_faults: bool = False  # the application did
     border: Border | None = None  # where an epoch ends, if the run goes on with this cluster
+    episodes: list[Played] = []
 
     def to_json(self) -> dict[str, Any]:
         """Earlier releases expect an optional part to be absent, not null."""
-        optional = ("workload", "examined", "guard", "exits", "ended_before_faults", "border")
+        optional = ("workload", "examined", "guard", "exits", "ended_before_faults", "border", "episodes")
         return {name: value for name, value in to_builtins(self).items() if value or name not in optional}
 
 

@@ -26,6 +26,7 @@ from gauntlet.harness.transport.tls import Tls
 if TYPE_CHECKING:
     from gauntlet.harness.client import EtcdClient
     from gauntlet.harness.instrumented.build import Binary
+    from gauntlet.harness.targets.trap import Trap
     from gauntlet.harness.transport.channel import Channel, Dial
 
 # What a target lets us do. Client links are always ours to break.
@@ -115,6 +116,7 @@ class TargetOptions:
     coverage: bool = False  # etcd counts the statements that it reaches
     verbose: bool = True  # a simulated cluster says which settings the seed chose
     unlinked: frozenset[str] = frozenset()  # kinds of links (links.py) that no fault needs, and get no proxy
+    episodes: bool = False  # the run decides the moments: simulated members crash at once
 
     def flags_of(self, member: str) -> list[str]:
         return [*self.flags, *self.member_flags.get(member, ())]
@@ -149,6 +151,7 @@ class Member:
         self.damaged_file = ""  # by the last `flip_bit` or `tear_file`, where the name is known
         self.peer_url = ""  # a spare's, by which it is added to the cluster
         self.log_entries: int | None = None  # that it keeps at most for others that are behind, if we know
+        self.trap: Trap | None = None  # only simulated etcd has one
 
     @property
     def program(self) -> str:

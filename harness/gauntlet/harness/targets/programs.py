@@ -13,9 +13,11 @@ Rules:
 from __future__ import annotations
 
 import importlib.util
+import re
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -240,6 +242,20 @@ def check_together(programs: Iterable[Program]) -> None:
             f"{there[first].name} and {there[last].name} cannot be in one cluster: etcd guarantees that only"
             " for releases that follow each other"
         )
+
+
+@cache
+def flags_in(help: str) -> frozenset[str]:
+    """The names that a program's --help lists."""
+    return frozenset(re.findall(r"(?m)^\s*--([a-z][\w-]+)", help))
+
+
+def respelled(flag: str, known: Collection[str]) -> str | None:
+    """With or without `experimental-`, as a program knows it; None if it does not."""
+    name, equals, value = flag.lstrip("-").partition("=")
+    plain = name.removeprefix("experimental-")
+    spellings = (name, plain, f"experimental-{plain}")
+    return next((f"--{spelling}{equals}{value}" for spelling in spellings if spelling in known), None)
 
 
 def as_spelled(flags: Iterable[str], release: tuple[int, int] | None) -> list[str]:

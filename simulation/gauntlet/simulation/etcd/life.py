@@ -14,7 +14,7 @@ from __future__ import annotations
 import re
 import signal
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
@@ -22,6 +22,7 @@ from gauntlet.harness.instrumented.settings import COUNTERS, counters_file
 from gauntlet.simulation.etcd.disk import Disk, copy_out
 from gauntlet.simulation.etcd.protocol import DELAY_LOCKS, FRAME, HOLD_LOG, STEP, Child
 from gauntlet.simulation.etcd.sockets import Sockets
+from gauntlet.simulation.etcd.trap import EtcdTrap
 from gauntlet.simulation.loop import Handle
 from gauntlet.simulation.process import MS, Life, Process
 from gauntlet.simulation.world import SECOND
@@ -41,6 +42,7 @@ class Launch:
     environment: Mapping[str, str]
     data: Path
     coverage: bool = False
+    trap: EtcdTrap = field(default_factory=EtcdTrap)
 
 
 class EtcdLife(Life):
@@ -57,6 +59,7 @@ class EtcdLife(Life):
         self._handlers: dict[bytes, Callable[[int, int, bytes], object]] = {
             **Sockets(self.loop, process.machine, self._send).handlers,
             **Disk(self, self._send).handlers,
+            **launch.trap.handlers,
             b"g": self._logged,
             b"h": self._log_waits,
             b"!": lambda _id, _number, said: self._fail(f"{launch.data}: {said.decode()}"),
@@ -71,6 +74,7 @@ class EtcdLife(Life):
         process.files.journaled = True
         copy_out(process.files, launch.data)
         self._child = Child(launch.binary, launch.flags, environment, launch.data)
+        launch.trap.life_began(self._send)
         self.loop.call_later(random.uniform(0.01, 0.05), self._step)  # or all members would tick together
 
     def terminate(self) -> bool:
@@ -79,6 +83,7 @@ class EtcdLife(Life):
 
     def end(self) -> None:
         super().end()
+        self._launch.trap.life_ended()
         if self._child is not None:
             self._child.end(gently=self._launch.coverage)
 

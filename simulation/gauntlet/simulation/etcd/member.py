@@ -11,12 +11,13 @@ from gauntlet.harness.instrumented.settings import delay_environment
 from gauntlet.harness.targets.base import DAMAGED, MENDED, TargetError, TargetOptions
 from gauntlet.harness.targets.data import Damage, data_of, flip_bit
 from gauntlet.harness.targets.joining import ATTEMPT_LINES, was_turned_away
-from gauntlet.harness.targets.programs import Program, as_spelled
+from gauntlet.harness.targets.programs import Program, as_spelled, flags_in, respelled
 from gauntlet.harness.targets.short_log import short_log
 from gauntlet.reference.server.release import VERSION
 from gauntlet.simulation.cluster import Cluster
 from gauntlet.simulation.etcd.disk import copy_in, copy_out
 from gauntlet.simulation.etcd.life import EtcdLife, Launch
+from gauntlet.simulation.etcd.trap import EtcdTrap
 from gauntlet.simulation.member import SimulatedMember
 from gauntlet.simulation.process import NodeLife, Process
 
@@ -39,6 +40,7 @@ class EtcdMember(SimulatedMember):
         self._cluster, self._options, self._program_for = cluster, options, program_for
         self._data = data_of(options.directory, self.name)
         self._damage: Damage | None = None
+        self._trap = EtcdTrap()
         self._run(program)
 
     @property
@@ -52,25 +54,23 @@ class EtcdMember(SimulatedMember):
 
     def _run(self, program: Program) -> None:
         self.runs, self.version = program, program.version or VERSION
+        self.trap = self._trap if program.binary else None
         self._cluster.install(self.name, self._new_life if program.binary else NodeLife)
-        held = short_log(0, self._flags(), "")[1]
+        held = short_log(0, self.flags, "")[1]
         self.log_entries = held if held and held <= MOST_MISSED else None
 
-    def _flags(self) -> list[str]:
-        """etcd refuses a setting that it gets both as a flag and from the environment."""
+    @property
+    def flags(self) -> list[str]:
+        """Of ours those that the binary knows, as it spells them. etcd refuses to be told a thing twice."""
+        known = flags_in(self.runs.binary.help) if self.runs.binary else None
         given, environment = self._options.flags_of(self.name), self._options.env_of(self.name)
         named = " ".join((*given, *environment)).lower().replace("_", "-")
         flags: list[str] = []
         for flag in self._cluster.own_flags[self.name]:
             name = flag[2:].partition("=")[0]
-            if name == "snapshot-catchup-entries":
-                flags += (
-                    ()
-                    if name in named
-                    else [f"--{'experimental-' * (self.runs.release == (3, 5))}{flag[2:]}"]
-                )
-            elif f"ETCD_{name.upper().replace('-', '_')}" not in environment:
-                flags.append(flag)
+            twice = name == "snapshot-catchup-entries" and name in named
+            if not twice and f"ETCD_{name.upper().replace('-', '_')}" not in environment:
+                flags += filter(None, [flag if known is None else respelled(flag, known)])
         return as_spelled([*flags, *given, "--data-dir=."], self.runs.release)
 
     def _new_life(self, process: Process) -> EtcdLife:
@@ -81,9 +81,8 @@ class EtcdMember(SimulatedMember):
             **delay_environment(options.lock_delays, options.seed),
             **options.env_of(self.name),
         }
-        return EtcdLife(
-            process, Launch(binary.path, self._flags(), environment, self._data, options.coverage)
-        )
+        launch = Launch(binary.path, self.flags, environment, self._data, options.coverage, self._trap)
+        return EtcdLife(process, launch)
 
     @property
     def turned_away(self) -> bool:

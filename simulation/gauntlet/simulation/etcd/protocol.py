@@ -11,7 +11,11 @@ ID, a number and data:
     W  received                              send
     E  end of input
     F  whether the send buffer is full
-    C  reset or refused                      close
+    C  failed, with errno `number`           close
+    K                                        set this option of keep-alive probes to `number`
+    a  arm the trap for visit `number`
+    n                                        this site has had `number` visits
+    P                                        this stack stands in the trap, until an `s` with the ID
     T  SIGTERM
     s  the sync is done, with errno `number` fsync; `number` is the ID for the response (d: fdatasync)
     o c w t                                  open with flags, close, write at an offset, truncate

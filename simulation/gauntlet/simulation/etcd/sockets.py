@@ -18,6 +18,7 @@ class Sockets:
         self.send = send
         self.connected: dict[int, Transport] = {}
         self.handlers = {b"L": self._listen, b"D": self._dial, b"W": self._write, b"C": self._close}
+        self.handlers[b"K"] = self._set_option
         self._loop, self._machine = loop, machine
         self._listeners: dict[int, Listener] = {}
         self._dialing: dict[int, asyncio.Task[None]] = {}
@@ -48,6 +49,10 @@ class Sockets:
         if transport := self.connected.get(id):
             transport.write(data)
 
+    def _set_option(self, id: int, value: int, name: bytes) -> None:
+        if transport := self.connected.get(id):
+            setattr(transport.keep_alive, name.decode(), value)
+
     def _close(self, id: int, _number: int, _data: bytes) -> None:
         if socket := self.connected.pop(id, None) or self._listeners.pop(id, None):
             socket.close()
@@ -71,9 +76,9 @@ class _End(asyncio.Protocol):
         self._send(b"E", self._id, 0, b"")
         return True
 
-    def connection_lost(self, _error: Exception | None) -> None:
+    def connection_lost(self, error: Exception | None) -> None:
         if self._connected.pop(self._id, None):
-            self._send(b"C", self._id, 0, b"")
+            self._send(b"C", self._id, getattr(error, "errno", 0), b"")
 
     def pause_writing(self) -> None:
         self._send(b"F", self._id, 1, b"")

@@ -53,6 +53,7 @@ dump_option = option(
 @plan_options(
     "faults",
     "phases",
+    "episodes",
     "only",
     "left_out",
     "allow_missing_faults",

@@ -4,7 +4,9 @@ package main
 
 import (
 	"flag"
+	"fmt"
 	"reflect"
+	"slices"
 	"unsafe"
 
 	"go.etcd.io/etcd/server/v3/embed"
@@ -19,6 +21,9 @@ func init() {
 			offset := int(unsafe.Offsetof(embed.Config{}.SnapshotCount))
 			config := (*embed.Config)(unsafe.Add(reflect.ValueOf(other.Value).UnsafePointer(), -offset))
 			flags.Uint64Var(&config.SnapshotCatchUpEntries, name, config.SnapshotCatchUpEntries, "")
+		}
+		if slices.Contains(arguments, "--help") { // etcd's own text leaves it out
+			fmt.Println("  --" + name)
 		}
 		return flag.RealParse(flags, arguments)
 	}

@@ -11,6 +11,7 @@ type GauntletSocket interface {
 	SetDeadline(time.Time) error
 	SetReadDeadline(time.Time) error
 	SetWriteDeadline(time.Time) error
+	SetsockoptInt(level, option, value int) error
 }
 
 // GauntletTCP returns a *TCPConn, because etcd's listeners assert that type.

@@ -56,6 +56,9 @@ func gauntletNow() (int64, int32, int64) {
 	return wall / 1e9, int32(wall % 1e9), now
 }
 
+// GauntletStartLine returns the line at which the frame's function begins.
+func (f *Frame) GauntletStartLine() int { return f.startLine }
+
 // GauntletFill stands in for the kernel's random bytes.
 func GauntletFill(buffer []byte) {
 	for i := range buffer {

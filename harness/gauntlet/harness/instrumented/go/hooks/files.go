@@ -60,8 +60,12 @@ func open(directory int, name string, flags int, mode uint32) (int, error) {
 	if flags&(syscall.O_ACCMODE|syscall.O_CREAT) != 0 && forbidden(directory, name) {
 		return -1, syscall.EROFS
 	}
+	inside := resolve(directory, name)
+	if inside != "" {
+		atFile("open")
+	}
 	fd, err := syscall.RealOpenat(directory, name, flags, mode)
-	if inside := resolve(directory, name); err == nil && inside != "" {
+	if err == nil && inside != "" {
 		opened[fd] = inside
 		emit('o', uint32(fd), int64(flags), inside)
 	}
@@ -142,6 +146,7 @@ func syncFile(fd int, kind byte) error {
 	if opened[fd] == "" {
 		return nil
 	}
+	atFile("sync")
 	id, done := newID(), make(chan syscall.Errno, 1)
 	syncing[id] = done
 	emit(kind, uint32(fd), int64(id), "")
@@ -156,11 +161,14 @@ func synced(id uint32, errno syscall.Errno) {
 	delete(syncing, id)
 }
 
+var nameChanges = map[byte]string{'m': "mkdir", 'u': "remove", 'r': "rename"}
+
 // changeName makes a change to a directory. What follows the name in the frame is the target of a rename.
 func changeName(kind byte, directory int, name, rest string, change func() error) error {
 	if forbidden(directory, name) {
 		return syscall.EROFS
 	}
+	atFile(nameChanges[kind])
 	err := change()
 	if inside := resolve(directory, name); err == nil && inside != "" {
 		emit(kind, 0, 0, inside+rest)

@@ -34,6 +34,8 @@ type site struct {
 	longest time.Duration // 0: it does not delay
 	visited atomic.Int64
 	logged  atomic.Bool
+	frame   runtime.Frame
+	trap    any // only the simulator has them
 }
 
 var (
@@ -78,8 +80,8 @@ func lookUp(key uintptr, callers [3]uintptr) *site {
 func newSite(callers []uintptr) *site {
 	fresh, frames := &site{wrapper: true}, runtime.CallersFrames(callers)
 	for more := true; more && fresh.wrapper; {
-		var frame runtime.Frame
-		frame, more = frames.Next()
+		fresh.frame, more = frames.Next()
+		frame := &fresh.frame
 		if !strings.HasPrefix(frame.Function, "go.etcd.io/") {
 			return &site{}
 		}

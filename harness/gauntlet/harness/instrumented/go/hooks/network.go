@@ -4,6 +4,7 @@ package hooks
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"io"
 	"net"
@@ -120,10 +121,35 @@ func (s *socket) SetDeadline(t time.Time) error {
 	return s.SetWriteDeadline(t)
 }
 
+// SetsockoptInt gets the options of keep-alive probes.
+func (s *socket) SetsockoptInt(level, option, value int) error {
+	name := "on"
+	if level == syscall.IPPROTO_TCP {
+		name = keepAliveOptions[option]
+	}
+	emit('K', s.id, int64(value), name)
+	return nil
+}
+
+var keepAliveOptions = map[int]string{
+	syscall.TCP_KEEPIDLE: "idle", syscall.TCP_KEEPINTVL: "interval", syscall.TCP_KEEPCNT: "count",
+}
+
+// connection turns probes on as package net does: unless the idle time is negative.
+func connection(s *socket, local, remote net.Addr, idle time.Duration, probes net.KeepAliveConfig) *net.TCPConn {
+	fresh := net.GauntletTCP(s, local, remote)
+	if !probes.Enable {
+		probes = net.KeepAliveConfig{Enable: idle >= 0, Idle: idle}
+	}
+	fresh.SetKeepAliveConfig(probes)
+	return fresh
+}
+
 type listener struct {
 	condition
 	id      uint32
 	address net.Addr
+	config  net.ListenConfig
 	backlog []net.Conn
 }
 
@@ -155,11 +181,11 @@ func parse(address string) net.Addr {
 	return net.TCPAddrFromAddrPort(parsed)
 }
 
-func listen(_ *net.ListenConfig, _ context.Context, _, address string) (net.Listener, error) {
+func listen(config *net.ListenConfig, _ context.Context, _, address string) (net.Listener, error) {
 	if _, err := netip.ParseAddrPort(address); err != nil {
 		return nil, &net.AddrError{Err: "the simulator has only IP addresses", Addr: address}
 	}
-	fresh := &listener{id: newID(), address: parse(address)}
+	fresh := &listener{id: newID(), address: parse(address), config: *config}
 	listeners[fresh.id] = fresh
 	emit('L', fresh.id, 0, address)
 	return fresh, nil
@@ -178,7 +204,7 @@ func dial(dialer *net.Dialer, ctx context.Context, _, address string) (net.Conn,
 	if err == nil && s.local != nil {
 		s.SetWriteDeadline(time.Time{})
 		// gRPC would set socket options on a bare *TCPConn.
-		return struct{ net.Conn }{net.GauntletTCP(s, s.local, parse(address))}, nil
+		return struct{ net.Conn }{connection(s, s.local, parse(address), dialer.KeepAlive, dialer.KeepAliveConfig)}, nil
 	}
 	if s.err != nil {
 		err = os.NewSyscallError("connect", syscall.ECONNREFUSED)
@@ -195,7 +221,8 @@ func accepted(l *listener, id uint32, remote string) {
 		return
 	}
 	sockets[id] = &socket{id: id}
-	l.backlog = append(l.backlog, net.GauntletTCP(sockets[id], l.address, parse(remote)))
+	fresh := connection(sockets[id], l.address, parse(remote), l.config.KeepAlive, l.config.KeepAliveConfig)
+	l.backlog = append(l.backlog, fresh)
 	l.wake()
 }
 
@@ -218,7 +245,7 @@ func arrived(kind byte, id uint32, number int64, data []byte) {
 		s.full = number != 0
 		s.writing.wake()
 	case kind == 'C':
-		s.fail(syscall.ECONNRESET)
+		s.fail(cmp.Or(syscall.Errno(number), syscall.ECONNRESET))
 	}
 }
 

@@ -87,6 +87,7 @@ func lock(pc uintptr) {
 	tick()
 	if at := siteOf(pc); at.name != "" {
 		at.delay()
+		atLock(at)
 		if rand.IntN(16) == 0 {
 			runtime.Gosched()
 		}
@@ -102,7 +103,7 @@ func Run(etcd func()) {
 	syscall.RawSyscall(syscall.SYS_PRCTL, syscall.PR_SET_PDEATHSIG, uintptr(syscall.SIGKILL), 0)
 	hookFiles()
 	hookNetwork()
-	sync.GauntletLock, runtime.GauntletTick = lock, tick
+	sync.GauntletLock, runtime.GauntletTick = lock, atSelect
 	os.HookExit = func(code int) {
 		flush()
 		exit(code)
@@ -172,6 +173,8 @@ func dispatch(input []byte) {
 		switch kind {
 		case 'T':
 			terminate()
+		case 'a':
+			arm(string(input[frameHead:end]), number)
 		case 's':
 			synced(id, syscall.Errno(number))
 		default:

@@ -1,0 +1,229 @@
+"""Plays a run's episodes (faults/episode.py), one after the other.
+
+Rules:
+1. Clients rest, unless an episode has `load`. Each episode begins with some of their steps.
+2. All that an episode and its clients draw comes from its own seed. So it does much the same without the
+   episodes before it, and on another release.
+3. Every member counts its sites, from the stimulus until the first action or until the members serve again.
+4. A trap that is not reached is a refused fault, and the actions are left out.
+5. The first audit that finds damage ends the run.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from collections.abc import Coroutine
+from dataclasses import dataclass, replace
+from random import Random
+from typing import Any, Final
+
+from gauntlet.harness.engine import stimuli
+from gauntlet.harness.engine.audit import Audit
+from gauntlet.harness.engine.load import Load
+from gauntlet.harness.engine.prepare import PreparedRun
+from gauntlet.harness.engine.recorder import Recorder, RunClock
+from gauntlet.harness.faults import FaultContext, Schedule
+from gauntlet.harness.faults.episode import FOLLOWER, LEADER, OTHER, Episode, Trap
+from gauntlet.harness.faults.plan import PlannedFault
+from gauntlet.harness.faults.process import until_it_serves
+from gauntlet.harness.faults.schedule import Inject
+from gauntlet.harness.records.schema import Played
+from gauntlet.harness.tasks import ended, raise_errors
+from gauntlet.workloads.maintenance import Maintenance
+from gauntlet.workloads.workload import has_begun, steps_of, take_step
+
+WARM_UP_SECONDS: Final = 8.0  # at most; etcd adds no member in its first five
+MOST_STEPS: Final = 20  # before a stimulus
+STEP_SECONDS: Final = 0.25  # for which a step is waited for; then it goes on beside the rest
+STIMULUS_SECONDS: Final = 1.5  # the same for a stimulus, and for an action that is a fault
+LINGER_SECONDS: Final = 0.12  # after a stimulus: etcd's background work runs ten times a second
+HOLDS: Final = (0.0, 0.0, 0.01, 0.01, 0.15, 0.15, 0.15, 0.6, 0.6, 2.5)  # seconds before the first action
+ELSEWHERE: Final = 0.3  # the share of actions by steps that go to any member
+TRIES: Final = 4  # of a step that finds nothing to do
+LINES_A_SECOND: Final = 12  # of the history, that cost as much CPU as a second of an idle cluster
+_LOOK_AGAIN: Final = 0.05
+
+
+@dataclass(frozen=True, slots=True)
+class Scene:
+    run: PreparedRun
+    load: Load
+    audit: Audit
+    schedule: Schedule
+    context: FaultContext
+    clock: RunClock
+    recorder: Recorder
+
+
+class EpisodePlayer:
+    """`played` gets a record for each episode that begins."""
+
+    def __init__(self, scene: Scene, played: list[Played]) -> None:
+        self._scene, self._played = scene, played
+        self._plan, self._load, self._members = scene.run.plan, scene.load, scene.run.target.members
+        self._faults = stimuli.faults(self._plan)
+        self._election = 0.5 if self._plan.spec.simulated else 1.0  # seconds
+        self._ids = (f"f{number}" for number in itertools.count(1))
+        self._tasks: list[asyncio.Task[Any]] = []
+        self._random = Random(0)
+
+    async def run(self) -> None:
+        """TargetError as from a schedule."""
+        try:
+            await self._warm_up()
+            for position, episode in enumerate(map(Episode.parse, self._plan.episodes), 1):
+                await self._play(replace(episode, seed=episode.seed or position))
+                if self._scene.audit.found_damage:
+                    break
+            await asyncio.wait(self._tasks, timeout=self._plan.timeout)
+        finally:
+            await ended(*self._tasks)
+        raise_errors(self._tasks)
+
+    async def _warm_up(self) -> None:
+        """Until every client has begun, and the workload has done what it needs."""
+        load, until = self._load, self._scene.clock.seconds() + WARM_UP_SECONDS
+        while load.evidence.missing or not all(map(has_begun, load.workloads)):
+            if self._scene.clock.seconds() > until:
+                break
+            await asyncio.sleep(_LOOK_AGAIN)
+
+    async def _play(self, episode: Episode) -> None:
+        scene, self._random = self._scene, Random(f"{self._plan.seed}:episode {episode.seed}")
+        for number, workload in enumerate(self._load.workloads):
+            workload.random.seed(f"{self._plan.seed}:episode {episode.seed}:{number}")
+        self._played.append(played := Played(str(episode), scene.clock.ns()))
+        await self._take_some_steps()
+        roles = await self._roles()
+        member, began, lines = roles[episode.target], scene.clock.seconds(), scene.recorder.counts.total
+        played.member = member
+        async with scene.schedule.one_phase(scene.clock) as inject:
+            try:
+                self._load.rest(not episode.load)
+                await self._stimulate_and_act(episode, roles, inject, played)
+            finally:
+                self._load.rest(True)
+                self._release()
+        calls = scene.recorder.counts.total - lines
+        played.cost = round(scene.clock.seconds() - began + calls / LINES_A_SECOND, 3)
+        await scene.audit.read(member)
+        if episode.then and not scene.audit.found_damage:
+            async with scene.schedule.one_phase(scene.clock) as inject:
+                await self._begin(episode.then, member, inject, scene.context)
+            await scene.audit.read(member)
+        await scene.audit.finish(member)
+        scene.run.target.check()
+        raise_errors(self._tasks)
+
+    async def _take_some_steps(self) -> None:
+        self._load.rest(True, but_beside=True)
+        clients = [load for load in self._load.workloads if not isinstance(load, Maintenance)]
+        left = int((MOST_STEPS + 1) ** self._random.random())
+        while left:
+            together = self._random.sample(clients, min(left, len(clients), self._random.choice((1, 1, 4))))
+            await asyncio.wait([self._beside(take_step(load)) for load in together], timeout=STEP_SECONDS)
+            left -= len(together)
+
+    async def _roles(self) -> dict[str, str]:
+        """A member has several in a cluster of fewer than three."""
+        names = self._random.sample(list(self._members), len(self._members))
+        for _ in range(round(4 * self._election / _LOOK_AGAIN) * self._scene.run.target.whole):
+            if self._scene.context.leader():
+                break
+            await asyncio.sleep(_LOOK_AGAIN)
+        names.sort(key=lambda name: name != self._scene.context.leader())
+        return {LEADER: names[0], FOLLOWER: names[:2][-1], OTHER: names[:3][-1]}
+
+    async def _stimulate_and_act(
+        self, episode: Episode, roles: dict[str, str], inject: Inject, played: Played
+    ) -> None:
+        member, context = played.member, self._scene.context
+        traps = {name: there.trap for name, there in self._members.items() if there.trap}
+        for name, trap in traps.items():
+            trap.arm(episode.trap * (name == member), episode.visit)
+        started = [self._begin(episode.stimulus, roles[episode.at], inject, context)]
+        settled = self._beside(self._until_settled(episode.stimulus, started[0], member))
+        if episode.trap and member in traps:
+            await _until_set(traps[member].sprung, settled)
+        else:
+            await asyncio.wait([settled], timeout=0.6 * self._random.random() ** 3 if episode.do else None)
+        played.sprung = member in traps and traps[member].sprung.is_set()
+        played.complete = settled.done() and not played.sprung
+        for role in (LEADER, FOLLOWER, OTHER)[: min(len(traps), 3 if episode.at != LEADER else 2)]:
+            played.visits[role] = dict(traps[roles[role]].visits) if roles[role] in traps else {}
+        if episode.trap:
+            params = {"members": [member], "site": episode.trap, "visit": episode.visit}
+            started.append(inject(PlannedFault(next(self._ids), Trap, 0.0, 0.0, params), context))
+        if played.sprung:
+            await _until_set(traps[member].released, seconds=self._random.choice(HOLDS))
+            context = replace(context, down=context.down - {member})  # the stimulus may hold it
+        if played.sprung or not episode.trap:
+            for name in episode.do:
+                started.append(self._act(name, member, inject, context, episode.stimulus in self._faults))
+                await asyncio.wait(started[-1:], timeout=self._patience(name))
+            played.acted = bool(episode.do)
+        self._release()
+        await asyncio.wait(started, timeout=STIMULUS_SECONDS)
+        for fault in (task for task in started if task not in self._tasks):
+            await fault
+        await ended(settled)
+        played.taken = not started[0].done() or started[0].result() is not False
+
+    def _patience(self, action: str) -> float:
+        """A fault that only holds the member goes on beside the next action."""
+        kind = self._faults.get(action)
+        return STIMULUS_SECONDS if kind and not kind.only_holds else STEP_SECONDS
+
+    def _act(
+        self, name: str, member: str, inject: Inject, context: FaultContext, held: bool
+    ) -> asyncio.Task[Any]:
+        if name not in self._faults and self._random.random() < ELSEWHERE:
+            member = self._random.choice(list(self._members))
+        return self._begin(name, member, inject, context, at_once=held)
+
+    def _begin(
+        self, name: str, member: str, inject: Inject, context: FaultContext, at_once: bool = False
+    ) -> asyncio.Task[Any]:
+        """at_once: a member that it crashes has to run again before another fault looks."""
+        if (kind := self._faults.get(name)) is None:
+            return self._beside(self._take(name, member))
+        others = [other for other in self._members if other != member]
+        members = [member, *self._random.sample(others, len(others))]
+        planned = stimuli.aimed(kind, next(self._ids), members, self._random, self._election)
+        crashes = kind.takes_down and not kind.only_holds
+        return inject(replace(planned, end=0.0) if at_once and crashes else planned, context)
+
+    async def _take(self, name: str, member: str) -> bool:
+        """By a client of that member, if one has something to do."""
+        clients = [load for load in self._load.workloads if name in steps_of(type(load))]
+        clients.sort(key=lambda load: load.etcd.member != member)
+        for load in (load for load in clients for _ in range(TRIES)):
+            if await take_step(load, steps_of(type(load))[name]):
+                return True
+        return False
+
+    async def _until_settled(self, name: str, stimulus: asyncio.Task[Any], member: str) -> None:
+        kind = self._faults.get(name)
+        await asyncio.wait([stimulus], timeout=None if kind else STIMULUS_SECONDS)
+        if kind and kind.takes_down:
+            await until_it_serves(self._members[member])
+        await asyncio.sleep(LINGER_SECONDS)
+
+    def _beside(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+        self._tasks.append(task := asyncio.create_task(work, name="episode"))
+        return task
+
+    def _release(self) -> None:
+        for member in self._members.values():
+            if member.trap:
+                member.trap.release()
+
+
+async def _until_set(event: asyncio.Event, *tasks: asyncio.Task[Any], seconds: float | None = None) -> None:
+    """Or until one of the tasks is done."""
+    waiting = asyncio.create_task(event.wait())
+    try:
+        await asyncio.wait([waiting, *tasks], timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        await ended(waiting)

@@ -1,0 +1,77 @@
+"""The stimuli that the episodes of a run can name, and a fault as an episode injects it."""
+
+from __future__ import annotations
+
+from random import Random
+from typing import Any, Final
+
+from gauntlet.harness.errors import unknown
+from gauntlet.harness.faults import Command, known_faults, parse_faults
+from gauntlet.harness.faults.episode import Episode
+from gauntlet.harness.faults.fault import Fault
+from gauntlet.harness.faults.plan import LONG, PlannedFault
+from gauntlet.harness.faults.process import Kill, ProcessFault, Restart
+from gauntlet.harness.plan import FaultUnavailable, NotPossible, Plan, PlanError, option_of
+from gauntlet.harness.targets import PROCESS, Target
+from gauntlet.workloads.maintenance import Maintenance
+from gauntlet.workloads.sizes import Sizes
+from gauntlet.workloads.workload import Workload, steps_of
+
+ELECTIONS: Final = (0.1, 0.1, 0.1, 0.6, 0.6, 0.6, 2.6, 2.6, 2.6, 8.0)  # that a fault lasts, in time-outs
+DOWN: Final = (0.0, 0.0, 0.0, 0.1, 2.6)  # the same for a member that is restarted
+ALONE: Final = 0.85  # the share of faults of processes that hit only the episode's member
+_BRIEF: Final[dict[str, Any]] = {"more_entries": 1, "again": -1, "rolling": False}
+
+
+def helpers(plan: Plan, target: Target) -> list[type[Workload]]:
+    """The workloads that stand by in episodes, beside the run's own."""
+    if plan.profile or not target.whole:
+        return []
+    return [Sizes, *[Maintenance] * (target.can(PROCESS) and not plan.unattended)]
+
+
+def steps(plan: Plan, target: Target) -> list[str]:
+    kinds = dict.fromkeys((*plan.client_workloads(), *helpers(plan, target)))
+    return [name for kind in kinds for name in steps_of(kind)]
+
+
+def faults(plan: Plan) -> dict[str, type[Fault]]:
+    """A user's class is known once --faults names it."""
+    return known_faults() | {kind.name(): kind for kind in parse_faults(plan.faults or "none")}
+
+
+def faults_named(plan: Plan) -> list[type[Fault]]:
+    known = faults(plan)
+    return [known[name] for text in plan.episodes for name in Episode.parse(text).named if name in known]
+
+
+def check_episodes(plan: Plan, target: Target) -> None:
+    """PlanError for episodes that this run cannot play."""
+    for name in ("phases", "only", "until", "epoch"):
+        if getattr(plan, name):
+            raise PlanError(f"--episode decides about the faults and the time: leave {option_of(name)} out")
+    if plan.relayed or plan.duration > LONG:
+        raise PlanError("--episode is for short runs without a command; they last as long as their episodes")
+    known, taken = faults(plan), steps(plan, target)
+    for episode in map(Episode.parse, plan.episodes):
+        if episode.trap and not plan.spec.simulated_etcd:
+            raise NotPossible("a trap needs --target simulated:etcd:...")
+        for name in episode.named:
+            if name not in known and name not in taken:
+                raise PlanError(f"--episode: {unknown('step or fault', name, (*taken, *known))}")
+    for kind in faults_named(plan):
+        if issubclass(kind, Command):
+            raise PlanError(f"--episode cannot use {kind.name()}, which runs a command of yours")
+        if refusal := kind.refusal(target.capabilities, target.member_names):
+            raise FaultUnavailable(f"--episode: {refusal}")
+
+
+def aimed(kind: type[Fault], id: str, members: list[str], random: Random, election: float) -> PlannedFault:
+    """With drawn parameters, but brief. members: the one that it hits first. election: the time-out, s."""
+    params = kind.draw(random, members)
+    params |= {name: value for name, value in _BRIEF.items() if name in params and kind.name() != "upgrade"}
+    if "members" in params and kind.whom != "all":
+        alone = issubclass(kind, ProcessFault) and random.random() < ALONE
+        params["members"] = members[: 1 if alone else len(params["members"])]
+    seconds = election * random.choice(DOWN if issubclass(kind, (Kill, Restart)) else ELECTIONS)
+    return PlannedFault(id, kind, 0.0, min(seconds, kind.seconds[1]), params)

@@ -1,0 +1,32 @@
+"""When Linux finds out that the other end of a connection has lost its power.
+
+Data that is not acknowledged is sent again, ever more slowly. On an idle connection only keep-alive probes
+are sent, if they are on. The first packet that reaches the machine once it is back gets a reset. If none
+does, the connection times out.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from itertools import accumulate
+from typing import Final
+
+from gauntlet.simulation.world import SECOND
+
+RETRANSMISSIONS: Final = tuple(accumulate(min(SECOND // 5 << doubled, 120 * SECOND) for doubled in range(16)))
+"""In ns after the first try. The last is the time-out (`tcp_retries2`)."""
+
+
+@dataclass(slots=True)
+class KeepAlive:
+    """A socket's options, with Linux's defaults. Times in seconds."""
+
+    on: int = 0
+    idle: int = 7200
+    interval: int = 75
+    count: int = 9
+
+    @property
+    def probes(self) -> list[int]:
+        """In ns after the last packet came. The last is the time-out."""
+        return [(self.idle + sent * self.interval) * SECOND for sent in range(self.count + 1) if self.on]

@@ -1,0 +1,52 @@
+"""The simulator's side of the traps in go/hooks/traps.go."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from gauntlet.harness.targets.trap import Trap
+from gauntlet.simulation.etcd.sockets import Send
+
+
+class EtcdTrap(Trap):
+    def __init__(self) -> None:
+        super().__init__()
+        self.handlers: dict[bytes, Callable[[int, int, bytes], object]] = {
+            b"n": self._visited,
+            b"P": self._stands,
+        }
+        self._send: Send | None = None
+        self._armed: tuple[int, bytes] | None = None
+        self._waiting = 0  # the ID that lets the goroutine go on
+
+    def life_began(self, send: Send) -> None:
+        self._send = send
+        if self._armed:
+            send(b"a", 0, *self._armed)
+
+    def life_ended(self) -> None:
+        self._send, self._waiting = None, 0
+        self.released.set()
+
+    def arm(self, site: str = "", visit: int = 1) -> None:
+        self.visits, self.stack, self._armed = {}, [], (visit, site.encode())
+        self.sprung.clear()
+        if self._send:
+            self._send(b"a", 0, *self._armed)
+
+    def release(self) -> None:
+        if self._send and self._armed:
+            self._send(b"a", 0, 0, b"")
+        if self._send and self._waiting:
+            self._send(b"s", self._waiting, 0, b"")
+        self._armed, self._waiting = None, 0
+        self.released.set()
+
+    def _visited(self, _id: int, visits: int, name: bytes) -> None:
+        if self._armed and visits > self.visits.get(site := name.decode(), 0):
+            self.visits[site] = visits
+
+    def _stands(self, id: int, _number: int, stack: bytes) -> None:
+        self._armed, self._waiting, self.stack = None, id, stack.decode().splitlines()
+        self.released.clear()
+        self.sprung.set()
