@@ -13,7 +13,7 @@ import asyncio
 import io
 from abc import ABC, abstractmethod
 from asyncio import events
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -21,6 +21,8 @@ from functools import partial
 from random import Random
 from typing import Any, cast
 
+from gauntlet.harness.targets.base import POWER_LOST
+from gauntlet.harness.targets.unsynced import in_words
 from gauntlet.reference.server.config import Config
 from gauntlet.reference.server.host import Clock, Host
 from gauntlet.reference.server.life import REFUSALS, live_in
@@ -306,7 +308,9 @@ class Process:
         self.tell("loses its power")
         self.machine.powered = False
         self._end()
+        before = Counter(self.files.fates)
         self.files.lose_power()
+        self.log.write(f"{POWER_LOST}: {in_words(self.files.fates - before)}\n")
 
     def lose_power_after(self, syncs: int, trigger: Trigger | None = None) -> None:
         """The machine goes off when the member is to sync its files once more than so often, counted from the

@@ -10,7 +10,6 @@ from gauntlet.workloads.client import Client, put
 from gauntlet.workloads.watch_group import WatchGroup, watching
 from gauntlet.workloads.workload import Workload, beside, step, together
 
-MOST_WATCHERS: Final = 1000
 MOST_REVISIONS: Final = 100  # between a request's revision and the newest or the oldest
 MOST_REPLAYED: Final = 2000  # events that the watchers of a stream begin with, about
 CONFINED: Final = 10  # the most of anything, where others use the cluster
@@ -51,8 +50,8 @@ class Sizes(Workload):
 
     async def write(self, key: str, **fields: Any) -> int:
         """The key, and in the same revision some below it. The run decides how many and how large."""
-        count = self.up_to(self.swarm.share("most keys", (1, 1, 10, 100)))
-        size = self.up_to(self.swarm.share("most bytes", (10, 10, 1000, 100_000)) / count + 1)
+        count = self.up_to(self.swarm.share("most keys", (1, 1, 1, 1, 10, 10, 100)))
+        size = self.up_to(self.swarm.share("most bytes", (10, 10, 10, 1000, 1000, 100_000)) / count + 1)
         keys = [key, *(f"{key}/{number}" for number in range(1, count))]
         puts = [put(name, self.fresh().ljust(size, "v"), **fields) for name in keys]
         if count == 1:
@@ -101,7 +100,7 @@ class Sizes(Workload):
     @step(0.5)
     async def watch(self) -> None:
         """Equal watchers on one stream. A write follows, because only a later event proves a lost one."""
-        count = self.up_to(MOST_WATCHERS)
+        count = self.up_to(self.swarm.share("most watchers", (3, 3, 30, 700)))
         key, end = self.some_keys() if count < CONFINED else (self.a_key(), "")
         async with watching(self.etcd) as group:
             await self.add(group, key, end, count)

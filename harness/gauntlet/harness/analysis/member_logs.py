@@ -11,6 +11,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable, Iterator
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Final
 
@@ -19,7 +20,7 @@ from gauntlet.checkers.codes import Code
 from gauntlet.checkers.guarantees import Finding, Tally
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.verdict import CheckResult
-from gauntlet.harness.targets.base import DAMAGED, MENDED, RESTORED
+from gauntlet.harness.targets.base import DAMAGED, MENDED, POWER_LOST, RESTORED
 from gauntlet.harness.targets.failpoints import PANIC
 from gauntlet.harness.targets.joining import with_rejections
 
@@ -34,6 +35,7 @@ _BAD: Final = re.compile(
 _DISK_FAILED: Final = re.compile("(?i)no space left on device|input/output error|function not implemented")
 # Said by an etcd that is removed as it starts. Whether it had a reason to end, the check `members` asks.
 _ON_ITS_WAY_OUT: Final = '"msg":"listener failed","error":"server is stopping"'
+LOST_RENAME: Final = re.compile(r"name lost \(\w+\.snap\.db to db\)")
 _CUT: Final = "repaired WAL"
 _LEADS: Final = re.compile(r"([0-9a-f]+) became leader at term (\d+)")
 _FRAME: Final = re.compile(
@@ -120,6 +122,21 @@ def took_damage_for_an_end(log: Path) -> bool:
         return False
     with log.open(encoding="utf-8", errors="replace") as lines:
         return any(damaged and _CUT in line for line, damaged in _with_damage(lines))
+
+
+def skipped_a_lost_snapshot(log: Path) -> bool:
+    """Has this member lost the renaming of a snapshot to its database, and then started on the old one? A
+    start that notices opens two databases."""
+    lost, opened = False, 0
+    with log.open(encoding="utf-8", errors="replace") if log.exists() else nullcontext(()) as lines:
+        for line in lines:
+            lost |= line.startswith(POWER_LOST) and bool(LOST_RENAME.search(line))
+            opened = 0 if '"starting an etcd server"' in line else opened + ('"opened backend db"' in line)
+            if lost and '"recovered v3 backend from snapshot"' in line:
+                if opened < 2:
+                    return True
+                lost = False
+    return False
 
 
 def _of_a_crash(line: str, reading: Iterator[str]) -> tuple[str, list[str]]:

@@ -24,7 +24,12 @@ from gauntlet.harness.analysis import long_run
 from gauntlet.harness.analysis.budget import limit
 from gauntlet.harness.analysis.cluster import Cluster
 from gauntlet.harness.analysis.member_checks import MEMBER_CHECKS
-from gauntlet.harness.analysis.member_logs import check_logs, took_damage_for_an_end
+from gauntlet.harness.analysis.member_logs import (
+    LOST_RENAME,
+    check_logs,
+    skipped_a_lost_snapshot,
+    took_damage_for_an_end,
+)
 from gauntlet.harness.analysis.parts import APPLICATION, COMMAND_FAILED, parts
 from gauntlet.harness.analysis.undecided import why_undecided
 from gauntlet.harness.instrumented.settings import named_in_vain
@@ -292,7 +297,14 @@ def _known(plan: Plan, versions: list[str], faults: list[FaultRecord], logs: Pat
         for member in each.targets
         if took_damage_for_an_end(logs / f"{member}.log")
     ]
-    of_etcd = recognise([bug for bug in affecting(versions) if bug not in unasked], run, cuts)
+    renames = [
+        (member, each.start_ns)
+        for each in faults
+        if LOST_RENAME.search(each.evidence.proof)
+        for member in each.targets
+        if skipped_a_lost_snapshot(logs / f"{member}.log")
+    ]
+    of_etcd = recognise([bug for bug in affecting(versions) if bug not in unasked], run, cuts, renames)
     return lambda finding, operations: (
         finding.code if finding.code in plan.known else of_etcd(finding, operations)
     )

@@ -21,8 +21,20 @@ from gauntlet.harness.errors import unknown
 from gauntlet.harness.tools.interrupt import EXIT_CODE
 
 _NAMES = (
-    *("run", "up", "cleanup", "recheck", "report", "runs", "init", "hunt", "simulate", "replay", "check"),
-    *("conformance", "bench", "faults", "workloads", "checks", "tools", "ctl", "utl", "ui", "completion"),
+    *("run", "up", "cleanup", "recheck", "report", "runs", "init", "hunt", "simulate", "replay", "bisect"),
+    *(
+        "check",
+        "conformance",
+        "bench",
+        "faults",
+        "workloads",
+        "checks",
+        "tools",
+        "ctl",
+        "utl",
+        "ui",
+        "completion",
+    ),
 )
 _IN_LISTS = ("faults", "workloads", "checks")  # the others have a module each
 _NOT_LOADED = click.Command(None)

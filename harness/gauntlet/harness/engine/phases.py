@@ -104,6 +104,7 @@ class Play:
         self._started = prepared.as_started
         self._stack = AsyncExitStack()
         self._loading = True
+        self._hash_seconds = HASH_SECONDS
         self._patience = max(HEALTHY_SECONDS, FOR_EACH_MEMBER * self.plan.nodes)
         self._patience += KEEP_ALIVE_SECONDS * self.plan.spec.simulated_etcd
         self._application = Application(prepared, epochs.root, self.members) if self.plan.relayed else None
@@ -436,6 +437,8 @@ class Play:
         finally:
             self._loading = False
             self._load.rest(False)
+        if audit.found_damage and self.plan.spec.simulated:  # they have caught up for it already
+            self._hash_seconds = LOST_SECONDS
 
     def _after_phase(self, faults: Sequence[Mapping[str, Any]]) -> None:
         self._clients.end_phase()
@@ -569,7 +572,7 @@ class Play:
     async def _compare(self) -> None:
         self.phase("comparing the members")
         await self._log_in()
-        seconds, scope = 0.0 if self._found_down else HASH_SECONDS, self._scope()
+        seconds, scope = 0.0 if self._found_down else self._hash_seconds, self._scope()
         self.members.hashes = await compare_hashes(
             self._direct, seconds, None if self.target.whole else scope, scope, self._started.others_compact
         )

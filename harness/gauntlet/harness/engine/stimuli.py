@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from gauntlet.harness.errors import unknown
 from gauntlet.harness.faults import Command, known_faults, parse_faults
+from gauntlet.harness.faults.admin import Repeated
 from gauntlet.harness.faults.episode import Episode
 from gauntlet.harness.faults.fault import Fault
 from gauntlet.harness.faults.plan import LONG, PlannedFault
@@ -21,6 +22,7 @@ ELECTIONS: Final = (0.1, 0.1, 0.1, 0.6, 0.6, 0.6, 2.6, 2.6, 2.6, 8.0)  # that a 
 DOWN: Final = (0.0, 0.0, 0.0, 0.1, 2.6)  # the same for a member that is restarted
 ALONE: Final = 0.85  # the share of faults of processes that hit only the episode's member
 _BRIEF: Final[dict[str, Any]] = {"more_entries": 1, "again": -1, "rolling": False}
+_SELDOM: Final = 1.5  # seconds between the turns of a fault of administrators
 
 
 def helpers(plan: Plan, target: Target) -> list[type[Workload]]:
@@ -70,6 +72,8 @@ def aimed(kind: type[Fault], id: str, members: list[str], random: Random, electi
     """With drawn parameters, but brief. members: the one that it hits first. election: the time-out, s."""
     params = kind.draw(random, members)
     params |= {name: value for name, value in _BRIEF.items() if name in params and kind.name() != "upgrade"}
+    if issubclass(kind, Repeated):
+        params["every_seconds"] = _SELDOM
     if "members" in params and kind.whom != "all":
         alone = issubclass(kind, ProcessFault) and random.random() < ALONE
         params["members"] = members[: 1 if alone else len(params["members"])]

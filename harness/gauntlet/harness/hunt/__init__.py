@@ -1,12 +1,15 @@
 """The hunt: run after run, each with a seed of its own, and what they show brought into a form to believe.
 
 draw.py        what a seed decides: workload, faults, size, the members' own settings
+aim.py         the episodes of a run, by what has been tried
 attempt.py     one run and its judgement, as a worker does it
 workers.py     a process for each run, so many at a time
 symptoms.py    what a run shows, without what differs from run to run
+damage.py      the member and the fault that a failure began with
 findings.py    equal symptoms are one finding
 shrink.py      the same finding from a smaller run, and how often that shows it
 search.py      all of it together; `gauntlet simulate` and `gauntlet hunt` both are one
 directory.py   what was done and found, on the disk, so that a hunt can go on
-report.py      a finding for its maintainers
+report.py      a finding for its maintainers, with circumstances.py
+repeat.py      a finding on another etcd; bisect.py finds the release
 """

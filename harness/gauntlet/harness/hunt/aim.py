@@ -17,6 +17,7 @@ from pathlib import Path
 from random import Random
 from typing import Final, NamedTuple
 
+from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.engine import stimuli
 from gauntlet.harness.faults import parse_faults
 from gauntlet.harness.faults.episode import FOLLOWER, LEADER, OTHER, Episode
@@ -34,12 +35,12 @@ RESTARTS: Final = ("kill", "power", "restart")
 OF_FILES: Final = 2.0  # the weight of such a site; there the disk's content changes
 UNSEEN: Final = 0.1  # that of a site which this workload has never led to
 SURVEYS, FIRST_SURVEYS = 0.08, 0.5  # shares of episodes by rule 1: later, and while a stimulus has had none
-AUDITED_TWICE, UNDER_LOAD = 0.4, 0.3  # shares of episodes
+AUDITED_TWICE, UNDER_LOAD = 0.4, 0.2  # shares of episodes
 MISSED: Final = 0.5  # of a try, for a trap that was not reached
 
 
 class Reach(Struct, array_like=True):
-    """Of one site under one stimulus. `early`: of its `times`, those in episodes that were cut short."""
+    """Of one site under one stimulus. `times` of the stimulus's complete episodes and `early` others."""
 
     times: int = 0
     early: int = 0
@@ -53,6 +54,11 @@ class Stimulus(Struct):
     complete: int = 0
     cost: float = 0.0
     sites: dict[str, dict[str, Reach]] = {}
+
+    @property
+    def price(self) -> float:
+        """Of an episode with it, whose other parts cost 1."""
+        return 1 + self.cost / max(self.complete, 1)
 
 
 class Table(Struct):
@@ -82,6 +88,10 @@ class Table(Struct):
     def _learn(self, plan: Plan, played: Played, episode: Episode) -> None:
         known = self.stimuli.setdefault(f"{_role(plan, episode.at)} {episode.stimulus}", Stimulus())
         self.aimed += played.sprung and played.acted
+        if episode.load:  # then the other clients reach sites too
+            if reach := known.sites.get(episode.target, {}).get(episode.trap):
+                reach.times, reach.early = reach.times + played.sprung, reach.early + 1
+            return
         if played.complete and played.cost:
             known.complete += 1
             known.cost += played.cost
@@ -118,11 +128,11 @@ class _Drawing:
     def __init__(self, table: Table, plan: Plan) -> None:
         self._table, self._plan, self._random = table, plan, Random(f"{plan.seed}:episodes")
         target = create_target(plan.target, TargetOptions(Path(), nodes=plan.nodes))
+        kinds = parse_faults(plan.faults)
         self._faults = [
-            kind.name()
-            for kind in parse_faults(plan.faults)
-            if not kind.refusal(target.capabilities, target.member_names)
+            kind.name() for kind in kinds if not kind.refusal(target.capabilities, target.member_names)
         ]
+        self._crashing = {kind.name() for kind in kinds if Effect.RESTART in (kind.causes or ())}
         self._names = [*stimuli.steps(plan, target), *self._faults]
         self._actions = [name for name in ACTIONS if name == MEANWHILE or name in self._faults]
         self._known = {
@@ -137,7 +147,8 @@ class _Drawing:
         self._weights = {
             (role, site): (1 if site.startswith(("lock:", "select:")) else OF_FILES)
             * (UNSEEN if seen and site not in seen else 1)
-            * (max(ways).weight / self._owned[owner[role, site]]) ** 0.5
+            * max(ways).weight ** (1 / 3)
+            / self._owned[owner[role, site]] ** 0.5
             for (role, site), ways in self._ways.items()
         }
 
@@ -146,15 +157,17 @@ class _Drawing:
         ways = defaultdict(list)
         for (name, at), known in self._known.items():
             for on, sites in known.sites.items() if known.complete else ():
-                cost, role = known.cost / known.complete + 1, _role(self._plan, on)
+                cost, role = known.price, _role(self._plan, on)
                 for site, reach in sites.items():
                     share = reach.times / (known.complete + reach.early + 0.5)
-                    ways[role, site].append(_Way(share**3 / cost, name, at, on, reach.visits))
+                    ways[role, site].append(_Way((share / cost) ** 3, name, at, on, reach.visits))
         return ways
 
     def episode(self) -> Episode:
         random = self._random
-        (name, at), least = min(self._known.items(), key=lambda item: (item[1].surveys, random.random()))
+        (name, at), least = min(
+            self._known.items(), key=lambda item: (item[1].surveys * item[1].price, random.random())
+        )
         if not self._plan.spec.simulated_etcd:
             episode = self._unaimed()
         elif not self._ways or random.random() < (SURVEYS if least.surveys else FIRST_SURVEYS):
@@ -196,10 +209,10 @@ class _Drawing:
         return Episode(way.stimulus, way.at, place[1], on, visit, self._actions_of(action))
 
     def _actions_of(self, action: str) -> tuple[str, ...]:
-        """Stimuli with more sites of their own come more often."""
+        """Cheap stimuli with many sites of their own come most. A restart would end the trap."""
         random = self._random
-        names = [name for name in self._names if name not in ACTIONS]
-        weights = [(self._owned[name] + 0.1) ** 0.5 for name in names]
+        names = [name for name in self._names if name not in self._crashing and name not in ACTIONS]
+        weights = [(self._owned[name] + 0.1) ** 0.5 / self._known[name, LEADER].price for name in names]
         if action != MEANWHILE:
             return (action, *random.choices(names, weights, k=random.randrange(2) * (action not in RESTARTS)))
         others = random.choices(names, weights, k=random.randint(1, 4))

@@ -21,6 +21,7 @@ from gauntlet.harness.engine.blame import in_a_line
 from gauntlet.harness.engine.observer import Observer, Stop
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults import Command
+from gauntlet.harness.hunt.damage import first_damage
 from gauntlet.harness.hunt.symptoms import START, Symptom, alike, evidence, symptoms
 from gauntlet.harness.instrumented.coverage import PROFILE
 from gauntlet.harness.plan import Plan
@@ -120,14 +121,22 @@ def attempt(plan: Plan, path: Path, observer: Observer | None = None) -> Outcome
     shows = next(evidence(result.record.checks), None) is not None
     epoch = result.record.deciding_epoch
     played = directory.epoch(epoch.number if epoch else 1) if directory.is_long else directory
-    lines = read_lines(played.history_file) if shows else ()
+    lines = list(read_lines(played.history_file)) if shows else []
     rpcs = {each["id"]: each["rpc"] for each in lines if "rpc" in each}
     told = json.loads(directory.simulation_file.read_text(encoding="utf-8")) if simulated else {}
+    shown = symptoms(result.record.checks, rpcs)
+    if (damage := first_damage(played, result.record.checks, lines)) and damage.symptom:
+        later = {
+            known
+            for known, about in evidence(result.record.checks)
+            if (about.get("at_ns") or 0) > damage.since_ns
+        }
+        shown = (damage.symptom, *(each for each in shown if not (each.known and each in later)))
     stored, members = directory.read_plan(), members_of(directory)
     return Outcome(
         replace(plan, left_out=stored["left_out"]),
         result.verdict,
-        symptoms(result.record.checks, rpcs),
+        shown,
         tuple(result.reasons),
         faults=tuple(each.id for each in faults_of(played) if not each.evidence.refused),
         calls=tuple(sorted(set(rpcs.values()))),

@@ -83,6 +83,24 @@ def read_asked(path: Path) -> dict[str, Any]:
     raise HarnessError(f"{path} holds no hunt that can go on: {HUNT} does not say what was asked")
 
 
+def read_finding(folder: Path) -> tuple[Symptom, Outcome, bool]:
+    """Its symptom, a run that shows it, and whether that is shrunk. It only reads: the hunt may go on."""
+    with _reading(file := folder / FINDING):
+        HUNT_FORMAT.check(value := read_document(file, json.loads), file)
+        symptom = Symptom(**value["symptom"])
+        if value["small"] is not None:
+            return symptom, Outcome.from_json(value["small"]), True
+    runs = plain_or_gzip(file := folder.resolve().parent.parent / "runs.jsonl")
+    with _reading(file):
+        lines = filter(str.strip, _complete_lines(runs) if runs else ())
+        showing = [
+            run for line in lines if (run := Outcome.from_json(json.loads(line)["outcome"])).shows(symptom)
+        ]
+    if not showing:
+        raise HarnessError(f"{file} lacks the run that found {folder}")
+    return symptom, min(showing, key=lambda run: not run.plan.episodes), False
+
+
 def _complete_lines(path: Path) -> list[str]:
     """Without a last record that was cut off. One that only lacks its line end is complete."""
     with _reading(path):

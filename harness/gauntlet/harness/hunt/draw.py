@@ -207,7 +207,13 @@ def for_episodes(seed: int, target: str, given: Mapping[str, Any], settings: Seq
     workload = workload or (Sizes.name() if "episodes" in given else _dealt(seed, "episodes", cards))
     named = [kind.name() for kind in faults_named(Plan(episodes=given.get("episodes", ())))]
     nodes, _ = _cluster(random, target, given, ",".join(named) or given.get("faults", "none"), EPISODE_SIZES)
-    chosen = {"workload": workload, "rate": 40.0, "timeout": 1.0, "keys": random.choice((1, 2, 4)), **given}
+    chosen: dict[str, Any] = {
+        "workload": workload,
+        "rate": 30.0,
+        "timeout": 1.0,
+        "keys": random.choice((1, 2, 4)),
+        **given,
+    }
     chosen.setdefault("clients", nodes + 1 if workload != MIXED else _crowds(MIXED)[0])
     chosen["strict"] = given.get("strict", False) and random.random() < 0.5
     chosen["flags"] = (
@@ -217,7 +223,8 @@ def for_episodes(seed: int, target: str, given: Mapping[str, Any], settings: Seq
     if spec.etcds and random.random() < 0.5:
         chosen["env"] = (VERIFY, *given.get("env", ()))
     defaults = replace(SIMULATED, faults=DEFAULT.faults) if spec.simulated else DEFAULT
-    return replace(defaults, **chosen | {"target": target, "seed": seed, "nodes": nodes})
+    chosen |= {"target": target, "seed": seed, "nodes": nodes}
+    return replace(defaults, **chosen)
 
 
 def _crowds(workload: str) -> tuple[int, ...]:

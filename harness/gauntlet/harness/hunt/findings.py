@@ -2,7 +2,7 @@
 
 One bug has many symptoms. So a run tells of as few findings as explain it:
 1. a known bug is one by its name. After one that spoils a cluster nothing else counts in that run;
-2. a panic that nobody knows is one of its own;
+2. damage by a crash explains all else (damage.py); otherwise a panic that nobody knows is one of its own;
 3. of all else, what shows a finding that there is already counts for that; otherwise the first that went
    wrong is a new one, or that members hold different data, for then much else is wrong. What the same runs
    showed besides is noted with it, until a run shows it alone;
@@ -20,7 +20,7 @@ from gauntlet.harness.analysis.member_logs import NAME as LOGS
 from gauntlet.harness.engine.blame import TRACEBACK
 from gauntlet.harness.errors import printable
 from gauntlet.harness.hunt.attempt import Outcome, tested_in
-from gauntlet.harness.hunt.symptoms import Symptom
+from gauntlet.harness.hunt.symptoms import DAMAGE, Symptom
 from gauntlet.harness.known_bugs.table import BY_REFERENCE, KNOWN_BUGS, SPOILING, KnownBug
 from porcupine.search import Verdict
 
@@ -185,6 +185,8 @@ class Findings:
         rest = [each for each in shown if not each.known]
         if not rest or any(each.label in SPOILING for each in known):
             return known
+        if rest[0].check == DAMAGE:
+            return [*known, rest[0]]
         panics = [each for each in rest if each.check == LOGS]
         differing = [each for each in rest if "hashes" in (each.check, each.promise)]
         there = [each for each in differing or rest if each in self.found and each not in panics]

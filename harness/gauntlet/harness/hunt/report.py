@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
+from textwrap import shorten
 from typing import Any, Final
 
 from gauntlet.checkers.explain.story import in_words, tell
@@ -14,11 +15,13 @@ from gauntlet.harness.analysis.member_logs import NAME as LOGS
 from gauntlet.harness.analysis.pipeline import find_check, judge, read_run
 from gauntlet.harness.errors import printable
 from gauntlet.harness.hunt.attempt import Outcome
+from gauntlet.harness.hunt.circumstances import circumstances
+from gauntlet.harness.hunt.damage import damage_of, first_damage
 from gauntlet.harness.hunt.findings import Finding
 from gauntlet.harness.hunt.script import SCRIPT
-from gauntlet.harness.hunt.symptoms import FINDINGS, KNOWN, START, Symptom, evidence
+from gauntlet.harness.hunt.symptoms import DAMAGE, FINDINGS, KNOWN, START, Symptom, evidence
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.records.rundir import RunDirectory, write_lines
+from gauntlet.harness.records.rundir import RunDirectory, read_lines, write_lines
 from gauntlet.harness.records.schema import members_of
 from gauntlet.harness.records.versions import gauntlet_version
 from gauntlet.harness.report import write_report as write_page
@@ -28,6 +31,8 @@ from porcupine.history import Operation
 
 REPORT: Final = "report.md"
 ETCD_GUARANTEES: Final = "https://etcd.io/docs/v3.6/learning/api_guarantees/"
+LONGEST_TITLE: Final = 100
+MOST_SITES: Final = 10  # that are listed
 LAST_CALLS: Final = 15  # that are told of a member that ended
 
 
@@ -36,15 +41,31 @@ def write_report(finding: Finding, folder: Path) -> None:
     example = finding.example
     about: Explanation = {"check": finding.symptom.check, "text": "; ".join(example.reasons)}
     programs: Mapping[str, Any] = {}
+    told: Sequence[str] = ()
     if example.directory is not None:
         directory = RunDirectory(example.directory)
         about = _explanation(directory, finding.symptom)
         programs = directory.read_plan()["versions"]
         write_page(directory.path)
+        told = _circumstances(directory, finding, about)
     script = folder / SCRIPT
     code = script.read_text(encoding="utf-8") if script.exists() else ""
-    lines = markdown(finding, about, programs.get("members") or {}, code, programs.get("instrumented", ""))
+    lines = markdown(
+        finding, about, programs.get("members") or {}, code, programs.get("instrumented", ""), told
+    )
     write_lines(folder / REPORT, (f"{line}\n" for line in lines))
+
+
+def _circumstances(run: RunDirectory, finding: Finding, about: Explanation) -> list[str]:
+    """Of what needs a fault or a trap. Requests alone have a script."""
+    plan = finding.example.plan
+    if run.is_long or not (finding.example.faults or plan.episodes):
+        return []
+    lines = list(read_lines(run.history_file))
+    damage = first_damage(run, RunResult(run, run.read_results()).record.checks, lines)
+    if not (damage and damage.harm and (finding.symptom.check == DAMAGE or "hashes" in str(finding.symptom))):
+        damage = damage_of(run, about, lines)
+    return [*circumstances(run, damage, lines, plan.spec.releases[0] if len(plan.spec.releases) == 1 else "")]
 
 
 def _explanation(directory: RunDirectory, symptom: Symptom) -> Explanation:
@@ -65,10 +86,15 @@ def _told(directory: RunDirectory) -> dict[str, Explanation]:
     """The explanation of everything that the run shows, by symptom: that with the most operations, for one
     alone convinces nobody."""
     found: dict[str, Explanation] = {}
-    for symptom, about in evidence(RunResult(directory, judge(directory, strict=False)).record.checks):
+    checks = RunResult(directory, judge(directory, strict=False)).record.checks
+    for symptom, about in evidence(checks):
         before = found.get(symptom.bare)
         if before is None or len(about.get("operations") or ()) > len(before.get("operations") or ()):
             found[symptom.bare] = about
+    if (
+        damage := first_damage(directory, checks, list(read_lines(directory.history_file)))
+    ) and damage.symptom:
+        found[damage.symptom.bare] = damage.about.copy()
     run = read_run(directory)
     died = next(iter(members_of(directory).died), None)
     for about in found.values():
@@ -94,13 +120,18 @@ def _last_calls(history: Sequence[Operation], member: str, found_dead_ns: int) -
 
 
 def markdown(
-    finding: Finding, about: Explanation, versions: Mapping[str, str], script: str = "", built: str = ""
+    finding: Finding,
+    about: Explanation,
+    versions: Mapping[str, str],
+    script: str = "",
+    built: str = "",
+    told: Sequence[str] = (),
 ) -> Iterator[str]:
     """The lines of the report. about: the explanation, told, with the name of its `check`. script: that shows
-    the finding, by requests alone. built: the instrumented binaries."""
+    the finding, by requests alone. built: the instrumented binaries. told: the circumstances."""
     plan = finding.example.plan.redacted()
     head, *rest = in_words(about)
-    yield f"# {as_text(head)}"
+    yield f"# {as_text(_title(finding, head))}"
     yield ""
     yield f"{as_text(_cluster(plan, versions))}. Found by Gauntlet {gauntlet_version()}."
     if bug := finding.bug:
@@ -110,6 +141,7 @@ def markdown(
     if about["check"] == LOGS and about.get("story"):
         yield from ("These calls were the last before it crashed; one of them may be the cause.", "")
     yield from (f"    {printable(line)}".rstrip() for line in rest[1:] if line != about["text"])
+    yield from told
     if plan.spec.simulated_etcd or plan.delays_locks or plan.coverage:
         yield from _instrumented(finding.example, built)
     yield from ("", "**To reproduce:**", "")
@@ -137,15 +169,27 @@ def markdown(
         )
 
 
+def _title(finding: Finding, head: str) -> str:
+    """head: the label, and the contradiction."""
+    label = finding.symptom.label
+    if finding.bug:
+        return head if len(head) <= LONGEST_TITLE else shorten(finding.bug.title, LONGEST_TITLE)
+    if finding.symptom.check == DAMAGE:
+        return label.capitalize()
+    return head if len(head) <= LONGEST_TITLE else shorten(label, LONGEST_TITLE, placeholder=" ...")
+
+
 def _instrumented(outcome: Outcome, built: str) -> Iterator[str]:
     where = "simulated time" if outcome.plan.spec.simulated else "real time"
     yield ""
     binary = as_text(built) or "etcd"
     yield f"**The binary was instrumented:** {binary} ran in {where}, with hooks in Go's library."
-    if outcome.sites:
+    if len(outcome.sites) > MOST_SITES:
+        yield f"Goroutines were delayed before they took the locks at {len(outcome.sites)} lines."
+    elif outcome.sites:
         yield from ("Goroutines were delayed before they took the locks at these lines:", "")
         yield from (f"- {as_code(site)}" for site in outcome.sites)
-    else:
+    elif not outcome.plan.episodes:
         yield "No lock was delayed."
 
 
@@ -169,8 +213,8 @@ def _cluster(plan: Plan, versions: Mapping[str, str]) -> str:
 
 
 def _rate(finding: Finding) -> str:
-    if finding.example.plan.spec.simulated and finding.tries <= 1:
-        return "each time"
+    if finding.example.plan.spec.simulated and finding.showed == finding.tries == 1:
+        return "again when it was repeated"
     return (
         f"in {finding.showed} of {finding.tries} tries" if finding.tries else "once, and was not tried again"
     )

@@ -18,6 +18,7 @@ from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.hunt.draw import commanded
 from gauntlet.harness.hunt.findings import Finding, Findings
 from gauntlet.harness.hunt.shrink import Repeats, showing, shrink
+from gauntlet.harness.hunt.symptoms import DAMAGE
 from gauntlet.harness.hunt.workers import Workers
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.tasks import ended
@@ -106,7 +107,9 @@ class Search:
         the shortest runs."""
 
         def rank(finding: Finding) -> tuple[bool, int]:
-            return finding.symptom.check != "hashes", (finding.shortest or finding.first).operations
+            return finding.symptom.check not in ("hashes", DAMAGE), (
+                finding.shortest or finding.first
+            ).operations
 
         for finding in sorted(self.unexamined, key=rank):
             if left() > 0:
@@ -118,7 +121,9 @@ class Search:
 
     async def _examine(self, finding: Finding, left: Callable[[], float]) -> None:
         """A few requests that show it on a single member say more than any smaller run."""
-        if self.directory is not None and not finding.first.plan.spec.simulated:
+        if self.directory is not None and not (
+            finding.first.plan.spec.simulated or finding.symptom.check == DAMAGE
+        ):
             folder = self.directory.folder(finding)
             finding.showed = await self.workers.write_script(finding, folder, TRIES, left)
             finding.tries = TRIES if finding.showed else 0

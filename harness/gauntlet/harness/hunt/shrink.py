@@ -1,5 +1,5 @@
-"""The same finding from a smaller run: fewer faults, settings, members, clients and kinds of requests, less
-load, fewer sites of lock delays.
+"""The same finding from a smaller run: fewer episodes, faults, settings, members, clients and kinds of
+requests, less load, fewer sites of lock delays.
 
 A simulated run repeats to the last byte, so one try tells. A real cluster shows a thing now and then: there a
 smaller plan is taken when `need` of `of` tries show it, and how often the last one does is counted.
@@ -16,6 +16,7 @@ from dataclasses import dataclass, replace
 from itertools import islice
 from typing import Final
 
+from gauntlet.harness.faults.episode import Episode
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.instrumented.settings import NONE
@@ -25,6 +26,7 @@ from gauntlet.harness.spec import TargetSpec
 MOST_TRIES: Final = 60  # runs to make one finding small
 MOST_INTERLEAVINGS: Final = 400  # the same for simulated etcd
 ROUNDS: Final = ((1, 3), (4, 3), (2, 16), (8, 4))  # interleavings for each of so many of the boldest plans
+EPISODE_ROUNDS: Final = ((1, 24), (3, 4))
 LEAST_LOAD: Final = 1.0  # seconds
 
 Run = Callable[[Plan], Awaitable[Outcome]]
@@ -56,7 +58,8 @@ async def shrink(
         return await _shrink_race(outcome, symptom, run, at_once, more)
     repeats = Repeats.on(outcome.plan.target)
     tries = 0
-    for less in (_faults, _no_delays, _administrator, _flags, _load, _clients, _calls, _sites):
+    steady = (_faults, _no_delays, _administrator, _flags, _load, _clients, _calls, _sites)
+    for less in (_episodes, _parts, _flags) if outcome.plan.episodes else steady:
         candidates = less(outcome)
         while tries < MOST_TRIES and more() and (batch := list(islice(candidates, at_once))):
             tries += len(batch)
@@ -83,8 +86,9 @@ async def _shrink_race(
                 if (other := replace(plan, interleaving=plan.interleaving + more_by)) not in tried:
                     yield other
 
-    for effort in ROUNDS:
-        for less in (_load, _administrator, _no_delays, _sites, _faults, _load, _clients, _flags, _calls):
+    steady = (_load, _administrator, _no_delays, _sites, _faults, _load, _clients, _flags, _calls)
+    for effort in EPISODE_ROUNDS if outcome.plan.episodes else ROUNDS:
+        for less in (_episodes, _parts, _flags) if outcome.plan.episodes else steady:
             while (
                 len(tried) < MOST_INTERLEAVINGS
                 and more()
@@ -103,6 +107,28 @@ async def showing(plan: Plan, symptom: Symptom, run: Run, repeats: Repeats) -> b
 
 
 # Plans that do less, the boldest first.
+
+
+def _episodes(outcome: Outcome) -> Iterator[Plan]:
+    """An audit that finds damage ends the run, so the last that was played comes first."""
+    plan = outcome.plan
+    played = [each.episode for each in outcome.episodes] or plan.episodes  # with their seeds
+    for episodes in dict.fromkeys((*((episode,) for episode in reversed(played)), *_without(played))):
+        if 0 < len(episodes) < len(plan.episodes):
+            yield replace(plan, episodes=episodes)
+
+
+def _parts(outcome: Outcome) -> Iterator[Plan]:
+    episodes = outcome.plan.episodes
+    for number, episode in enumerate(map(Episode.parse, episodes)):
+        simpler = (
+            replace(episode, trap="", on="", visit=1, do=()),
+            *(replace(episode, do=actions) for actions in _without(episode.do)),
+            replace(episode, then=""),
+            replace(episode, load=False),
+        )
+        for text in dict.fromkeys(str(other) for other in simpler if other != episode):
+            yield replace(outcome.plan, episodes=(*episodes[:number], text, *episodes[number + 1 :]))
 
 
 def _faults(outcome: Outcome) -> Iterator[Plan]:

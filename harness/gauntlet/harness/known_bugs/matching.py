@@ -44,14 +44,17 @@ def failing(case: str, versions: Iterable[str]) -> KnownBug | None:
 
 
 def recognise(
-    bugs: Sequence[KnownBug], run: Run | None = None, cuts: Sequence[tuple[str, int]] = ()
+    bugs: Sequence[KnownBug],
+    run: Run | None = None,
+    cuts: Sequence[tuple[str, int]] = (),
+    renames: Sequence[tuple[str, int]] = (),
 ) -> Known:
-    """Gives the reference of the bug that a finding shows, for `Run.known`. cuts: as in `Occasion`."""
+    """Names the bug that a finding shows, for `Run.known`. cuts, renames: as in `Occasion`."""
     history = run or Run()
 
     def name(finding: Finding, operations: Sequence[Operation]) -> str | None:
         shown = (bug for bug in bugs if bug.shows and bug.shows(finding, operations))
-        occasion = Occasion(finding, operations, history, cuts)
+        occasion = Occasion(finding, operations, history, cuts, renames)
         return next((bug.reference for bug in shown if not bug.trigger or bug.trigger(occasion)), None)
 
     return name

@@ -500,7 +500,21 @@ KNOWN_BUGS: Final = (
         "3.5-3.6",
         cases=("v2.a_directory_is_given_a_ttl_and_expires_whole",),
     ),
-    # It stands last: it explains nearly any finding, and makes the run unknown.
+    KnownBug(
+        "etcd#18055",
+        "a member crashes if it receives a snapshot before it has installed the one before",
+        "3.4-",
+        shows.log(r"failed to open snapshot backend: failed to find database snapshot file"),
+    ),
+    # These stand last: they explain nearly any finding, and make the run unknown.
+    KnownBug(
+        "lost rename of a snapshot",
+        "a member that loses power just after it has installed a snapshot serves old data for good",
+        "3.5-",
+        shows.lost_entries,
+        trigger=triggers.lost_rename,
+        spoils=True,
+    ),
     KnownBug(
         "damage taken for the end of the log",
         "a damaged record length truncates the WAL, and the member serves without the later writes",

@@ -19,25 +19,34 @@ _WAITING: Final = ("Lock/Lock", "Election/Campaign")
 
 
 class Occasion(NamedTuple):
-    """`cuts`: (member, ns) of each bit flip at which the member cut its write-ahead log."""
+    """`cuts`: (member, ns) of each bit flip at which the member cut its write-ahead log. `renames`: of each
+    loss of power after which it started on its database from before a snapshot."""
 
     finding: Finding
     operations: Sequence[Operation]
     run: Run
     cuts: Sequence[tuple[str, int]]
+    renames: Sequence[tuple[str, int]] = ()
 
 
 Trigger = Callable[[Occasion], bool]
 
 
 def cut_log(occasion: Occasion) -> bool:
-    """What has no time of its own has to be about the member that cut its log."""
-    finding = occasion.finding
+    return _after_a_loss(occasion.finding, occasion.cuts)
+
+
+def lost_rename(occasion: Occasion) -> bool:
+    return _after_a_loss(occasion.finding, occasion.renames)
+
+
+def _after_a_loss(finding: Finding, losses: Sequence[tuple[str, int]]) -> bool:
+    """What has no time of its own has to be about the member that had it."""
     if finding.at_ns:
-        return any(at_ns <= finding.at_ns for _, at_ns in occasion.cuts)
+        return any(at_ns <= finding.at_ns for _, at_ns in losses)
     if finding.has(Code.MEMBERS_DIFFER):  # they are compared after all faults
-        return bool(occasion.cuts)
-    of_it = any(member == finding.part for member, _ in occasion.cuts)
+        return bool(losses)
+    of_it = any(member == finding.part for member, _ in losses)
     return of_it and finding.has(Code.CRASH_IN_LOG, Code.MEMBER_NOT_RECOVERED)
 
 

@@ -54,6 +54,7 @@ WATCHED_SECONDS = 3.0  # to see whether a member gets on
 
 # Lines of ours in a member's log. Between them it may refuse its files as loudly as it likes.
 DAMAGED, MENDED = "gauntlet: a file of this member is damaged", "gauntlet: that fault is over"
+POWER_LOST = "gauntlet: the power failed"
 RESTORED = "gauntlet: the cluster was restored, and its terms begin again"
 
 

@@ -17,8 +17,13 @@ class Sockets:
     def __init__(self, loop: Loop, machine: Machine, send: Send) -> None:
         self.send = send
         self.connected: dict[int, Transport] = {}
-        self.handlers = {b"L": self._listen, b"D": self._dial, b"W": self._write, b"C": self._close}
-        self.handlers[b"K"] = self._set_option
+        self.handlers = {
+            b"L": self._listen,
+            b"D": self._dial,
+            b"W": self._write,
+            b"C": self._close,
+            b"K": self._set_option,
+        }
         self._loop, self._machine = loop, machine
         self._listeners: dict[int, Listener] = {}
         self._dialing: dict[int, asyncio.Task[None]] = {}

@@ -1,0 +1,119 @@
+"""`gauntlet bisect`."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from dataclasses import asdict
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+from gauntlet.harness.cli.help import command, fail, option
+from gauntlet.harness.cli.options import result_as_json
+from gauntlet.harness.cli.terminal.layout import say
+from gauntlet.harness.cli.values import a_file
+from gauntlet.harness.engine.blame import in_a_line
+from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.records.formats import OUTPUT_FORMAT
+
+if TYPE_CHECKING:
+    from gauntlet.harness.hunt.bisect import Bisection
+    from gauntlet.harness.hunt.repeat import Repeatable, Tried
+    from gauntlet.harness.hunt.workers import Workers
+
+SKIP, ABORT = 125, 128  # as `git bisect run` takes them
+
+
+@command()
+@click.argument("finding", metavar="FINDING", type=a_file)
+@option(
+    "--releases", metavar="A..B", default="", help="Or a list with commas. [up to the newest of its series]"
+)
+@option("--checkout", metavar="DIR", type=a_file, help="Try only this checkout, for `git bisect run`.")
+@option("--fix", is_flag=True, help="With --checkout: git looks for the fix, so swap 0 and 1.")
+@option("--jobs", metavar="N", type=click.IntRange(1), help="Runs at a time; one per core by default.")
+@result_as_json
+def bisect(
+    finding: Path, releases: str, checkout: Path | None, fix: bool, jobs: int | None, as_json: bool
+) -> int:
+    """Tell which release of etcd introduced or fixed a finding.
+
+    FINDING is a folder in a hunt's findings, or a failed run. It is repeated on each release until a miss is
+    unlikely. Releases are built as needed.
+
+    Exit codes: 0 a release is named, 1 the whole range has it, 2 inconclusive, 3 the harness failed. With
+    --checkout: 0 it lacks the finding, 1 it shows it, 125 it cannot be tested, 128 the harness failed.
+    """
+    from gauntlet.harness.hunt.simulate import warm_up
+    from gauntlet.harness.hunt.workers import Workers
+
+    if (checkout and releases) or (fix and not checkout):
+        raise click.UsageError("--fix goes with --checkout, and --releases without")
+    warm_up()
+    workers = Workers(jobs or 0)
+    if checkout is None:
+        return asyncio.run(_of_releases(finding, releases, workers, as_json))
+    try:
+        return asyncio.run(_of_a_checkout(finding, checkout, fix, workers, as_json))
+    except Exception as error:  # git would take 3 for a bad commit
+        fail(in_a_line(error))
+        return ABORT
+
+
+async def _of_a_checkout(path: Path, checkout: Path, fix: bool, workers: Workers, as_json: bool) -> int:
+    from gauntlet.harness.hunt.bisect import repeatable
+    from gauntlet.harness.hunt.repeat import Has, tried_on
+    from gauntlet.harness.instrumented.build import Build
+
+    root = Build(f"{checkout}/").checkout
+    async with workers:
+        finding = await repeatable(path, workers, say)
+        tried = await tried_on(str(root), finding, workers, say)
+    print(_json(finding, tried=[asdict(tried)]) if as_json else tried)
+    return SKIP if tried.has is Has.UNKNOWN else int((tried.has is Has.SHOWS) != fix)
+
+
+async def _of_releases(path: Path, text: str, workers: Workers, as_json: bool) -> int:
+    from gauntlet.harness.hunt import bisect as search
+    from gauntlet.harness.hunt.repeat import tried_on
+
+    async def attempt(release: str) -> Tried:
+        say(str(tried := await tried_on(release, finding, workers, say)))
+        return tried
+
+    releases = search.releases_in(text, "") if text else []
+    async with workers:
+        finding = await search.repeatable(path, workers, say)
+        found_on = next(iter(finding.plan.spec.releases), "")
+        if not (releases or found_on):
+            raise HarnessError("it was found on a checkout: give --releases or --checkout")
+        say(f"{finding.showed} of {finding.runs} runs show it, so {finding.misses} misses rule it out")
+        releases = releases or search.releases_in("", found_on)
+        result = await search.bisect(releases, found_on, attempt)
+    lines, code = _conclusion(result, releases, found_on)
+    print(_json(finding, **asdict(result)) if as_json else "\n".join(lines))
+    return code
+
+
+def _conclusion(result: Bisection, releases: list[str], found_on: str) -> tuple[list[str], int]:
+    from gauntlet.harness.hunt.repeat import Has
+
+    shows = {found_on, *(tried.etcd for tried in result.tried if tried.has is Has.SHOWS)}
+    showing = [release for release in releases if release in shows]
+    if not showing:
+        return [f"UNKNOWN: neither {releases[0]} nor {releases[-1]} shows it"], 2
+    lines = [
+        f"introduced in {' or '.join(result.introduced)}"
+        if result.introduced
+        else f"already in {showing[0]}",
+        f"fixed in {' or '.join(result.fixed)}" if result.fixed else f"still in {showing[-1]}",
+    ]
+    if result.introduced or result.fixed:
+        return lines, 0
+    return lines, 1 if (showing[0], showing[-1]) == (releases[0], releases[-1]) else 2
+
+
+def _json(finding: Repeatable, **result: object) -> str:
+    about = {"finding": str(finding.symptom), "showed": finding.showed, "runs": finding.runs}
+    return json.dumps(OUTPUT_FORMAT.stamped({**about, "command": finding.plan.command(), **result}), indent=2)

@@ -1,0 +1,125 @@
+"""Which release of etcd introduced or fixed a finding."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+import msgspec
+from gauntlet.harness.analysis.pipeline import planned
+from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.hunt.attempt import Outcome
+from gauntlet.harness.hunt.directory import FINDING, read_finding
+from gauntlet.harness.hunt.draw import found_programs
+from gauntlet.harness.hunt.repeat import Has, Repeatable, Tried, measured
+from gauntlet.harness.hunt.report import REPORT
+from gauntlet.harness.hunt.symptoms import Symptom
+from gauntlet.harness.hunt.workers import Workers
+from gauntlet.harness.records.formats import HUNT_FORMAT
+from gauntlet.harness.records.rundir import RunDirectory, write_lines
+from gauntlet.harness.spec import NEWEST, Version
+from porcupine.files import read_document
+
+MEASURED: Final = "bisect.json"  # in the finding's folder, for `git bisect run`: its checkout moves
+
+Try = Callable[[str], Awaitable[Tried]]
+
+
+@dataclass(slots=True)
+class Bisection:
+    """`introduced` and `fixed`: the release; several where some could not be tried; none where the first or
+    the last of the range shows it. `tried`: in order."""
+
+    introduced: list[str] = field(default_factory=list)
+    fixed: list[str] = field(default_factory=list)
+    tried: list[Tried] = field(default_factory=list)
+
+
+def releases_in(text: str, found_on: str) -> list[str]:
+    """`A..B` or a list with commas, in order. By default from `found_on` to the newest of its series, or from
+    the first if it is the newest."""
+    if not text:
+        own = Version.parse(found_on)
+        newest = max(own, Version.parse(NEWEST.get(f"{own[0]}.{own[1]}", found_on)))
+        first = found_on if own < newest else f"{own[0]}.{own[1]}.0"
+        text = f"{first}..{'.'.join(map(str, newest))}"
+    words = [word.strip().removeprefix("v") for word in text.split(".." if ".." in text else ",")]
+    versions = sorted({Version.parse(word) for word in words if word.count(".") == 2 and Version.find(word)})
+    if len(versions) < 2 or len(versions) != len(words) or (".." in text and len(words) > 2):
+        raise HarnessError(
+            f"--releases takes a range such as 3.5.0..3.5.36, or several with commas; not {text}"
+        )
+    if ".." not in text:
+        return sorted(words, key=Version.parse)
+    (major, minor, low), last = versions
+    if last[:2] != (major, minor):
+        raise HarnessError(
+            f"--releases {text}: fixes are backported, so a range has to stay in one series; or list releases"
+        )
+    return [f"{major}.{minor}.{patch}" for patch in range(low, last[2] + 1)]
+
+
+async def bisect(releases: Sequence[str], found_on: str, attempt: Try) -> Bisection:
+    """It takes the releases that have the bug to follow each other. found_on: one that has it, or empty."""
+    result, has = Bisection(), {found_on: Has.SHOWS}
+
+    async def ask(release: str) -> Has:
+        if release not in has:
+            result.tried.append(tried := await attempt(release))
+            has[release] = tried.has
+        return has[release]
+
+    async def border(side: Sequence[str]) -> list[str]:
+        """side: from one that shows it outwards. The last that shows it, up to the first that lacks it."""
+        low, high = 0, len(side)
+        while untried := [at for at in range(low + 1, high) if has.get(side[at]) is not Has.UNKNOWN]:
+            at = untried[-1] if high == len(side) else untried[len(untried) // 2]
+            found = await ask(side[at])
+            low, high = at if found is Has.SHOWS else low, at if found is Has.LACKS else high
+        return list(side[low : high + 1]) if high < len(side) else []
+
+    starts = (found_on,) if found_on in releases else (releases[0], releases[-1])
+    for start in starts:
+        if await ask(start) is Has.SHOWS:
+            at = releases.index(start)
+            result.fixed = (await border(releases[at:]))[1:]
+            result.introduced = (await border(releases[at::-1]))[-2::-1]
+            break
+    return result
+
+
+async def repeatable(path: Path, workers: Workers, say: Callable[[str], None]) -> Repeatable:
+    """Of a finding's folder, or of a failed run. HarnessError."""
+    folder = path.parent if path.name in (FINDING, REPORT, "report.html") else path
+    if (file := folder / MEASURED).exists():
+        try:
+            HUNT_FORMAT.check(value := read_document(file, json.loads), file)
+            return msgspec.convert(value, Repeatable)
+        except (ValueError, AttributeError, msgspec.ValidationError) as error:
+            raise HarnessError(f"{file} is damaged; remove it: {error}") from error
+    symptom: Symptom | None = None
+    if (folder / FINDING).exists():
+        symptom, example, shrunk = read_finding(folder)
+    elif (folder / "plan.json").exists():
+        run = RunDirectory.open(folder)
+        example, shrunk = Outcome(planned(run, run.read_plan())[0]), False
+    else:
+        raise HarnessError(f"{path} is neither a hunt's findings/NAME nor a run")
+    plan = example.plan
+    if len(plan.spec.programs) != 1 or not plan.spec.etcds or plan.spec.proxy:
+        raise HarnessError(
+            f"only a finding on one release or checkout of etcd can be bisected, not {plan.target}"
+        )
+    found_programs(plan.target, say)
+    if symptom is None:
+        example = await workers.run(plan)
+        if not example.symptoms:
+            raise HarnessError(f"{path} shows nothing when it is run again: {example}")
+        symptom = min(example.symptoms, key=lambda shown: shown.known)
+    say(f"measuring how often {plan.target} shows {symptom}")
+    found = await measured(example, symptom, workers, shrunk)
+    write_lines(file, (json.dumps(HUNT_FORMAT.stamped(msgspec.to_builtins(found)), indent=2), "\n"))
+    return found
