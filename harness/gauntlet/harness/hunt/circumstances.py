@@ -108,10 +108,16 @@ def _log(run: RunDirectory, damage: Damage) -> Iterator[str]:
     moment = damage.crash["start_ns"] if damage.crash else damage.at_ns
     before = [line.at_ns for line in logs.lines if damage.since_ns <= line.at_ns <= moment][-LOG_LINES:]
     shown = logs.window(before[0], moment, LOG_LINES) if before else []
+    usual = {_message(line.raw) for line in logs.lines if line.at_ns <= 0}  # of every start
+    logs.lines = [line for line in logs.lines if _message(line.raw) not in usual]
     shown += logs.window(moment + 1, max(damage.at_ns, moment + 10**9), LOG_LINES)
     if shown:
         yield from ("", f"**The log of {damage.member}** around {_at(moment)}:", "")
         yield from (f"    {_at(line.at_ns):>9}  {printable(line.text)}" for line in shown)
+
+
+def _message(logged: bytes) -> bytes:
+    return logged.partition(b'"msg":"')[2].partition(b'"')[0]
 
 
 def _steps(run: RunDirectory, damage: Damage, lines: Sequence[Line]) -> list[str]:
@@ -128,10 +134,10 @@ def _steps(run: RunDirectory, damage: Damage, lines: Sequence[Line]) -> list[str
             steps.append((line["call_ns"], "", f"{_request(line)}  # {_outcome(line)}"))
         elif line.get("outcome") in ("ok", "unknown") and _changes(line):
             steps.append((line["call_ns"], line["rpc"], _request(line)))
-    for fault in run.faults():
+    for fault in sorted(run.faults(), key=lambda fault: fault["name"] != TRAP):  # it comes before its action
         if not fault["evidence"].get("refused"):
-            begin, end = _fault(fault)
-            steps += [(fault["start_ns"], "", f"# {begin}"), (fault["end_ns"], "", f"# {end}")]
+            words = zip((fault["start_ns"], fault["end_ns"]), _fault(fault), strict=False)
+            steps += ((at_ns, "", f"# {text}") for at_ns, text in words)
     steps = sorted((step for step in steps if step[0] <= damage.at_ns), key=lambda step: step[0])
     texts: list[str] = []
     for kind, group in groupby(steps, key=lambda step: step[1]):
@@ -151,14 +157,11 @@ def _changes(line: Line) -> bool:
     return line["rpc"] not in READS and (line["rpc"] != "Maintenance/Alarm" or bool(line["request"]))
 
 
-def _fault(fault: Line) -> tuple[str, str]:
+def _fault(fault: Line) -> tuple[str, ...]:
+    """What begins it, and what ends it."""
     who, lasted = ", ".join(fault["targets"]), f"{(fault['end_ns'] - fault['start_ns']) / 1e9:.3g} s"
     if fault["name"] == TRAP:
-        place = source_line(fault)
-        return (
-            f"{who} waits {lasted} before {place}: put a gofail failpoint there",
-            f"that wait of {who} ends",
-        )
+        return (f"a goroutine of {who} stops for {lasted} before {source_line(fault)}, as at a failpoint",)
     if words := _FAULTS.get(fault["name"]):
         return words[0].format(who=who), words[1].format(who=who)
     by = f", by a {fault['params']['by']}" if "by" in fault["params"] else ""

@@ -19,8 +19,9 @@ from itertools import accumulate
 from typing import Any, Final
 
 from gauntlet.checkers.codes import Code
-from gauntlet.checkers.environment.effects import Effect, causes_of
+from gauntlet.checkers.environment.effects import NEVER, Effect, causes_of
 from gauntlet.checkers.etcd.calls import FUTURE_REVISION
+from gauntlet.checkers.guarantees import Finding, seconds
 from gauntlet.checkers.verdict import CheckResult, Explanation
 from gauntlet.harness.hunt.symptoms import DAMAGE, Symptom, evidence
 from gauntlet.harness.records.rundir import RunDirectory
@@ -29,7 +30,8 @@ from gauntlet.harness.records.schema import Members, members_of
 LOST, REPEATED, CHANGED = "loses revisions", "applies writes twice", "holds other data"
 LOOK_BACK: Final = 5 * 10**9  # ns before the first symptom in which a fault may be its cause
 _TWICE: Final = {Code.WRITE_APPLIED_TWICE.id, Code.REVISION_WITHOUT_WRITE.id, Code.UNREQUESTED_WRITE.id}
-_REUSED: Final = (Code.REVISION_REUSED.id, Code.TWO_WRITES_WITH_ONE_REVISION.id)
+_REUSED: Final = {Code.REVISION_REUSED.id, Code.TWO_WRITES_WITH_ONE_REVISION.id}
+_OF_THE_STORE: Final = ("etcd", "cluster", "hashes")  # checks
 _IN_ORDER: Final = ("KV/Put", "KV/DeleteRange", "KV/Range")
 
 Line = Mapping[str, Any]
@@ -52,13 +54,7 @@ class Damage:
     @property
     def crash(self) -> Line | None:
         """The last fault that restarted the member."""
-        crashes = (
-            fault
-            for fault in reversed(self.faults)
-            for cause in causes_of(fault)
-            if cause.effect is Effect.RESTART and cause.hits(self.member)
-        )
-        return next(crashes, None)
+        return next((fault for fault in reversed(self.faults) if _restarts(fault, self.member)), None)
 
     @property
     def symptom(self) -> Symptom | None:
@@ -69,41 +65,47 @@ class Damage:
 
 
 def first_damage(run: RunDirectory, checks: Sequence[CheckResult], lines: Sequence[Line]) -> Damage | None:
-    """None where only known bugs show. lines: of its history."""
-    found = [about for symptom, about in evidence(checks) if not symptom.known]
-    if not found:
-        return None
-    members = members_of(run)
+    """None unless a member's store stays wrong, and no known bug explains it. lines: of the history."""
+    found = [
+        about for symptom, about in evidence(checks) if not symptom.known and about["check"] in _OF_THE_STORE
+    ]
+    found.sort(key=lambda about: about.get("at_ns") or NEVER)
+    members, codes = members_of(run), {about.get("code") for about in found}
     ordered = sorted(filter(_is_linearizable, lines), key=lambda line: line["return_ns"])
-    back = _first_step_back(ordered)
-    twice = [about for about in found if about.get("code") in _TWICE]
-    member, against = _outvoted(members)
-    if member:
+    (member, against), back = _outvoted(members), _first_step_back(ordered)
+    if found and member:
         last = {line["member"]: _revision(line) for line in ordered}
         ahead = last.get(member, 0) - max(last.get(other, 0) for other in against)
         harm = LOST if ahead < 0 else REPEATED if ahead > 0 else CHANGED
-    elif back and (len(members.versions) == 1 or any(about.get("code") in _REUSED for about in found)):
-        member, harm = back["member"], LOST
+    elif found and back and (len(members.versions) == 1 or codes & _REUSED):
+        member, harm = back[1]["member"], LOST
+    elif len(members.versions) == 1 and codes & _TWICE:
+        member, harm = next(iter(members.versions)), REPEATED
     else:
-        harm = REPEATED if twice and len(members.versions) == 1 else ""
-    of_back = [about for about in found if back and back["id"] in (about.get("operations") or ())]
-    of_store = [about for about in found if about["check"] in ("etcd", "cluster", "hashes")]
-    lead = (twice if harm == REPEATED else of_back if harm else []) or (of_store if harm else []) or found
-    about = min(lead, key=lambda about: about.get("at_ns") or float("inf"))
+        return None
+    about = _as_a_finding(*back) if back else next((f for f in found if f.get("code") in _TWICE), found[0])
+    damage = damage_of(run, about, lines, member)
+    if not (back or damage.crash):  # the finding may have the time of a revision that a later crash rewrote
+        crashes = (fault for fault in run.faults() if _restarts(fault, member))
+        if crash := next((f for f in crashes if 0 <= f["start_ns"] - damage.at_ns <= LOOK_BACK), None):
+            looks = (line["return_ns"] for line in ordered if line["call_ns"] > crash["end_ns"])
+            damage = damage_of(run, about, lines, member, next(looks, crash["end_ns"]))
     differ = bool(members.hashes and members.hashes.equal is False)
-    return replace(damage_of(run, about, lines, member), harm=harm, against=against, hashes_differ=differ)
+    return replace(damage, harm=harm, against=against, hashes_differ=differ)
 
 
-def damage_of(run: RunDirectory, about: Explanation, lines: Sequence[Line], member: str = "") -> Damage:
+def damage_of(
+    run: RunDirectory, about: Explanation, lines: Sequence[Line], member: str = "", at_ns: int = 0
+) -> Damage:
     """The circumstances of one finding. Without a member, that of its last operation or record."""
     members = members_of(run)
     end = max((line.get("return_ns") or line.get("at_ns") or 0 for line in lines), default=0)
-    at_ns = about.get("at_ns") or next((death.at_ns for death in members.died), end)
+    at_ns = at_ns or about.get("at_ns") or next((death.at_ns for death in members.died), end)
     named = {line["id"]: line.get("member") for line in lines if "id" in line}
     candidates = (
+        about.get("part"),
         *(named.get(number) for number in reversed(about.get("operations") or ())),
         *(record.get("member") for record in reversed(about.get("records") or ())),
-        about.get("part"),
     )
     member = member or next((str(name) for name in candidates if name in members.versions), "")
     begun = [played.start_ns for played in members.episodes if played.start_ns <= at_ns]
@@ -113,7 +115,21 @@ def damage_of(run: RunDirectory, about: Explanation, lines: Sequence[Line], memb
         for fault in run.faults()
         if not fault["evidence"].get("refused") and since <= fault["end_ns"] and fault["start_ns"] <= at_ns
     ]
-    return Damage(member, "", (), since, at_ns, sorted(faults, key=lambda f: f["start_ns"]), about)
+    return Damage(member, "", (), since, at_ns, sorted(faults, key=lambda fault: fault["start_ns"]), about)
+
+
+def _restarts(fault: Line, member: str) -> bool:
+    return any(cause.effect is Effect.RESTART and cause.hits(member) for cause in causes_of(fault))
+
+
+def _as_a_finding(earlier: Line, later: Line) -> Explanation:
+    old, new = (f"revision {_revision(line)} at {seconds(line['return_ns'])}" for line in (later, earlier))
+    text = f"{later['member']} responded from {old}, after {earlier['member']} had acknowledged {new}."
+    operations = earlier["id"], later["id"]
+    finding = Finding(
+        "real_time", Code.REVISION_WENT_BACK, text, (), operations, later["return_ns"], brief=text
+    )
+    return finding.to_json() | {"check": "etcd"}
 
 
 def _is_linearizable(line: Line) -> bool:
@@ -128,13 +144,16 @@ def _revision(line: Line) -> int:
     return int(line["response"].get("header", {}).get("revision", 0))
 
 
-def _first_step_back(ordered: Sequence[Line]) -> Line | None:
-    """The first response from an older revision than one that had returned before its call."""
-    highest = [0, *accumulate(map(_revision, ordered), max)]
+def _first_step_back(ordered: Sequence[Line]) -> tuple[Line, Line] | None:
+    """A response, and the first to a later call that is from an older revision."""
+    highest = list(accumulate(ordered, lambda best, line: max(best, line, key=_revision)))
     returned = [line["return_ns"] for line in ordered]
-    return next(
-        (line for line in ordered if _revision(line) < highest[bisect_left(returned, line["call_ns"])]), None
-    )
+    for line in ordered:
+        if (before := bisect_left(returned, line["call_ns"])) and _revision(line) < _revision(
+            highest[before - 1]
+        ):
+            return highest[before - 1], line
+    return None
 
 
 def _outvoted(members: Members) -> tuple[str, list[str]]:

@@ -13,7 +13,7 @@ from gauntlet.checkers.run import error_of
 from gauntlet.checkers.verdict import Explanation
 from gauntlet.harness.analysis.member_logs import NAME as LOGS
 from gauntlet.harness.analysis.pipeline import find_check, judge, read_run
-from gauntlet.harness.errors import printable
+from gauntlet.harness.errors import counted, printable
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.circumstances import circumstances
 from gauntlet.harness.hunt.damage import damage_of, first_damage
@@ -63,7 +63,7 @@ def _circumstances(run: RunDirectory, finding: Finding, about: Explanation) -> l
         return []
     lines = list(read_lines(run.history_file))
     damage = first_damage(run, RunResult(run, run.read_results()).record.checks, lines)
-    if not (damage and damage.harm and (finding.symptom.check == DAMAGE or "hashes" in str(finding.symptom))):
+    if not (damage and (finding.symptom.check == DAMAGE or "hashes" in str(finding.symptom))):
         damage = damage_of(run, about, lines)
     return [*circumstances(run, damage, lines, plan.spec.releases[0] if len(plan.spec.releases) == 1 else "")]
 
@@ -165,7 +165,8 @@ def markdown(
     if finding.besides:
         yield from ("", "**The same runs showed,** maybe for the same reason:", "")
         yield from (
-            f"- {as_text(str(symptom))}, {times} times" for symptom, times in finding.besides.most_common(10)
+            f"- {as_text(str(symptom))}, {counted(times, 'time')}"
+            for symptom, times in finding.besides.most_common(10)
         )
 
 
