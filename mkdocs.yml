@@ -86,6 +86,7 @@ nav:
       - Use the etcd client: ctl.md
       - Suites and CI jobs: ci.md
       - Hunt for bugs: hunt.md
+      - Episodes: episodes.md
       - Use the simulated cluster: simulation.md
       - Simulate real etcd: simulated-etcd.md
       - Check a saved history: histories.md

@@ -78,6 +78,7 @@ INSTEAD: dict[str, tuple[str, str]] = {
         for command in (
             "gauntlet hunt --target simulated:etcd:./etcd --since main --for 10m --out hunt",
             "gauntlet replay hunt/runs/NAME --dump-at 3.25s",
+            "gauntlet bisect hunt/findings/NAME --checkout ./etcd",
         )
     },
     "pytest --tier unit tests/reference": (

@@ -147,6 +147,7 @@ VIOLATIONS: dict[str, dict[str, tuple[list[Watcher], list[Compaction]]]] = {
     },
     "resumable": {
         "too late": (watch(created(5), events(A4), events(A5), start_revision=3), []),
+        "progress from before the start": (watch(created(1), progress(2), events(A4), start_revision=4), []),
         "too old": (watch(created(5), events(A3, B3), events(A4), start_revision=4), []),
     },
     "reliable": {

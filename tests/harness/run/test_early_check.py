@@ -9,6 +9,7 @@ from gauntlet.harness.engine.phases import Play
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.run import run
 from porcupine.search import Verdict
+from support import until
 
 
 class Impatient(Observer):
@@ -22,7 +23,7 @@ class Impatient(Observer):
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(("mutant", "verdict"), [("stale-reads", Verdict.INVALID), ("", Verdict.VALID)])
+@pytest.mark.parametrize(("mutant", "verdict"), [("lost-apply", Verdict.INVALID), ("", Verdict.VALID)])
 def test_it_tells_what_the_verdict_will_be(mutant, verdict, tmp_path, monkeypatch):
     observer, told_before_the_trials = Impatient(), []
 
@@ -31,10 +32,15 @@ def test_it_tells_what_the_verdict_will_be(mutant, verdict, tmp_path, monkeypatc
         await check
         told_before_the_trials.extend(line for line in observer.said if line.startswith("violation found"))
 
+    async def enough_calls(play, _faults):
+        """The mutant loses every 25th put."""
+        await until(lambda: play.view.counts.outcomes["ok"] > 500, "the load")
+
+    monkeypatch.setattr(Play, "_until_over", enough_calls)
     monkeypatch.setattr(soak, "CHECKED_EARLY", 0)
     monkeypatch.setattr(Play, "_try_services", slow_trials)
     plan = Plan(target="reference", mutant=mutant, workload="register", faults="none", duration=1, seed=1)
     result = asyncio.run(run(plan, tmp_path / "run", observer))
     assert result.verdict is verdict
-    assert ["stale" in line for line in told_before_the_trials] == [True] * bool(mutant)
+    assert len(told_before_the_trials) == bool(mutant)
     assert not result.directory.checkpoint_file.exists()

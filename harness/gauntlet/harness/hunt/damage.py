@@ -29,7 +29,8 @@ from gauntlet.harness.records.schema import Members, members_of
 
 LOST, REPEATED, CHANGED = "loses revisions", "applies writes twice", "holds other data"
 LOOK_BACK: Final = 5 * 10**9  # ns before the first symptom in which a fault may be its cause
-_TWICE: Final = {Code.WRITE_APPLIED_TWICE.id, Code.REVISION_WITHOUT_WRITE.id, Code.UNREQUESTED_WRITE.id}
+_WRITES: Final = ("KV/Put", "KV/DeleteRange", "KV/Txn")
+_UNASKED: Final = {Code.REVISION_WITHOUT_WRITE.id, Code.UNREQUESTED_WRITE.id}
 _REUSED: Final = {Code.REVISION_REUSED.id, Code.TWO_WRITES_WITH_ONE_REVISION.id}
 _OF_THE_STORE: Final = ("etcd", "cluster", "hashes")  # checks
 _IN_ORDER: Final = ("KV/Put", "KV/DeleteRange", "KV/Range")
@@ -73,17 +74,24 @@ def first_damage(run: RunDirectory, checks: Sequence[CheckResult], lines: Sequen
     members, codes = members_of(run), {about.get("code") for about in found}
     ordered = sorted(filter(_is_linearizable, lines), key=lambda line: line["return_ns"])
     (member, against), back = _outvoted(members), _first_step_back(ordered)
+    written = {_revision(line) for line in lines if line.get("rpc") in _WRITES and "response" in line}
+    twice = [
+        about
+        for about in found
+        if about["code"] == Code.WRITE_APPLIED_TWICE.id
+        or (about["code"] in _UNASKED and about.get("revision") not in written)
+    ]
     if found and member:
         last = {line["member"]: _revision(line) for line in ordered}
         ahead = last.get(member, 0) - max(last.get(other, 0) for other in against)
         harm = LOST if ahead < 0 else REPEATED if ahead > 0 else CHANGED
     elif found and back and (len(members.versions) == 1 or codes & _REUSED):
         member, harm = back[1]["member"], LOST
-    elif len(members.versions) == 1 and codes & _TWICE:
+    elif len(members.versions) == 1 and twice:
         member, harm = next(iter(members.versions)), REPEATED
     else:
         return None
-    about = _as_a_finding(*back) if back else next((f for f in found if f.get("code") in _TWICE), found[0])
+    about = _as_a_finding(*back) if back else (twice or found)[0]
     damage = damage_of(run, about, lines, member)
     if not (back or damage.crash):  # the finding may have the time of a revision that a later crash rewrote
         crashes = (fault for fault in run.faults() if _restarts(fault, member))

@@ -149,22 +149,29 @@ class Go:
         self.root, self.module, self._purpose = work / "go", work / "module", purpose
         self.version = ""
         self._program, self._settings = find_go(purpose), {"GOWORK": "off"}
+        self._fitting(Path("/"), "+auto")  # an old Go cannot even fetch the modules
 
     def __call__(self, *arguments: str) -> str:
-        return run_go([self._program, *arguments], self.module, self._purpose, **self._settings)
+        return self._in(self.module, *arguments)
 
-    def select(self, module: Path) -> None:
-        """As Go would for building that module. If the overlay does not fit that one, and Go may download
-        toolchains, the newest that it fits."""
-        command = [self._program, "env", "GOVERSION", "GOROOT", "GOTOOLCHAIN"]
-        version, root, setting = run_go(command, module, self._purpose, **self._settings).splitlines()
-        if not overlay.fits(version) and setting.endswith("auto"):
-            newest = f"go{overlay.SUPPORTED[-1]}.0"
-            version, root, _ = run_go(command, Path("/"), self._purpose, GOTOOLCHAIN=newest).splitlines()
+    def _in(self, folder: Path, *arguments: str) -> str:
+        return run_go([self._program, *arguments], folder, self._purpose, **self._settings)
+
+    def _fitting(self, folder: Path, later: str = "") -> str:
+        """The version that Go selects there. If the overlay does not fit it, and Go may download toolchains,
+        it is told to take the newest that fits."""
+        version = self._in(folder, "version").removeprefix("go version ").partition(" ")[0]
+        if not overlay.fits(version) and self._in(folder, "env", "GOTOOLCHAIN").strip().endswith("auto"):
+            self._settings["GOTOOLCHAIN"] = (version := f"go{overlay.SUPPORTED[-1]}.0") + later
         if not overlay.fits(version):
             raise overlay.unsupported(version)
-        self.root.symlink_to(root)
-        self.version, self._program = version.split()[0], str(self.root / "bin" / "go")
+        return version
+
+    def select(self, module: Path) -> None:
+        """As Go would for building that module."""
+        self.version = self._fitting(module)
+        self.root.symlink_to(self._in(module, "env", "GOROOT").strip())
+        self._program = str(self.root / "bin" / "go")
         self._settings |= {"GOROOT": str(self.root), "GOTOOLCHAIN": "local"}
 
 
