@@ -132,7 +132,7 @@ def skipped_a_lost_snapshot(log: Path) -> bool:
         for line in lines:
             lost |= line.startswith(POWER_LOST) and bool(LOST_RENAME.search(line))
             opened = 0 if '"starting an etcd server"' in line else opened + ('"opened backend db"' in line)
-            if lost and '"recovered v3 backend from snapshot"' in line:
+            if lost and '"recovered v3 backend' in line:
                 if opened < 2:
                     return True
                 lost = False

@@ -4,14 +4,15 @@ Rules:
 1. An episode without a trap or an action shows which sites a stimulus reaches. Each stimulus gets one first.
 2. The others take a site and an action that have been tried least, and a stimulus that reaches the site often
    and cheaply.
-3. Sites that belong to the same stimulus share their weight, or a start with its hundreds would take most.
+3. Sites that come together share their weight. Else the start and the main loops would take most.
 4. A try counts when it is drawn, so runs that are under way at the same time make different ones.
 5. Where there are no traps, stimuli take the place of sites.
 """
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import defaultdict
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 from random import Random
@@ -35,7 +36,9 @@ RESTARTS: Final = ("kill", "power", "restart")
 OF_FILES: Final = 2.0  # the weight of such a site; there the disk's content changes
 UNSEEN: Final = 0.1  # that of a site which this workload has never led to
 SURVEYS, FIRST_SURVEYS = 0.08, 0.5  # shares of episodes by rule 1: later, and while a stimulus has had none
-AUDITED_TWICE, UNDER_LOAD = 0.4, 0.2  # shares of episodes
+AUDITED_TWICE, UNDER_LOAD = 0.4, 0.15  # shares of episodes
+LOAD_IN_A_FAULT: Final = 0.5  # the same where the other members can go on without the one that it hits
+DEAR: Final = 5.0  # the price from which a stimulus is used less
 MISSED: Final = 0.5  # of a try, for a trap that was not reached
 
 
@@ -117,7 +120,8 @@ def _try_of(plan: Plan, episode: Episode) -> str:
 class _Way(NamedTuple):
     """To a site."""
 
-    weight: float
+    share: float  # of the stimulus's episodes that reach it
+    price: float
     stimulus: str
     at: str
     on: str
@@ -141,16 +145,26 @@ class _Drawing:
             for at in (LEADER, FOLLOWER)[: plan.nodes]
         }
         self._ways = self._find_ways()
-        owner = {place: max(ways).stimulus for place, ways in self._ways.items()}
-        self._owned = Counter(owner.values())
+        self._owned: defaultdict[str, float] = defaultdict(float)  # sites, each divided among its stimuli
+        for ways in self._ways.values():
+            total = sum(way.share for way in ways)
+            for way in ways:
+                self._owned[way.stimulus] += way.share / total
         seen = table.seen.get(plan.workload)
         self._weights = {
             (role, site): (1 if site.startswith(("lock:", "select:")) else OF_FILES)
             * (UNSEEN if seen and site not in seen else 1)
-            * max(ways).weight ** (1 / 3)
-            / self._owned[owner[role, site]] ** 0.5
+            * self._rarity(ways)
             for (role, site), ways in self._ways.items()
         }
+
+    def _rarity(self, ways: Sequence[_Way]) -> float:
+        """Of a site: the fewer others come with it the higher, if it is easy to reach."""
+        shares = {way.stimulus: way.share for way in sorted(ways)}  # the highest of each
+        best = max(shares.values())
+        others = sum(share / best * self._owned[name] for name, share in shares.items())
+        price = min(way.price for way in ways)
+        return float((best / (1 + others)) ** 0.5 * min(1, DEAR / price))
 
     def _find_ways(self) -> dict[tuple[str, str], list[_Way]]:
         """By role and site."""
@@ -160,7 +174,7 @@ class _Drawing:
                 cost, role = known.price, _role(self._plan, on)
                 for site, reach in sites.items():
                     share = reach.times / (known.complete + reach.early + 0.5)
-                    ways[role, site].append(_Way((share / cost) ** 3, name, at, on, reach.visits))
+                    ways[role, site].append(_Way(share, cost, name, at, on, reach.visits))
         return ways
 
     def episode(self) -> Episode:
@@ -178,12 +192,14 @@ class _Drawing:
         if episode.do:
             tried = _try_of(self._plan, episode)
             self._table.tries[tried] = self._table.tries.get(tried, 0) + 1
+        missable = self._plan.nodes > 1 and episode.stimulus in {*self._faults} - self._crashing
+        under_load = LOAD_IN_A_FAULT if missable else UNDER_LOAD
         restarts = [name for name in self._actions if name in RESTARTS]
         twice = restarts and random.random() < AUDITED_TWICE
         return replace(
             episode,
             then=random.choices(restarts, [ACTIONS[name] for name in restarts])[0] if twice else "",
-            load=bool(episode.do) and (episode.do[0] == "pause" or random.random() < UNDER_LOAD),
+            load=bool(episode.do) and (episode.do[0] == "pause" or random.random() < under_load),
             seed=random.randrange(1, 1000_000),
         )
 
@@ -203,7 +219,9 @@ class _Drawing:
 
     def _aimed(self) -> Episode:
         place, action = self._least_tried(self._weights)
-        [way] = self._random.choices(self._ways[place], [way.weight for way in self._ways[place]])
+        [way] = self._random.choices(
+            self._ways[place], [(way.share / way.price) ** 3 for way in self._ways[place]]
+        )
         visit = self._random.choice((1, self._random.randint(1, way.visits), way.visits))
         on = way.on * (way.on != way.at)
         return Episode(way.stimulus, way.at, place[1], on, visit, self._actions_of(action))
@@ -212,7 +230,11 @@ class _Drawing:
         """Cheap stimuli with many sites of their own come most. A restart would end the trap."""
         random = self._random
         names = [name for name in self._names if name not in self._crashing and name not in ACTIONS]
-        weights = [(self._owned[name] + 0.1) ** 0.5 / self._known[name, LEADER].price for name in names]
+        prices = {
+            name: known.price
+            for (name, _), known in sorted(self._known.items(), key=lambda item: item[1].price)
+        }
+        weights = [(self._owned[name] + 0.1) / prices[name] * min(1, DEAR / prices[name]) for name in names]
         if action != MEANWHILE:
             return (action, *random.choices(names, weights, k=random.randrange(2) * (action not in RESTARTS)))
         others = random.choices(names, weights, k=random.randint(1, 4))

@@ -3,8 +3,8 @@
 etcd maps its database, so it works on a real directory. That is only a cache: it is written from the
 simulated disk at every start, and every change to it is repeated on that disk.
 
-Directory entries become safe when ext4 would have to commit its journal: with any fsync, and with the
-fdatasync of a file that has a new size or new blocks.
+Directory entries become safe when ext4 would have to commit its journal: with any fsync, with the
+fdatasync of a file that has a new size or new blocks, and after five seconds.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from gauntlet.simulation.process import MS, Life
 
 DATA: Final = PurePath("/var/lib/etcd")
 _BLOCK: Final = 4096
+_COMMIT: Final = 5000 * MS  # the default of ext4
 _LOOK_AGAIN: Final = 20 * MS  # at a disk that has stalled
 
 
@@ -69,6 +70,7 @@ class Disk:
         self._open: dict[int, int] = {}  # the simulated descriptor by the real one
         self._databases: set[int] = set()
         self._allocated: set[int] = set()
+        self._commit_due = 0
         self.handlers = {
             b"o": self._opened,
             b"c": lambda fd, _number, _data: self._files.close(self._open.pop(fd)),
@@ -76,9 +78,9 @@ class Disk:
             b"t": self._truncated,
             b"s": lambda fd, id, _data: self._sync(self._open[fd], id, True),
             b"d": lambda fd, id, _data: self._sync(self._open[fd], id, self._open[fd] in self._allocated),
-            b"m": lambda _fd, _number, name: self._files.mkdir(_path(name)),
+            b"m": self._made,
             b"u": self._removed,
-            b"r": lambda _fd, _number, names: self._files.rename(*map(_path, names.split(b"\0"))),
+            b"r": self._renamed,
             b"f": self._refused,
         }
 
@@ -91,6 +93,7 @@ class Disk:
         except FileNotFoundError:
             self._open[fd] = self._files.open(path, create=True)
             self._allocated.add(self._open[fd])
+            self._commit_in_time()
         if path.name == "db":
             self._databases.add(self._open[fd])
 
@@ -109,6 +112,22 @@ class Disk:
             self._files.unlink(_path(name))
         except IsADirectoryError:
             self._files.rmdir(_path(name))
+        self._commit_in_time()
+
+    def _made(self, _fd: int, _number: int, name: bytes) -> None:
+        self._files.mkdir(_path(name))
+        self._commit_in_time()
+
+    def _renamed(self, _fd: int, _number: int, names: bytes) -> None:
+        self._files.rename(*map(_path, names.split(b"\0")))
+        self._commit_in_time()
+
+    def _commit_in_time(self) -> None:
+        """The kernel does it, whatever becomes of the process."""
+        world = self._process.world
+        if world.now >= self._commit_due:
+            self._commit_due = world.now + _COMMIT
+            world.after(_COMMIT, self._process.files.sync_names)
 
     def _refused(self, _fd: int, _number: int, _data: bytes) -> None:
         self._process.files.refused += 1
