@@ -253,7 +253,9 @@ class Plan:
             return "the command has no {flags}"
         if field in _EXTERNAL[1:] and not self.foreign:
             return "it is for --target endpoints:..."
-        if field in ("duration", "left_out", "allow_missing_faults", "fault_scale") and self.episodes:
+        unused = ("duration", "left_out", "allow_missing_faults", "fault_scale")
+        built_in = self.faults != "none" and ":" not in self.faults
+        if self.episodes and (field in unused or (field == "faults" and built_in)):
             return "--episode decides about the faults and the time"
         if field in ("left_out", "allow_missing_faults") and self.phases:
             return "--plan says what the faults are"

@@ -6,6 +6,7 @@ from pathlib import Path
 from random import Random
 
 import pytest
+from gauntlet.harness.cli.commands.bisect import _conclusion
 from gauntlet.harness.cli.root import call
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults.episode import Episode
@@ -64,6 +65,22 @@ def test_releases(text, found_on, first, last):
 def test_what_is_no_range_is_refused(text):
     with pytest.raises(HarnessError, match="--releases"):
         releases_in(text, "3.5.2")
+
+
+@pytest.mark.parametrize(
+    ("releases", "lines"),
+    [
+        ("3.5.1,3.5.2,3.5.3", ["introduced in 3.5.2", "fixed in 3.5.3"]),
+        ("3.5.0,3.5.2,3.5.12", ["introduced after 3.5.0, by 3.5.2", "fixed after 3.5.2, by 3.5.12"]),
+        ("3.5.2,3.6.3", ["already in 3.5.2", "fixed after 3.5.2, by 3.6.3"]),
+    ],
+)
+def test_a_release_is_named_only_if_the_one_before_was_tried(releases, lines):
+    async def attempt(release):
+        return Tried(release, Has.LACKS, "")
+
+    result = asyncio.run(bisect(releases.split(","), "3.5.2", attempt))
+    assert _conclusion(result, releases.split(","), "3.5.2") == (lines, 0)
 
 
 class Etcd:

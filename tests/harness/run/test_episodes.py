@@ -54,7 +54,11 @@ def test_an_episode_is_written_as_it_is_read(text):
     ("options", "words"),
     [
         ("--episode sizes.putt", "sizes.put"),
-        ("--episode lease.grant", "step or fault 'lease.grant'"),
+        ("--episode lease.grant", "needs --workload lease"),
+        ("--episode my:Fault", "give my:Fault to --faults"),
+        ("--episode kill,do=kill,do=power", "do is given twice"),
+        ("--episode kill,visit=2", "needs a trap"),
+        ("--episode kill,at=other --nodes 2", "at least 3 members"),
         ("--episode kill,do=", "step or fault ''"),
         ("--episode kill,at=m1", "leader"),
         ("--episode kill,than=kill", "then"),

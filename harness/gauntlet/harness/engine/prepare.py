@@ -274,8 +274,10 @@ def _by_member(settings: Sequence[str], nodes: int) -> dict[str, tuple[str, ...]
 
 def _new_target(plan: Plan, members: Path, observer: Observer) -> Target:
     def may_come(*faults: type[Fault]) -> bool:
+        if plan.phases:
+            return True
         kinds = faults_named(plan) if plan.episodes else parse_faults(plan.faults)
-        return bool(plan.phases) or any(issubclass(kind, faults) for kind in kinds)
+        return any(issubclass(kind, faults) for kind in kinds)
 
     flags, assigned = _by_member(plan.flags, plan.nodes), _by_member(plan.env, plan.nodes)
     env = {member: dict(each.split("=", 1) for each in its) for member, its in assigned.items()}

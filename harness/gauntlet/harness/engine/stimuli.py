@@ -15,6 +15,7 @@ from gauntlet.harness.faults.process import Kill, ProcessFault, Restart
 from gauntlet.harness.plan import FaultUnavailable, NotPossible, Plan, PlanError, option_of
 from gauntlet.harness.targets import PROCESS, Target
 from gauntlet.workloads.maintenance import Maintenance
+from gauntlet.workloads.registry import workloads
 from gauntlet.workloads.sizes import Sizes
 from gauntlet.workloads.workload import Workload, steps_of
 
@@ -58,9 +59,16 @@ def check_episodes(plan: Plan, target: Target) -> None:
     for episode in map(Episode.parse, plan.episodes):
         if episode.trap and not plan.spec.simulated_etcd:
             raise NotPossible("a trap needs --target simulated:etcd:...")
-        for name in episode.named:
-            if name not in known and name not in taken:
-                raise PlanError(f"--episode: {unknown('step or fault', name, (*taken, *known))}")
+        if episode.least_members > len(target.member_names):
+            raise NotPossible(f"--episode {episode} needs at least {episode.least_members} members")
+        for name in (name for name in episode.named if name not in known and name not in taken):
+            if (workload := name.partition(".")[0]) in workloads() and name in steps_of(
+                workloads()[workload]
+            ):
+                raise PlanError(f"--episode: {name} needs --workload {workload}")
+            if ":" in name:
+                raise PlanError(f"--episode: give {name} to --faults or --workload, and use its name here")
+            raise PlanError(f"--episode: {unknown('step or fault', name, (*taken, *known))}")
     for kind in faults_named(plan):
         if issubclass(kind, Command):
             raise PlanError(f"--episode cannot use {kind.name()}, which runs a command of yours")

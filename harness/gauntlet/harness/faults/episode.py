@@ -26,7 +26,7 @@ _SITE: Final = re.compile(r"(lock|select|open|sync|mkdir|rename|remove):[\w.-]+\
 @dataclass(frozen=True, slots=True)
 class Episode:
     """`at`: the member that gets the stimulus. `on`: the one with the trap, if that is another; `other` is a
-    second follower. `visit`: the one of the site that springs the trap. `do`: the actions. `then`: a fault
+    second follower. `visit`: the one of the site that springs the trap. `do`: the actions. `then`: one
     between two audits. `load`: do the clients go on meanwhile? `seed` decides all else; 0: its position."""
 
     stimulus: str
@@ -49,7 +49,11 @@ class Episode:
             for name, _, value in (part.partition("=") for part in parts):
                 if name not in defaults:
                     raise ValueError(unknown("part", name, defaults))
+                if name in values:
+                    raise ValueError(f"{name} is given twice")
                 values[name] = _parsed(name, value, defaults[name])
+            if "visit" in values and "trap" not in values:
+                raise ValueError("visit needs a trap")
         except ValueError as error:
             raise PlanError(f"--episode {text}: {error}") from error
         return cls(stimulus, **values)
@@ -66,6 +70,10 @@ class Episode:
     def target(self) -> str:
         """The role of the member that the actions hit."""
         return self.on or self.at
+
+    @property
+    def least_members(self) -> int:
+        return 1 + max(ROLES.index(self.at), ROLES.index(self.target))
 
     @property
     def named(self) -> list[str]:

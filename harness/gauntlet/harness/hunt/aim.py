@@ -21,7 +21,7 @@ from typing import Final, NamedTuple
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.engine import stimuli
 from gauntlet.harness.faults import parse_faults
-from gauntlet.harness.faults.episode import FOLLOWER, LEADER, OTHER, Episode
+from gauntlet.harness.faults.episode import FOLLOWER, LEADER, OTHER, ROLES, Episode
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.schema import Played
@@ -171,6 +171,8 @@ class _Drawing:
         ways = defaultdict(list)
         for (name, at), known in self._known.items():
             for on, sites in known.sites.items() if known.complete else ():
+                if ROLES.index(on) >= self._plan.nodes:
+                    continue
                 cost, role = known.price, _role(self._plan, on)
                 for site, reach in sites.items():
                     share = reach.times / (known.complete + reach.early + 0.5)

@@ -36,6 +36,7 @@ _WITH_ETCDCTL: Final = {  # the command, its arguments, and its flags
     ),
     "Maintenance/Defragment": ("defrag", (), {}),
     "Maintenance/HashKV": ("endpoint hashkv", (), {"revision": "rev"}),
+    "Lease/LeaseGrant": ("lease grant", ("TTL",), {}),
     "Lease/LeaseRevoke": ("lease revoke", ("ID",), {}),
 }
 _FAULTS: Final = {  # what begins one, and what ends it
@@ -65,9 +66,11 @@ def circumstances(run: RunDirectory, damage: Damage, lines: Sequence[Line], vers
         )
         yield from (f"- {_linked(frame, version)}" for frame in _stack(trap)[:MOST_FRAMES])
     yield from _log(run, damage)
-    yield from ("", "**With stock etcd:** start each member with these flags.", "")
-    yield f"    {printable(shlex.join(_flags(run, damage.member))) or '(none)'}"
-    yield from ("", "Then, with the members' client URLs in `$m1` and so on:", "")
+    stored = run.read_plan()
+    if stored.get("etcd_versions"):
+        yield from ("", "**With stock etcd:** start each member with these settings, beside its URLs.", "")
+        yield f"    {printable(shlex.join([*stored.get('env', ()), 'etcd', *_flags(run, damage.member)]))}"
+    yield from ("", "**The steps,** with the members' client URLs in `$m1` and so on:", "")
     yield from (f"    {printable(step)}" for step in _steps(run, damage, lines))
 
 
@@ -96,10 +99,9 @@ def _linked(frame: str, version: str) -> str:
 
 
 def _flags(run: RunDirectory, member: str) -> list[str]:
-    stored = run.read_plan()
     told = json.loads(run.simulation_file.read_text(encoding="utf-8")) if run.simulation_file.exists() else {}
-    flags = told.get("flags", {}).get(member or "m1") or stored.get("member_flags") or ()
-    return [*stored.get("env", ()), *(flag for flag in flags if not _OF_THE_SETUP.match(flag))]
+    flags = told.get("flags", {}).get(member or "m1") or run.read_plan().get("member_flags") or ()
+    return [flag for flag in dict.fromkeys(flags) if not _OF_THE_SETUP.match(flag)]
 
 
 def _log(run: RunDirectory, damage: Damage) -> Iterator[str]:
@@ -173,7 +175,10 @@ def _request(line: Line) -> str:
     request: Mapping[str, Any] = line["request"].get("create_request", line["request"])
     command, arguments, flags = _WITH_ETCDCTL.get(line["rpc"], ("", (), {}))
     user = f" --user={line['user']}" if line.get("user") else ""
-    plain = all(isinstance(value, int) or str(value).isprintable() for value in request.values())
+    plain = all(
+        isinstance(value, int) or (isinstance(value, str) and value.isprintable())
+        for value in request.values()
+    )
     if request.get("key") == request.get("range_end") == "\0":
         request, plain = {name: value for name, value in request.items() if name not in arguments}, True
         command += " --prefix ''"
@@ -181,12 +186,19 @@ def _request(line: Line) -> str:
         return f"# {line['rpc']} to {line['member']}{user}: {json.dumps(line['request'])[:300]}"
     words = [_word(name, request[name]) for name in arguments if name in request]
     words += (f"--{flag}={_word(name, request[name])}" for name, flag in flags.items() if name in request)
-    return " ".join([f"etcdctl --endpoints=${line['member']}{user}", command, *words])
+    text = " ".join([f"etcdctl --endpoints=${line['member']}{user}", command, *words])
+    granted = line["rpc"] == "Lease/LeaseGrant" and line.get("response", {}).get("ID")
+    return f"{_lease(granted)}=$({text} | cut -d' ' -f2)" if granted else text
+
+
+def _lease(number: Any) -> str:
+    """The name of a shell variable."""
+    return f"lease_{int(number) % 2**64:x}"
 
 
 def _word(name: str, value: object) -> str:
     if name in ("lease", "ID"):
-        return f"{value:x}"
+        return f"${_lease(value)}"
     text = str(value).lower() if isinstance(value, bool) else str(value)
     return (
         shlex.quote(text) if len(text) <= LONGEST_VALUE or name != "value" else f'"$(printf %{len(text)}s)"'

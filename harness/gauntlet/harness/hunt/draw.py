@@ -21,6 +21,7 @@ from typing import Any, Final
 from gauntlet.harness.engine.epochs import count_epochs
 from gauntlet.harness.engine.stimuli import faults_named
 from gauntlet.harness.faults import Command, known_faults, make_plan, parse_faults
+from gauntlet.harness.faults.episode import Episode
 from gauntlet.harness.faults.recovery import SnapshotRecovery
 from gauntlet.harness.instrumented.settings import drawn_delays
 from gauntlet.harness.plan import DEFAULT, SIMULATED, Plan
@@ -206,7 +207,9 @@ def for_episodes(seed: int, target: str, given: Mapping[str, Any], settings: Seq
     workload = given.get("workload") or read_profile(given.get("profile", "")).workload
     workload = workload or (Sizes.name() if "episodes" in given else _dealt(seed, "episodes", cards))
     named = [kind.name() for kind in faults_named(Plan(episodes=given.get("episodes", ())))]
-    nodes, _ = _cluster(random, target, given, ",".join(named) or given.get("faults", "none"), EPISODE_SIZES)
+    least = max((Episode.parse(text).least_members for text in given.get("episodes", ())), default=1)
+    sizes = [size for size in EPISODE_SIZES if size >= least]
+    nodes, _ = _cluster(random, target, given, ",".join(named) or given.get("faults", "none"), sizes)
     chosen: dict[str, Any] = {
         "workload": workload,
         "rate": 30.0,

@@ -192,7 +192,7 @@ async def _go(
         return seconds < until and not enough
 
     def left() -> float:
-        return 0.0 if search.broken or not shrink else until * (1 + AFTERWARDS) - directory.seconds
+        return 0.0 if search.broken else until * (1 + AFTERWARDS) - directory.seconds
 
     async def work() -> None:
         async with workers:
@@ -201,6 +201,8 @@ async def _go(
             await search.seek(_plans(directory.asked, done, directory.table), more)
             if more() and not search.within_budget:
                 say("the search ends early, because its --write-budget is used up")
+            if not shrink:
+                return
             if search.unexamined and left() > 0:
                 say(f"shrinking {counted(len(search.unexamined), 'finding')}, for {left():.0f} s at most")
             # Runs that wait for their turn would go on long after the time is up. Replays may finish.

@@ -16,6 +16,7 @@ from gauntlet.harness.cli.values import a_file
 from gauntlet.harness.engine.blame import in_a_line
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.formats import OUTPUT_FORMAT
+from gauntlet.harness.spec import Version
 
 if TYPE_CHECKING:
     from gauntlet.harness.hunt.bisect import Bisection
@@ -92,7 +93,7 @@ async def _of_releases(path: Path, text: str, workers: Workers, as_json: bool) -
         releases = releases or search.releases_in("", found_on)
         result = await search.bisect(releases, found_on, attempt)
     lines, code = _conclusion(result, releases, found_on)
-    print(_json(finding, **asdict(result)) if as_json else "\n".join(lines))
+    print(_json(finding, conclusion=lines, **asdict(result)) if as_json else "\n".join(lines))
     return code
 
 
@@ -103,15 +104,23 @@ def _conclusion(result: Bisection, releases: list[str], found_on: str) -> tuple[
     showing = [release for release in releases if release in shows]
     if not showing:
         return [f"UNKNOWN: neither {releases[0]} nor {releases[-1]} shows it"], 2
-    lines = [
-        f"introduced in {' or '.join(result.introduced)}"
-        if result.introduced
-        else f"already in {showing[0]}",
-        f"fixed in {' or '.join(result.fixed)}" if result.fixed else f"still in {showing[-1]}",
-    ]
+    first, last = releases.index(showing[0]), releases.index(showing[-1])
+    lines = [f"already in {releases[first]}", f"still in {releases[last]}"]
+    if result.introduced:
+        lines[0] = f"introduced {_between(releases[first - len(result.introduced)], result.introduced)}"
+    if result.fixed:
+        lines[1] = f"fixed {_between(releases[last], result.fixed)}"
     if result.introduced or result.fixed:
         return lines, 0
     return lines, 1 if (showing[0], showing[-1]) == (releases[0], releases[-1]) else 2
+
+
+def _between(before: str, candidates: list[str]) -> str:
+    """A list of releases may have gaps."""
+    old, new = Version.parse(before), Version.parse(candidates[-1])
+    if old[:2] == new[:2] and old[2] + len(candidates) == new[2]:
+        return f"in {' or '.join(candidates)}"
+    return f"after {before}, by {candidates[-1]}"
 
 
 def _json(finding: Repeatable, **result: object) -> str:

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 )
 @option("--first", metavar="N", type=int, help="The first seed; random by default.")
 @option("--fail-fast", is_flag=True, help="Stop at the first new finding.")
-@option("--shrink/--no-shrink", default=True, show_default=False, help="Shrink findings afterwards.")
+@option("--no-shrink", is_flag=True, help="Only search.")
 @option("--dask", metavar="ADDRESS", help="Spread the runs over a dask cluster: its scheduler's address.")
 @option(
     "--since",
@@ -49,7 +49,7 @@ def hunt(
     out: Path | None,
     jobs: int | None,
     fail_fast: bool,
-    shrink: bool,
+    no_shrink: bool,
     dask: str | None,
     since: str | None,
     as_json: bool,
@@ -76,7 +76,7 @@ def hunt(
         del given["target"]  # a hunt goes on with its own
     patch = _patch(since, given.get("target"), out) if since else None
     given |= {"coverage": True} if since else {}
-    directory, search, interrupted = hunt_for(seconds, out, given, jobs, dask, fail_fast, say, shrink)
+    directory, search, interrupted = hunt_for(seconds, out, given, jobs, dask, fail_fast, say, not no_shrink)
     findings = search.findings
     missed = [*patch.report(directory.coverage)] if patch else []
     page = directory.write_index(findings, missed)
