@@ -517,7 +517,7 @@ class Simulation:
                     if finished and last == self.etcd.revision:
                         told("closed", True)
                         return
-                    if request.get("progress_notify") and self.rng.random() < 0.2:
+                    if request.get("progress_notify") and self.rng.random() < 0.2 and last + 1 >= start:
                         told("response", {"header": {"revision": last}})
                     alive = self.rng.random() >= cuts
                     if last == self.etcd.revision and not self.over and self.rng.random() < 0.5:

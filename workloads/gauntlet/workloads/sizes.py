@@ -88,9 +88,11 @@ class Sizes(Workload):
     async def compact(self) -> None:
         self.pick(*[True] * (not self.place.confined))
         newest = self.note(await self.etcd.range(self.keys[0]))
+        if newest <= self.known["oldest"]:
+            newest = await self.write(self.a_key())
         revision = max(newest - self.pick(0, 0, self.up_to(MOST_REVISIONS)), self.known["oldest"] + 1)
-        await self.etcd.compact(min(revision, newest), physical=self.one_in(2))
-        self.known["oldest"] = min(revision, newest)
+        await self.etcd.compact(revision, physical=self.one_in(2))
+        self.known["oldest"] = revision
 
     @step(0.2)
     async def defragment(self) -> None:

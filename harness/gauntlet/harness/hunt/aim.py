@@ -11,8 +11,8 @@ Rules:
 
 from __future__ import annotations
 
+from bisect import bisect
 from collections import defaultdict
-from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 from random import Random
@@ -33,7 +33,11 @@ ALONE: Final = "alone"  # the role of a single member
 MEANWHILE: Final = "meanwhile"  # other stimuli
 ACTIONS: Final = {"kill": 1.0, "power": 1.0, MEANWHILE: 1.5, "pause": 0.4, "restart": 0.2}
 RESTARTS: Final = ("kill", "power", "restart")
-OF_FILES: Final = 2.0  # the weight of such a site; there the disk's content changes
+ALIKE: Final = (
+    1.6  # the factor within which two sites of a stimulus are about as common, and so come together
+)
+FEW: Final = 10  # sites; a smaller group is as likely to be chance
+OF_FILES: Final = 1.3  # the weight of such a site; there the disk's content changes
 UNSEEN: Final = 0.1  # that of a site which this workload has never led to
 SURVEYS, FIRST_SURVEYS = 0.08, 0.5  # shares of episodes by rule 1: later, and while a stimulus has had none
 AUDITED_TWICE, UNDER_LOAD = 0.4, 0.15  # shares of episodes
@@ -132,7 +136,8 @@ class _Drawing:
     def __init__(self, table: Table, plan: Plan) -> None:
         self._table, self._plan, self._random = table, plan, Random(f"{plan.seed}:episodes")
         target = create_target(plan.target, TargetOptions(Path(), nodes=plan.nodes))
-        kinds = parse_faults(plan.faults)
+        # A single member that crashes just after it has removed its last peer may wait for that for ever.
+        kinds = [kind for kind in parse_faults(plan.faults) if plan.nodes > 1 or not kind.spares]
         self._faults = [
             kind.name() for kind in kinds if not kind.refusal(target.capabilities, target.member_names)
         ]
@@ -145,26 +150,21 @@ class _Drawing:
             for at in (LEADER, FOLLOWER)[: plan.nodes]
         }
         self._ways = self._find_ways()
+        totals = {place: sum(way.share for way in ways) for place, ways in self._ways.items()}
         self._owned: defaultdict[str, float] = defaultdict(float)  # sites, each divided among its stimuli
-        for ways in self._ways.values():
-            total = sum(way.share for way in ways)
-            for way in ways:
-                self._owned[way.stimulus] += way.share / total
-        seen = table.seen.get(plan.workload)
-        self._weights = {
-            (role, site): (1 if site.startswith(("lock:", "select:")) else OF_FILES)
-            * (UNSEEN if seen and site not in seen else 1)
-            * self._rarity(ways)
-            for (role, site), ways in self._ways.items()
-        }
-
-    def _rarity(self, ways: Sequence[_Way]) -> float:
-        """Of a site: the fewer others come with it the higher, if it is easy to reach."""
-        shares = {way.stimulus: way.share for way in sorted(ways)}  # the highest of each
-        best = max(shares.values())
-        others = sum(share / best * self._owned[name] for name, share in shares.items())
-        price = min(way.price for way in ways)
-        return float((best / (1 + others)) ** 0.5 * min(1, DEAR / price))
+        reached: defaultdict[tuple[str, str, str], list[float]] = defaultdict(list)  # their totals, in order
+        for place in sorted(totals, key=totals.__getitem__):
+            for way in self._ways[place]:
+                self._owned[way.stimulus] += way.share / totals[place]
+                reached[way.stimulus, way.at, way.on].append(totals[place])
+        seen, self._weights = table.seen.get(plan.workload), {}
+        for (role, site), ways in self._ways.items():
+            best, total = max(ways, key=lambda way: way.share / way.price), totals[role, site]
+            others = reached[best.stimulus, best.at, best.on]
+            together = bisect(others, total * ALIKE) - bisect(others, total / ALIKE)
+            weight = best.share**0.5 * min(1, DEAR / best.price) / (together + FEW)
+            weight *= 1 if site.startswith(("lock:", "select:")) else OF_FILES
+            self._weights[role, site] = weight * (UNSEEN if seen and site not in seen else 1)
 
     def _find_ways(self) -> dict[tuple[str, str], list[_Way]]:
         """By role and site."""
