@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 from gauntlet.harness import soak
+from gauntlet.harness.engine import phases
 from gauntlet.harness.engine.observer import Observer
 from gauntlet.harness.engine.phases import Play
 from gauntlet.harness.plan import Plan
@@ -37,6 +38,8 @@ def test_it_tells_what_the_verdict_will_be(mutant, verdict, tmp_path, monkeypatc
         await until(lambda: play.view.counts.outcomes["ok"] > 500, "the load")
 
     monkeypatch.setattr(Play, "_until_over", enough_calls)
+    if mutant:  # its members never agree
+        monkeypatch.setattr(phases, "HASH_SECONDS", 0.0)
     monkeypatch.setattr(soak, "CHECKED_EARLY", 0)
     monkeypatch.setattr(Play, "_try_services", slow_trials)
     plan = Plan(target="reference", mutant=mutant, workload="register", faults="none", duration=1, seed=1)

@@ -12,6 +12,7 @@ from gauntlet.harness.faults.episode import Episode
 from gauntlet.harness.faults.fault import Fault
 from gauntlet.harness.faults.plan import LONG, PlannedFault
 from gauntlet.harness.faults.process import Kill, ProcessFault, Restart
+from gauntlet.harness.faults.recovery import SnapshotRecovery
 from gauntlet.harness.plan import FaultUnavailable, NotPossible, Plan, PlanError, option_of
 from gauntlet.harness.targets import PROCESS, Target
 from gauntlet.workloads.maintenance import Maintenance
@@ -80,6 +81,8 @@ def aimed(kind: type[Fault], id: str, members: list[str], random: Random, electi
     """With drawn parameters, but brief. members: the one that it hits first. election: the time-out, s."""
     params = kind.draw(random, members)
     params |= {name: value for name, value in _BRIEF.items() if name in params and kind.name() != "upgrade"}
+    if kind is SnapshotRecovery:  # a paused member would find so few entries in its sockets
+        params |= {"by": random.choice(("kill", "cut", "cut")), "new_leader": random.random() < 0.5}
     if issubclass(kind, Repeated):
         params["every_seconds"] = _SELDOM
     if "members" in params and kind.whom != "all":

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from gauntlet.api.errors import RpcError
 from gauntlet.checkers.environment.effects import Effect
+from gauntlet.harness.faults.administrator import Administrator
 from gauntlet.harness.faults.fault import Causes, Fault, FaultContext, Params, Refused
 from gauntlet.harness.faults.process import wake
 from gauntlet.harness.targets.base import PATIENCE, PEER_NETWORK, Member
@@ -77,6 +78,8 @@ class SnapshotRecovery(Fault):
         self._begun = True
         self.context.down.add(member.name)
         await self._leave()
+        if self.params.get("new_leader"):
+            await self._move_the_lead([each.name for each in others])
         missed = await self._write(others, held + int(self.params["more_entries"]))
         await self._compact(others[0])
         if self.params["others"] == "idle":
@@ -113,6 +116,14 @@ class SnapshotRecovery(Fault):
         else:
             around = [link for link in links.all(PEER) if member.name in (link.dialer, link.target)]
             await links.block(self.id, around)
+
+    async def _move_the_lead(self, others: Sequence[str]) -> None:
+        """A leader that has sent a snapshot keeps its log for 30 s, and so sends no second one."""
+        admin, leader = Administrator(self.context), self.context.leader()
+        if leader is not None and leader in others:
+            with suppress(RpcError):
+                heir = await admin.id_of(next(name for name in others if name != leader))
+                await admin.ask("Maintenance/MoveLeader", leader, targetID=heir)
 
     async def _return(self) -> None:
         await self._come_back()

@@ -65,11 +65,12 @@ class Damage:
         return Symptom(DAMAGE, f"a member {self.harm}{' after a crash' * bool(self.crash)}")
 
 
-def first_damage(run: RunDirectory, checks: Sequence[CheckResult], lines: Sequence[Line]) -> Damage | None:
-    """None unless a member's store stays wrong, and no known bug explains it. lines: of the history."""
-    found = [
-        about for symptom, about in evidence(checks) if not symptom.known and about["check"] in _OF_THE_STORE
-    ]
+def first_damage(
+    run: RunDirectory, checks: Sequence[CheckResult], lines: Sequence[Line], bug: Symptom | None = None
+) -> Damage | None:
+    """None unless a member's store stays wrong, by this known bug or by none. lines: of the history."""
+    shown = (about for symptom, about in evidence(checks) if not symptom.known or symptom == bug)
+    found = [about for about in shown if about["check"] in _OF_THE_STORE]
     found.sort(key=lambda about: about.get("at_ns") or NEVER)
     members, codes = members_of(run), {about.get("code") for about in found}
     ordered = sorted(filter(_is_linearizable, lines), key=lambda line: line["return_ns"])

@@ -20,6 +20,7 @@ from gauntlet.harness.hunt.damage import damage_of, first_damage
 from gauntlet.harness.hunt.findings import Finding
 from gauntlet.harness.hunt.script import SCRIPT
 from gauntlet.harness.hunt.symptoms import DAMAGE, FINDINGS, KNOWN, START, Symptom, evidence
+from gauntlet.harness.known_bugs.table import SPOILS_THE_RUN
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RunDirectory, read_lines, write_lines
 from gauntlet.harness.records.schema import members_of
@@ -45,9 +46,11 @@ def write_report(finding: Finding, folder: Path) -> None:
     if example.directory is not None:
         directory = RunDirectory(example.directory)
         about = _explanation(directory, finding.symptom)
+        results = directory.read_results()
+        told = _circumstances(directory, finding, about)
+        directory.write_results(results)  # which judging has replaced
         programs = directory.read_plan()["versions"]
         write_page(directory.path)
-        told = _circumstances(directory, finding, about)
     script = folder / SCRIPT
     code = script.read_text(encoding="utf-8") if script.exists() else ""
     lines = markdown(
@@ -62,8 +65,11 @@ def _circumstances(run: RunDirectory, finding: Finding, about: Explanation) -> l
     if run.is_long or not (finding.example.faults or plan.episodes):
         return []
     lines = list(read_lines(run.history_file))
-    damage = first_damage(run, RunResult(run, run.read_results()).record.checks, lines)
-    if not (damage and (finding.symptom.check == DAMAGE or "hashes" in str(finding.symptom))):
+    symptom, checks = finding.symptom, RunResult(run, judge(run, strict=False)).record.checks
+    damage = first_damage(run, checks, lines, symptom)
+    if not (
+        damage and (symptom.check == DAMAGE or "hashes" in str(symptom) or symptom.label in SPOILS_THE_RUN)
+    ):
         damage = damage_of(run, about, lines)
     return [*circumstances(run, damage, lines, plan.spec.releases[0] if len(plan.spec.releases) == 1 else "")]
 

@@ -504,7 +504,7 @@ KNOWN_BUGS: Final = (
         "etcd#18055",
         "a member crashes if it receives a snapshot before it has installed the one before",
         "3.4-",
-        shows.log(r"failed to open snapshot backend: failed to find database snapshot file"),
+        shows.log(r"failed to open snapshot backend"),
     ),
     # These stand last: they explain nearly any finding, and make the run unknown.
     KnownBug(
