@@ -89,6 +89,16 @@ def test_the_lost_rename_is_named_and_replays_from_a_dask_worker(tmp_path):
 
 
 @pytest.mark.integration
+def test_an_action_does_not_mend_the_disk_that_the_stimulus_has_damaged(tmp_path):
+    site = site_in(attempt(plan_of("kill"), tmp_path / "survey"), "leader", "open:backend.newBackend+")
+    outcome = attempt(plan_of(f"bit-flip,trap={site},do=stalled-disk"), tmp_path / "run")
+    [action] = (
+        fault for fault in RunDirectory(outcome.directory).faults() if fault["name"] == "stalled-disk"
+    )
+    assert "held by another fault" in action["evidence"]["refused"]
+
+
+@pytest.mark.integration
 def test_members_get_every_flag_and_their_connections_keep_alive(tmp_path):
     async def main():
         async with create_target(TARGET, TargetOptions(tmp_path, seed=1)) as target:

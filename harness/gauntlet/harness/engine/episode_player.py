@@ -26,7 +26,8 @@ from gauntlet.harness.engine.recorder import Recorder, RunClock
 from gauntlet.harness.faults import FaultContext, Schedule
 from gauntlet.harness.faults.episode import FOLLOWER, LEADER, OTHER, Episode, Trap
 from gauntlet.harness.faults.plan import PlannedFault
-from gauntlet.harness.faults.process import until_it_serves
+from gauntlet.harness.faults.process import Kill, Pause, Restart, until_it_serves
+from gauntlet.harness.faults.recovery import SnapshotRecovery
 from gauntlet.harness.faults.schedule import Inject
 from gauntlet.harness.records.schema import Played
 from gauntlet.harness.tasks import ended, raise_errors
@@ -157,10 +158,9 @@ class EpisodePlayer:
             started.append(inject(PlannedFault(next(self._ids), Trap, 0.0, 0.0, params), context))
         if played.sprung:
             await _until_set(traps[member].released, seconds=self._random.choice(HOLDS))
-            context = replace(context, down=context.down - {member})  # the stimulus may hold it
         if played.sprung or not episode.trap:
             for name in episode.do:
-                started.append(self._act(name, member, inject, context, episode.stimulus in self._faults))
+                started.append(self._act(name, played, inject, episode.stimulus in self._faults))
                 await asyncio.wait(started[-1:], timeout=self._patience(name))
             played.acted = bool(episode.do)
         self._release()
@@ -175,12 +175,14 @@ class EpisodePlayer:
         kind = self._faults.get(action)
         return STIMULUS_SECONDS if kind and not kind.only_holds else STEP_SECONDS
 
-    def _act(
-        self, name: str, member: str, inject: Inject, context: FaultContext, held: bool
-    ) -> asyncio.Task[Any]:
-        if name not in self._faults and self._random.random() < ELSEWHERE:
+    def _act(self, name: str, played: Played, inject: Inject, beside_a_fault: bool) -> asyncio.Task[Any]:
+        member, context, kind = played.member, self._scene.context, self._faults.get(name)
+        if kind is None and self._random.random() < ELSEWHERE:
             member = self._random.choice(list(self._members))
-        return self._begin(name, member, inject, context, at_once=held)
+        # The stimulus may hold the member. Two faults of one disk would mend each other's damage.
+        if played.sprung and kind and issubclass(kind, (Kill, Pause, Restart, SnapshotRecovery)):
+            context = replace(context, down=context.down - {member})
+        return self._begin(name, member, inject, context, at_once=beside_a_fault)
 
     def _begin(
         self, name: str, member: str, inject: Inject, context: FaultContext, at_once: bool = False

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import shlex
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import groupby
 from typing import Any, Final
@@ -105,14 +106,17 @@ def _flags(run: RunDirectory, member: str) -> list[str]:
 
 
 def _log(run: RunDirectory, damage: Damage) -> Iterator[str]:
+    """Before the crash and after it, the lines that the member logs least."""
     logs = read_logs(run.path, members_of(run))
-    logs.lines = [line for line in logs.lines if line.member == damage.member]
-    moment = damage.crash["start_ns"] if damage.crash else damage.at_ns
-    before = [line.at_ns for line in logs.lines if damage.since_ns <= line.at_ns <= moment][-LOG_LINES:]
-    shown = logs.window(before[0], moment, LOG_LINES) if before else []
-    usual = {_message(line.raw) for line in logs.lines if line.at_ns <= 0}  # of every start
-    logs.lines = [line for line in logs.lines if _message(line.raw) not in usual]
-    shown += logs.window(moment + 1, max(damage.at_ns, moment + 10**9), LOG_LINES)
+    own = [line for line in logs.lines if line.member == damage.member]
+    times = Counter(_message(line.raw) for line in own)
+    usual = {_message(line.raw) for line in own if line.at_ns <= 0}  # of every start
+    moment, shown = damage.crash["start_ns"] if damage.crash else damage.at_ns, []
+    for begin, end in ((damage.since_ns, moment), (moment + 1, max(damage.at_ns, moment + 10**9))):
+        during = [line for line in own if begin <= line.at_ns <= end and _message(line.raw) not in usual]
+        during.sort(key=lambda line: (times[_message(line.raw)], abs(line.at_ns - moment)))
+        logs.lines = [line for line in own if line in during[:LOG_LINES]]
+        shown += logs.window(begin, end, LOG_LINES)
     if shown:
         yield from ("", f"**The log of {damage.member}** around {_at(moment)}:", "")
         yield from (f"    {_at(line.at_ns):>9}  {printable(line.text)}" for line in shown)

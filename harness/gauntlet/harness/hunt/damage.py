@@ -155,7 +155,7 @@ def _revision(line: Line) -> int:
 
 def _first_step_back(ordered: Sequence[Line]) -> tuple[Line, Line] | None:
     """A response, and the first to a later call that is from an older revision."""
-    highest = list(accumulate(ordered, lambda best, line: max(best, line, key=_revision)))
+    highest: list[Line] = list(accumulate(ordered, lambda best, line: max(best, line, key=_revision)))
     returned = [line["return_ns"] for line in ordered]
     for line in ordered:
         if (before := bisect_left(returned, line["call_ns"])) and _revision(line) < _revision(

@@ -72,6 +72,7 @@ EPISODE_CARDS: Final = dict.fromkeys(CARDS, 1) | {
     "api": 6,
     "watch": 5,
     "heavy": 0,
+    "overload": 0,  # it fills the disk
     MIXED: 0,
     **dict.fromkeys(("kv", "txn", "lock", "election", "kubernetes"), 3),
 }

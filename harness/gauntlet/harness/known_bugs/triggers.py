@@ -15,6 +15,18 @@ from porcupine.history import Operation
 
 LAG: Final = 2 * SECOND  # by which a leader that serves may be behind in applying entries
 AFTERMATH: Final = 10 * SECOND  # in which a revocation that a stalled leader proposed arrives
+_OF_TWO_VERSIONS: Final = (
+    Code.TERM_WENT_BACK,
+    *(
+        Code.PHANTOM_EVENT,
+        Code.REVISION_SPLIT,
+        Code.WRONG_EVENT,
+        Code.WATCHERS_DISAGREE,
+        Code.LOST_WATCH_EVENT,
+    ),
+    *(Code.ACKNOWLEDGED_WRITE_MISSING, Code.WRITE_WRONG_METADATA, Code.UNREQUESTED_WRITE),
+    *(Code.RANGE_WRONG_FIELD, Code.RANGE_EXTRA_KEY, Code.RANGE_MISSING_KEYS, Code.RANGE_WRONG_COUNT),
+)
 _WAITING: Final = ("Lock/Lock", "Election/Campaign")
 
 
@@ -42,6 +54,8 @@ def lost_rename(occasion: Occasion) -> bool:
 
 def _after_a_loss(finding: Finding, losses: Sequence[tuple[str, int]]) -> bool:
     """What has no time of its own has to be about the member that had it."""
+    if finding.has(*_OF_TWO_VERSIONS):  # it uses revisions and terms again, and these may name the first use
+        return bool(losses)
     if finding.at_ns:
         return any(at_ns <= finding.at_ns for _, at_ns in losses)
     if finding.has(Code.MEMBERS_DIFFER):  # they are compared after all faults
