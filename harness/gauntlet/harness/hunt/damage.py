@@ -153,9 +153,13 @@ def _revision(line: Line) -> int:
     return int(line["response"].get("header", {}).get("revision", 0))
 
 
+def _later(one: Line, other: Line) -> Line:
+    return max(one, other, key=_revision)
+
+
 def _first_step_back(ordered: Sequence[Line]) -> tuple[Line, Line] | None:
     """A response, and the first to a later call that is from an older revision."""
-    highest: list[Line] = list(accumulate(ordered, lambda best, line: max(best, line, key=_revision)))
+    highest = list(accumulate(ordered, _later))
     returned = [line["return_ns"] for line in ordered]
     for line in ordered:
         if (before := bisect_left(returned, line["call_ns"])) and _revision(line) < _revision(
