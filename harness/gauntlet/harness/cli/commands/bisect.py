@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 from dataclasses import asdict
 from pathlib import Path
@@ -46,6 +45,8 @@ def bisect(
     Exit codes: 0 a release is named, 1 the whole range has it, 2 inconclusive, 3 the harness failed. With
     --checkout: 0 it lacks the finding, 1 it shows it, 125 it cannot be tested, 128 the harness failed.
     """
+    import asyncio
+
     from gauntlet.harness.hunt.simulate import warm_up
     from gauntlet.harness.hunt.workers import Workers
 
