@@ -18,10 +18,12 @@ from gauntlet.harness.faults.membership import Newcomer
 from gauntlet.harness.faults.process import until_it_serves
 from gauntlet.harness.plan import SIMULATED, Plan
 from gauntlet.harness.run import RunResult
+from gauntlet.harness.targets import TargetOptions, create_target
+from gauntlet.harness.targets.base import MemberDied
 from gauntlet.harness.testing import Settings, SharedCluster, run_once
 from gauntlet.simulation.target import SimulatedMember
 from porcupine.search import Verdict
-from support import DEADLINE, conclusive_run
+from support import DEADLINE, conclusive_run, wait_until
 
 QUIET = replace(SIMULATED, workload="register", duration=2.0, clients=3, rate=10.0)
 
@@ -184,6 +186,20 @@ def test_a_single_member_keeps_its_writes_through_torn_files(tmp_path: Path) -> 
     assert "bytes of a record" in log
     assert log.endswith("m1 went on")
     assert database.endswith("bytes left; m1 ended")
+
+
+@pytest.mark.integration
+def test_a_crash_counts_although_the_member_is_restarted_at_once(tmp_path):
+    async def main():
+        async with create_target("reference", TargetOptions(tmp_path, nodes=1, proxied=False)) as target:
+            member = target.members["m1"]
+            os.kill(member.pid, signal.SIGKILL)
+            wait_until(lambda: member.pid is None)  # without a turn of the event loop
+            await member.restart()
+            with pytest.raises(MemberDied, match="signal 9"):
+                target.check()
+
+    asyncio.run(main())
 
 
 @pytest.mark.integration

@@ -126,6 +126,7 @@ class LocalMember(Member):
         self._paused = False
         self._told_to_end = False
         self._may_crash = False  # at a failpoint
+        self._noted: Child | None = None
         self._excused = False  # from ending by itself, since its disk failed
         self._disk = Disk(plan.data, log.with_suffix(".strace"))
         self._clock = Clock()
@@ -180,12 +181,13 @@ class LocalMember(Member):
         environment |= options.env_of(self.name)
         command = [*self.runs.command(self.plan), *flags]
         assert self.log is not None
+        self._note_end()
         self._log_start = self.log.stat().st_size if self.log.exists() else 0
         self._told_to_end = self._may_crash = self._paused = False
         files = FEW_FILES if options.few_files else 0
         child = spawn(command, self.log, env=environment, cwd=options.directory, files=files)
         self._child = child
-        child.ended.add_done_callback(lambda ended: self._has_ended(child, ended.result()))
+        child.ended.add_done_callback(lambda _ended: self._note_end())
 
     def log_tail(self, lines: int = 20) -> list[str]:
         """Of the process that runs now or ran last: how it began and where it stands."""
@@ -294,6 +296,7 @@ class LocalMember(Member):
 
     async def mend_disk(self) -> bool:
         await self._disk.undisturbed()
+        self._note_end()
         self._excused = False
         damage, self._damage = self._damage, None
         if damage is not None:
@@ -360,8 +363,14 @@ class LocalMember(Member):
             raise TargetError(f"{self.name} is not running")
         return self._child
 
-    def _has_ended(self, child: Child, code: int) -> None:
-        if child is not self._child or self._told_to_end or self._excused:
+    def _note_end(self) -> None:
+        """Once for each process. `pid` can show its end before the event loop does, and then a fault may
+        restart it or end its excuse."""
+        child = self._child
+        if child is None or child is self._noted or (code := child.returncode) is None:
+            return
+        self._noted = child
+        if self._told_to_end or self._excused:
             return
         if not (self.turned_away or (self._may_crash and self.crashed_at())):
             how = f"signal {-code}" if code < 0 else f"exit code {code}"
