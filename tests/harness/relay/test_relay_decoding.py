@@ -1,70 +1,20 @@
 """Bytes of a connection to history lines, without sockets."""
 
 import gzip
-import itertools
 import json
 import zlib
 
-import hpack
 import pytest
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.wire import frames
-from gauntlet.harness.relay.calls import Caller
-from gauntlet.harness.relay.server import LOST, Decoder
+from gauntlet.harness.relay.server import LOST
 from gauntlet.reference.server.gateway.paths import PATHS
+from support.relay_wire import Wire
 
 PUT = pb.PutRequest(key=b"a", value=b"1")
 PUT_JSON = b'{"key": "YQ==", "value": "MQ=="}'
 DONE = b'{"header": {"revision": "2"}}'
 WATCH = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"a"))
-
-
-class Wire:
-    def __init__(self, piece):
-        self.lines, self.piece = [], piece
-        self.now, self.number, self.write = (
-            itertools.count().__next__,
-            itertools.count().__next__,
-            self.lines.append,
-        )
-        self.decoder = Decoder(Caller(self, {"process": "app1"}, itertools.count().__next__, {}))
-        self.encoders = {True: hpack.Encoder(), False: hpack.Encoder()}
-
-    def feed(self, data, client=True):
-        for at in range(0, len(data), self.piece):
-            self.decoder.feed(data[at : at + self.piece], client)
-
-    def headers(self, stream, fields, client, end=False):
-        self.feed(frames.header_frames(stream, self.encoders[client].encode(fields), end, 16), client)
-
-    def message(self, stream, message, client, compress=None):
-        data = message if isinstance(message, bytes) else message.SerializeToString()
-        data = compress(data) if compress else data
-        padded = bytes([2, bool(compress)]) + len(data).to_bytes(4) + data + b"\0\0"
-        self.feed(frames.frame(frames.DATA, frames.PADDED, stream, padded), client)
-
-    def call(self, stream, rpc, request, compress=None, encoding="identity"):
-        if stream == 1:
-            self.feed(frames.settings([]), False)
-            self.feed(frames.PREFACE)
-        fields = {":method": "POST", ":path": f"/etcdserverpb.{rpc}", "content-type": "application/grpc"}
-        self.headers(stream, fields | {"grpc-encoding": encoding}, True)
-        self.message(stream, request, True, compress)
-
-    def answer(self, stream, revision, compress=None, encoding="identity"):
-        self.headers(stream, {":status": "200", "grpc-encoding": encoding}, False)
-        self.message(stream, pb.PutResponse(header={"revision": revision}), False, compress)
-        self.headers(stream, {"grpc-status": "0"}, False, end=True)
-
-    def post(self, path, body, more=""):
-        self.feed(f"POST {path} HTTP/1.1\r\n{more}Content-Length: {len(body)}\r\n\r\n".encode() + body)
-
-    def reply(self, body, status=200):
-        self.feed(b"HTTP/1.1 %d X\r\nContent-Length: %d\r\n\r\n%b" % (status, len(body), body), False)
-
-    def kinds(self):
-        names = ("undecoded", "request", "response", "ended", "closed")
-        return [line.get("outcome") or next(filter(line.__contains__, names)) for line in self.lines]
 
 
 @pytest.fixture(params=[1, 1 << 20], ids=["bytewise", "whole"])
@@ -194,3 +144,18 @@ def test_every_path_of_the_gateway_but_the_snapshot_is_recorded(wire):
         wire.post(path, b"{}")
         wire.reply(b"{}")
         assert {line["rpc"] for line in wire.lines} == {rpc.rpartition(".")[2]} - {"Maintenance/Snapshot"}
+
+
+@pytest.mark.parametrize("body", [b'{"key":"my key!"}', b'{"key":', b"null"])
+@pytest.mark.parametrize(("status", "kinds"), [(400, []), (200, ["undecoded"]), (503, ["undecoded"])])
+def test_json_that_the_gateway_refused_leaves_no_line(wire, body, status, kinds):
+    wire.post("/v3/kv/put", body)
+    wire.reply(b'{"code": 3, "message": "proto: invalid"}' if status == 400 else DONE, status)
+    assert wire.kinds() == kinds
+
+
+@pytest.mark.parametrize(("created", "doubted"), [(1, False), (2, True)])
+def test_a_stream_is_read_up_to_a_malformed_value(wire, created, doubted):
+    wire.post("/v3/watch", b'{"create_request": {"key": "YQ=="}} {"create_request": {"key": "a key"}}')
+    wire.reply(b'{"result": {"created": true}}' * created)
+    assert wire.kinds() == ["request", "response", "ended", *["undecoded"] * doubted]

@@ -24,6 +24,7 @@ from gauntlet.api.wire.deadlines import Deadlines
 from gauntlet.api.wire.grpc import Dispatcher
 from gauntlet.api.wire.hpack_cache import encode_headers
 from gauntlet.api.wire.limits import Limits
+from gauntlet.api.wire.protojson import read_message
 from gauntlet.api.wire.turns import Turns
 from gauntlet.reference.auth.store import ROOT
 from gauntlet.reference.auth.tokens import AuthInfo
@@ -39,7 +40,6 @@ from gauntlet.reference.raft.types import (
 )
 from gauntlet.reference.server.config import build
 from gauntlet.reference.server.flags import parse
-from gauntlet.reference.server.gateway.decode import read_message
 from gauntlet.reference.server.gateway.encode import to_json
 from gauntlet.reference.server.host import Clock
 from gauntlet.reference.server.methods import Api

@@ -14,7 +14,7 @@ from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
 from gauntlet.api.wire.json_values import MARKS, JsonValues
-from gauntlet.reference.server.gateway.decode import JsonError, read_message
+from gauntlet.api.wire.protojson import JsonError, read_message
 from gauntlet.reference.server.gateway.encode import error_body, message_text, result_line, to_json
 from gauntlet.reference.server.gateway.metadata import call_metadata, timeout
 from gauntlet.reference.server.gateway.paths import PATHS

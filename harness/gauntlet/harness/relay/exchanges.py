@@ -5,6 +5,8 @@ Rules:
    does a snapshot, which holds every value and password hash.
 2. Anything else that is not understood is recorded as undecoded, unless the member certainly refused it.
 3. A message that cannot be decoded costs its own call, not the others of the connection.
+4. JSON requests are read as the gateway of etcd 3.6 and later reads them. Older ones accept a little more and
+   a little less, so it is the response that says whether a request was refused.
 """
 
 from __future__ import annotations
@@ -18,10 +20,12 @@ from typing import Any, Final
 from urllib.parse import unquote, urlsplit
 
 from gauntlet.api.errors import Code, RpcError, classify
+from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
 from gauntlet.api.wire import status
 from gauntlet.api.wire.client_connection import HTTP_CODES
 from gauntlet.api.wire.json_values import JsonValues
+from gauntlet.api.wire.protojson import JsonError, read_message
 from gauntlet.harness.relay.calls import Call, Caller, Undecodable
 from gauntlet.harness.transport.gateway import gateway_path
 from google.protobuf import json_format
@@ -39,7 +43,7 @@ _ALIASES: Final = re.compile(r"^/v3(alpha|beta)?/(kv/(?=lease/))?")
 _SOCKET_TOKEN: Final = re.compile(r"(?:^Bearer, *|[ ;]token=)([^; ]+)")
 _MALFORMED: Final = (
     *(Undecodable, DecodeError, json_format.ParseError, RpcError, zlib.error),
-    *(ValueError, TypeError, RecursionError),
+    *(JsonError, ValueError, TypeError, RecursionError),
 )
 
 
@@ -114,7 +118,7 @@ class Exchange:
     def _give_up(self, call: Call, error: Exception) -> None:
         self._end(UNREADABLE)
         doubt = f"{error if isinstance(error, Undecodable) else 'a malformed message'} in {call.method.name}"
-        if call.method.unary:
+        if not call.method.client_streaming:
             self._doubt = doubt
         else:  # a stream can be served for long, and refused in the end
             self._caller.undecoded(doubt)
@@ -126,6 +130,8 @@ class Exchange:
             return classify(int(code), unquote(headers.get("grpc-message", "")), path) if int(code) else None
         if (http := headers.get(":status", "")) in ("101", "200"):
             return None
+        if http == "400" and self._doubt:
+            return RpcError(Code.INVALID_ARGUMENT, "HTTP 400", definite=True)
         unserved = http in ("301", "307", "308", "405", "501")
         return classify(
             Code.UNIMPLEMENTED if unserved else HTTP_CODES.get(http.encode(), Code.UNKNOWN), f"HTTP {http}"
@@ -175,33 +181,39 @@ def _messages(buffer: bytearray, headers: Headers) -> Iterator[bytes]:
 
 class _Json(Exchange):
     """The gateway acts on a JSON value as soon as it is whole. Of a single request it ignores what follows,
-    and it takes an empty body for an empty message."""
+    and it takes an empty body for an empty message. It stops reading a stream at a malformed value."""
 
     def __init__(self, caller: Caller, call: Call) -> None:
         super().__init__(caller, call=call)
         self._sent, self._received = JsonValues(), JsonValues()
-        self._complete = False
+        self._complete = self._malformed = False
+        self._unanswered = 0  # requests of a stream that get exactly one response: to create, to keep alive
 
     def _requests(self, call: Call, data: bytes, last: bool) -> None:
-        if self._complete:
-            return
-        for value in _values(self._sent, data):
-            call.request(_parse(value, call.method.request))
+        try:
+            for text in () if self._complete else _texts(self._sent, data, last):
+                for _ in read_message(text, message := call.method.request(), first=True):
+                    pass
+                call.request(message)
+                self._unanswered += not isinstance(message, pb.WatchRequest) or message.HasField(
+                    "create_request"
+                )
+                if not call.method.client_streaming:
+                    self._complete = True
+                    return
+        except JsonError:
             if not call.method.client_streaming:
-                self._complete = True
-                return
-        if last and self._sent.rest():
-            raise Undecodable("a truncated message")
-        if last and not call.method.client_streaming:
+                raise
+            self._complete = self._malformed = True
+            call.half_close()
+        if last and not (call.method.client_streaming or self._complete):
             call.request(call.method.request())
 
     def _responses(self, call: Call, data: bytes, last: bool) -> None:
         if self.response_headers.get(":status") in ("101", "200"):
-            for value in _values(self._received, data):
+            for text in _texts(self._received, data, last):
                 if self._call:
-                    self._response(call, value)
-            if last and self._received.rest():
-                raise Undecodable("a truncated message")
+                    self._response(call, json.loads(text))
             return
         self._received.feed(data)
         if last:
@@ -212,16 +224,24 @@ class _Json(Exchange):
         if error := _refusal(value, call):
             self._end(error)
             return
-        call.response(_parse(value.get("result", value), call.method.response))
+        message = call.method.response()
+        json_format.ParseDict(_object(value.get("result", value)), message, ignore_unknown_fields=True)
+        self._unanswered -= getattr(message, "created", True)
+        if self._malformed and self._unanswered < 0:
+            raise Undecodable("a malformed message")
+        call.response(message)
         if call.method.unary:
             self._end(None)
 
 
-def _values(values: JsonValues, data: bytes) -> Iterator[Any]:
+def _texts(values: JsonValues, data: bytes, last: bool) -> Iterator[bytes]:
+    """The whole values, and in the end what is left."""
     values.feed(data)
     while (value := values.take()) is not None or values.busy:
         if value is not None:
-            yield json.loads(value)
+            yield value
+    if last and (rest := values.rest()):
+        yield rest
 
 
 def _object(value: Any) -> dict[str, Any]:
@@ -230,14 +250,11 @@ def _object(value: Any) -> dict[str, Any]:
     return value
 
 
-def _parse(value: Any, kind: type[Any]) -> Any:
-    return json_format.ParseDict(_object(value), kind(), ignore_unknown_fields=True)
-
-
 def _refusal(value: Any, call: Call) -> RpcError | None:
     """A stream wraps its error, and before etcd 3.6 calls the code `grpc_code`."""
     error = value["error"] if isinstance(_object(value).get("error"), dict) else value
     code = error.get("grpc_code", error.get("code"))
-    return (
-        classify(code, str(error.get("message", error.get("error", ""))), call.method.path) if code else None
-    )
+    message = str(error.get("message", error.get("error", "")))
+    if code == Code.INVALID_ARGUMENT and not message.startswith("etcdserver:"):  # the gateway's own
+        return RpcError(Code.INVALID_ARGUMENT, message, definite=True)
+    return classify(code, message, call.method.path) if code else None

@@ -19,9 +19,9 @@ from collections.abc import Callable, Iterator, Mapping
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.wire.http_types import HttpRequest, HttpResponder
 from gauntlet.api.wire.json_values import JsonValues
+from gauntlet.api.wire.protojson import JsonError, read_message
 from gauntlet.api.wire.turns import Turns
 from gauntlet.api.wire.types import DEFECT, Answer, Context, Method, Rest, StreamReceiver
-from gauntlet.reference.server.gateway.decode import JsonError, read_message
 from gauntlet.reference.server.gateway.encode import (
     error_body,
     error_line,

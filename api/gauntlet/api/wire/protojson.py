@@ -21,13 +21,12 @@ import base64
 import binascii
 import json
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from decimal import Decimal, InvalidOperation
 from itertools import count
 from json import JSONDecodeError
 from typing import Any, Final
 
-from gauntlet.reference.steps import Steps
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
@@ -68,7 +67,7 @@ class JsonError(Exception):
     """The text is not such a message; the words are what the client is told."""
 
 
-def read_message(data: bytes, message: Message, *, first: bool = False) -> Steps[None]:
+def read_message(data: bytes, message: Message, *, first: bool = False) -> Generator[None, None, None]:
     """Fills `message` from one JSON value, or from the first of several. JsonError when it cannot be; the
     message may be half filled."""
     if data.count(b",") > MOST_COMMAS:
@@ -182,7 +181,7 @@ class _Reader:
         self._text = text
         self._at = 0
 
-    def message(self, message: Message, depth: int) -> Steps[None]:
+    def message(self, message: Message, depth: int) -> Generator[None, None, None]:
         if depth >= MAX_DEPTH:
             raise JsonError("proto: exceeded max recursion depth")
         word, start = self._next()
@@ -211,7 +210,7 @@ class _Reader:
 
     def _field(
         self, message: Message, field: FieldDescriptor, raw: str, start: int, unions: set[str], depth: int
-    ) -> Steps[None]:
+    ) -> Generator[None, None, None]:
         if self._peek() == "null":
             self._next()
             return
@@ -232,7 +231,7 @@ class _Reader:
         if value is not None:
             setattr(message, field.name, value)
 
-    def _list(self, message: Message, field: FieldDescriptor, depth: int) -> Steps[None]:
+    def _list(self, message: Message, field: FieldDescriptor, depth: int) -> Generator[None, None, None]:
         word, start = self._next()
         if word != "[":
             raise self._unexpected(word, start)
@@ -347,12 +346,14 @@ def _integer(text: str, low: int, high: int) -> Any:
 
 
 def _bytes(text: str) -> Any:
-    """Base64 as Go decodes it: either alphabet but not both, padding only if the length wants it."""
+    """Base64 as Go decodes it: either alphabet but not both, padding only if the length wants it. Line
+    ends count for that length, and are then passed over."""
+    padded = len(text) % 4 == 0
     text = text.replace("\r", "").replace("\n", "") if "\n" in text or "\r" in text else text
     url = "-" in text or "_" in text
     if url and ("+" in text or "/" in text):
         return _INVALID
-    if len(text) % 4:
+    if not padded:
         if "=" in text:
             return _INVALID
         text += "=" * (-len(text) % 4)
