@@ -224,7 +224,15 @@ class Code(StrEnum):
     DUPLICATE_SUM = "two adds told the same sum"
 
     # application
+    LEASED_KEY_NOT_RESTORED = "leased key not restored"
+    LOCK_NOT_USED = "lock no longer used"
+    NOT_READY_AGAIN = "not ready again"
+    REQUESTS_STOPPED = "requests stopped"
     RETRY_APPLIED_TWICE = "retry applied twice"
+    RETRY_CANNOT_SUCCEED = "retry that cannot succeed"
+    UPDATE_LOST = "update lost"
+    VERIFY_FAILED = "verification failed"
+    WATCH_NOT_RESUMED = "watch not resumed"
     WATCH_RESUMED_WITH_GAP = "watch resumed with a gap"
     WRITE_UNDER_LOST_LOCK = "write under a lost lock"
     WRITE_WITHOUT_LOCK = "write without the lock"

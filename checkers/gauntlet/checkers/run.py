@@ -158,6 +158,8 @@ class Run:
     """Of an application's locks before this epoch, as the check `application` of the one before gave them."""
     traits: Collection[str] = ()
     """In which the store may differ from etcd (`traits.apply_traits`)."""
+    recovered: Sequence[Fields] = ()
+    """What an application did after each phase of faults, as in members.json."""
     derived: dict[object, Any] = field(default_factory=dict, init=False, repr=False, compare=False)
     """The results of the functions with `once`."""
 

@@ -25,8 +25,11 @@ DEFAULT_FAULTS = "all"
 NO_WORKLOAD = "none"
 UNLIMITED = 365 * 86_400.0  # as a duration: until the command exits, or a standing cluster is stopped
 FOR_APPLICATIONS = {"workload": NO_WORKLOAD, "duration": UNLIMITED}  # their defaults
-OF_A_COMMAND = ("copies", "ready", "ready_timeout")  # fields that need one
-OF_THE_RELAY = ("locks", "digests")
+COMMAND_FAULTS = "traffic,all"  # the default with a command
+SERVICE_SECONDS = 60.0  # the duration of a run with those faults, and with --copies or --lock
+OF_A_COMMAND = ("copies", "ready", "ready_timeout", "recovery", "writer", "verify")  # fields that need one
+OF_THE_RELAY = ("locks", "digests", "port")
+TIMES = ("duration", "timeout", "until", "ready_timeout", "epoch", "recovery")  # fields that take a unit
 MOST_COPIES = 64
 LEAST_DURATION = 0.5  # seconds
 ELECTION_MS = 1000  # the election time-out of a member that is told none
@@ -107,16 +110,20 @@ class Plan:
     allow_used_prefix: bool = False  # use the prefix even where the run's keys harm another client
     profile: str = ""  # how the store differs from etcd: the name of an API, or a file
     episodes: tuple[str, ...] = ()  # in place of steady load and a schedule of faults (faults/episode.py)
+    recovery: float = 30.0  # seconds that the copies get after a fault
+    writer: str = ""  # a shell command beside the copies, which is spared the faults and not judged
+    verify: str = ""  # a shell command that runs last, and fails the run if it fails
+    port: int = 0  # on which the first member can be reached too
 
     def __post_init__(self) -> None:
         for name in ("nodes", "clients", "keys"):
             if getattr(self, name) < 1:
                 raise PlanError(f"--{name} must be at least 1, not {getattr(self, name)}")
-        for name in ("rate", "timeout", "duration", "ready_timeout"):
+        for name in ("rate", "timeout", "duration", "ready_timeout", "recovery"):
             value = getattr(self, name)
             if not math.isfinite(value) or value <= 0:
                 raise PlanError(f"{option_of(name)} must be a number above 0, not {value:g}")
-        for name, least, most in (("copies", 1, MOST_COPIES), ("fault_scale", 0.1, 1000)):
+        for name, least, most in (("copies", 1, MOST_COPIES), ("fault_scale", 0.1, 1000), ("port", 0, 65535)):
             if not least <= (value := getattr(self, name)) <= most:
                 raise PlanError(f"{option_of(name)} must be from {least} to {most}, not {value}")
         for lock in self.locks:
@@ -313,7 +320,7 @@ class Plan:
         value = list(map(_named, value)) if isinstance(value, tuple | list) else _named(value)
         if name == "prefix" and isinstance(value, str):
             value = as_typed(value)
-        if name in ("duration", "timeout", "until", "ready_timeout", "epoch") and isinstance(value, str):
+        if name in TIMES and isinstance(value, str):
             with suppress(ValueError):
                 value = seconds(value)
         cls.from_json({"target": "endpoints:" if name == "credentials" else DEFAULT.target, name: value})
@@ -338,7 +345,7 @@ class Plan:
             option = option_of(field.name)
             default = getattr(SIMULATED if simulated else DEFAULT, field.name)
             if self.relayed:
-                default = FOR_APPLICATIONS.get(field.name, default)
+                default = for_applications(self.to_json()).get(field.name, default)
             always = field.name == "seed" or (field.name == "target" and not simulated)
             if field.name in _NEVER or (field.name in _EXTERNAL and not self.foreign):
                 continue
@@ -360,6 +367,20 @@ class Plan:
         if colon and member.startswith("m") and member[1:].isdigit():
             return member, rest
         return None, setting
+
+
+def for_applications(given: Mapping[str, Any]) -> dict[str, Any]:
+    """The defaults of a run with a command or a standing cluster, by its other values. Copies and locks are
+    the marks of a service, which would never end."""
+    if not given.get("application"):
+        return dict(FOR_APPLICATIONS)
+    usual = given.get("faults", COMMAND_FAULTS) == COMMAND_FAULTS and not given.get("phases")
+    service = usual and (given.get("copies", 1) != 1 or given.get("locks"))
+    return {
+        **FOR_APPLICATIONS,
+        "faults": COMMAND_FAULTS,
+        "duration": SERVICE_SECONDS if service else UNLIMITED,
+    }
 
 
 def load_of(stored: Mapping[str, Any]) -> str:
@@ -419,4 +440,4 @@ _OPTIONS = {
 }
 _NEVER = ("keep_data", "application", "standing")
 _EXTERNAL = ("prefix", "disposable", "write_budget", "allow_used_prefix")  # make a difference only there
-_WITH_SECRETS = ("target", "flags", "env", "application", "ready", "toxiproxy")
+_WITH_SECRETS = ("target", "flags", "env", "application", "ready", "toxiproxy", "writer", "verify")

@@ -29,7 +29,7 @@ from gauntlet.harness.application.process import ENDPOINTS
 from gauntlet.harness.engine.observer import Observer, Stop
 from gauntlet.harness.engine.prepare import PreparedRun, prepare, standing_target
 from gauntlet.harness.errors import HarnessError, RunFailed
-from gauntlet.harness.plan import FOR_APPLICATIONS, NotPossible, Plan, PlanError
+from gauntlet.harness.plan import DEFAULT_FAULTS, NotPossible, Plan, PlanError, for_applications
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.redaction import redact_logs
 from gauntlet.harness.run import RunResult, conclude, default_directory, discard, record, recording, tidy
@@ -65,9 +65,9 @@ OF_THE_CLUSTER = frozenset(
 
 def plan_values(given: Mapping[str, Any]) -> dict[str, Any]:
     """For `Plan.changed`. Tests give workload, faults and checks as a name, a class or a list of both."""
-    values = (
-        {**FOR_APPLICATIONS, **given} if given.get("application") or given.get("standing") else dict(given)
-    )
+    values = dict(given)
+    if given.get("application") or given.get("standing"):
+        values = for_applications(given) | values
     for field_name in values.keys() & {"workload", "faults", "checks"}:
         value = values[field_name]
         parts = value if isinstance(value, list | tuple) else [value]
@@ -102,6 +102,13 @@ class Settings:
     def changed(self, changes: Mapping[str, Any]) -> Plan:
         """The plan of one run."""
         seed = {"seed": secrets.randbelow(2**31)} if self.draws_seed else {}
+        if changes.get("application") and not changes.keys() & {
+            "faults",
+            "phases",
+        }:  # the test's mark decides
+            own = {"phases": self.plan.phases} if self.plan.phases else {}
+            own |= {"faults": self.plan.faults} if self.plan.faults != DEFAULT_FAULTS else {}
+            changes = {**own, **changes}
         return self.plan.changed({**seed, **plan_values(changes)})
 
 

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Final
 
 from gauntlet.checkers.application import fencing, watch_gaps
-from gauntlet.checkers.application.claims import Lock
+from gauntlet.checkers.application.claims import Locks
+from gauntlet.checkers.application.guards import Guard
+from gauntlet.checkers.application.lost_updates import lost_updates
 from gauntlet.checkers.application.retries import repeated_writes
 from gauntlet.checkers.application.traffic import Traffic
 from gauntlet.checkers.check import checker
+from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd.watches import order
-from gauntlet.checkers.guarantees import Tally
+from gauntlet.checkers.guarantees import Finding, Tally
 from gauntlet.checkers.lease.check import check_leases
 from gauntlet.checkers.run import UNLIMITED, Run
 from gauntlet.checkers.store.check import check_etcd
@@ -19,14 +23,16 @@ from gauntlet.checkers.watch.check import check_watch
 from porcupine.search import Verdict
 
 NAME: Final = "application"
+RECOVERED: Final = "recovered"
 HOLDERS: Final = "holders"  # in the details of an epoch: `Run.holders` of the next
 
 
 @checker(
     NAME,
-    "A recorded application resumes its watches without a gap, and fences its writes under a lock.",
+    "A recorded application resumes its watches without a gap, fences its writes, and recovers from faults.",
     resumed="a process whose watch broke continues where it stopped, or reads the keys again",
     fenced="a write under a guarded prefix takes effect only while its process holds the lock or leads",
+    recovered="after a fault it watches, keeps its leased keys, uses its lock and is ready, as it did before",
 )
 def check_application(run: Run, tally: Tally) -> CheckResult:
     """Notes are the result's `remarks`; they do not change the verdict."""
@@ -34,12 +40,13 @@ def check_application(run: Run, tally: Tally) -> CheckResult:
         idle = {HOLDERS: list(run.holders)} if run.holders else {}
         return tally.result(NAME, "", idle, nothing="no application was recorded: there is nothing to check")
     traffic = Traffic(run)
-    locks = [(_bytes(name), _bytes(prefix)) for name, prefix in dict.fromkeys(run.locks)]
-    for note in repeated_writes(traffic):
+    guards = [Guard(_bytes(name), _bytes(prefix)) for name, prefix in dict.fromkeys(run.locks)]
+    findings = list(_lapses(run, tally))
+    for note in (*lost_updates(traffic), *repeated_writes(traffic)):
         tally.remark(note)
-    named = {name: Lock(name, traffic) for name, _ in locks}
-    findings = [
-        *fencing.unfenced_writes(traffic, named, locks, tally),
+    named = Locks(traffic, guards)
+    findings += [
+        *fencing.unfenced_writes(traffic, named, guards, tally),
         *watch_gaps.watch_gaps(traffic, tally),
     ]
     doubt = _store_violation(run) if findings else ""
@@ -48,12 +55,26 @@ def check_application(run: Run, tally: Tally) -> CheckResult:
             tally.doubt(finding.guarantee, f"{finding.brief}, but {doubt}")
         else:
             tally.fail(finding)
-    result = _result(run, tally, bool(locks))
+    result = _result(run, tally, bool(guards))
     if run.end_ns < UNLIMITED:
         result.details[HOLDERS] = [
             each for lock in named.values() for each in lock.handed_on(run.end_revision)
         ]
     return result
+
+
+def _lapses(run: Run, tally: Tally) -> Iterator[Finding]:
+    """The run has judged these as it waited for them."""
+    labels = {code.id: code for code in Code}
+    for record in run.recovered:
+        tally.saw(RECOVERED, bool(record["habits"]))
+        for lapse in record["lapses"]:
+            label = labels.get(lapse["code"], lapse["code"])
+            finding = Finding(RECOVERED, label, lapse["text"], at_ns=lapse["at_ns"], brief=lapse["brief"])
+            if lapse["by_choice"]:
+                tally.remark(finding)
+            else:
+                yield finding
 
 
 def _bytes(value: str | bytes) -> bytes:
@@ -74,10 +95,14 @@ def _result(run: Run, tally: Tally, declared: bool) -> CheckResult:
         f"resumed watches: {tally.checked.get(watch_gaps.GUARANTEE, 0)}",
         f"guarded writes: {tally.checked.get(fencing.GUARANTEE, 0)}" if declared else "no lock declared",
     ]
+    recovered = [record for record in run.recovered if record["habits"] and record["seconds"] is not None]
+    if recovered:
+        slowest = max(record["seconds"] for record in recovered)
+        counts.append(f"recoveries: {len(recovered)}, the slowest in {slowest:.1f} s")
     if tally.remarks:
         counts.append(f"notes: {tally.counts['remarks']}")
     subject = ", ".join(counts)
-    result = tally.result(NAME, subject, {}, run.faults)
+    result = tally.result(NAME, subject, {RECOVERED: list(run.recovered)}, run.faults)
     result.exercised = True
     if tally.unproven and not tally.findings:
         result.summary = "; ".join(dict.fromkeys(tally.unproven.values()))

@@ -11,11 +11,12 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from operator import attrgetter
 from typing import Any, Final
 
+from gauntlet.checkers.application.guards import Guard
 from gauntlet.checkers.application.traffic import Traffic
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.watches import order, text_of
@@ -50,15 +51,16 @@ class Claim:
 class Lock:
     """`claims`: oldest first. `holders`: those that came to hold the lock, in that order."""
 
-    def __init__(self, name: bytes, traffic: Traffic) -> None:
+    def __init__(self, name: bytes, locks: Locks) -> None:
         self.name = name
         self.claims: list[Claim] = []
         self.holders: list[Claim] = []
+        traffic, revisions = locks.traffic, locks.revisions.get(name, ())
         store = traffic.store
-        held = (kv for changes in store.changes.values() for key, kv in changes if key == name)
+        held = (kv for revision in revisions for key, kv in store.changes[revision] if key == name)
         self._single = any(kv and kv.lease for kv in (store.get(name, store.first), *held))
-        self._replay(traffic)
-        self._attribute(traffic)
+        self._replay(traffic, revisions, locks.initial)
+        self._attribute(locks)
         self._inherit(traffic.run.holders)
         self.keys = {claim.key for claim in self.claims}
 
@@ -101,13 +103,12 @@ class Lock:
             return key == self.name
         return b"/" in key and key.rpartition(b"/")[0].rstrip(b"/") == self.name.rstrip(b"/")
 
-    def _replay(self, traffic: Traffic) -> None:
+    def _replay(self, traffic: Traffic, revisions: Iterable[int], initial: Sequence[Change]) -> None:
         store = traffic.store
-        initial = sorted(store.range(*store.scope, store.first), key=lambda kv: kv.create_revision or 0)
         queue: dict[bytes, Claim] = {}
-        for revision in (store.first, *store.changes):
+        for revision in (store.first, *revisions):
             authors = traffic.authors.get(revision, [])
-            for key, kv in store.changes.get(revision) or [Change(kv.key, kv) for kv in initial]:
+            for key, kv in store.changes.get(revision) or initial:
                 if not self._has(key):
                     continue
                 lease, claim = kv.lease if kv else 0, queue.get(key)
@@ -126,25 +127,9 @@ class Lock:
                 first.held = revision
                 self.holders.append(first)
 
-    def _attribute(self, traffic: Traffic) -> None:
+    def _attribute(self, locks: Locks) -> None:
         """A claim belongs to whoever requested it, and to whoever obtained or renewed its lease."""
-        lessees: dict[int, set[Process]] = defaultdict(set)
-        terms: dict[int, list[tuple[int, int]]] = defaultdict(list)  # by lease: (ns of a renewal, TTL in s)
-        requests: dict[bytes, list[Operation]] = defaultdict(list)
-        releases: dict[bytes | int, list[Operation]] = defaultdict(list)  # by key or by lease
-        for process, operations in traffic.calls.items():
-            for operation in operations:
-                call = operation.call
-                if isinstance(operation.response, (c.GrantAnswer, c.KeepAliveAnswer)):
-                    lessees[operation.response.id].add(process)
-                    terms[operation.response.id].append((operation.call_time_ns, operation.response.ttl or 0))
-                elif isinstance(call, c.Revoke):
-                    releases[call.id].append(operation)
-                elif isinstance(call, c.Other) and call.rpc in RELEASE:
-                    releases[_key(call.request)].append(operation)
-                elif isinstance(call, c.Other) and call.rpc in ACQUIRE:
-                    asked = b"%s/%x" % (c.data(call.request.get("name", "")), call.request.get("lease", 0))
-                    requests[_key(operation.response or {}) or asked].append(operation)
+        traffic, requests, releases = locks.traffic, locks.requests, locks.releases
         for claim in self.claims:
             # A session uses the same key each time that it takes the lock.
             since = traffic.known.shown.last_without(claim.created)
@@ -152,10 +137,50 @@ class Lock:
             claim.requests += _overlapping(requests[claim.key], since, until)
             claim.releases += _overlapping(releases[claim.key] + releases[claim.lease], since, until)
             claim.cut_short = not claim.releases and any(
-                at <= until < at + ttl * 10**9 for at, ttl in terms[claim.lease]
+                at <= until < at + ttl * 10**9 for at, ttl in locks.terms[claim.lease]
             )
             requesters = filter(None, (traffic.process(each.client) for each in claim.requests))
-            claim.owners = lessees[claim.lease].union(requesters)
+            claim.owners = locks.lessees[claim.lease].union(requesters)
+
+
+class Locks(dict[bytes, Lock]):
+    """By name: each declared lock that had a key, now or in an earlier epoch; others when asked for."""
+
+    def __init__(self, traffic: Traffic, guards: Sequence[Guard]) -> None:
+        self.traffic, store = traffic, traffic.store
+        if not guards:
+            return
+        pairs = sorted(store.range(*store.scope, store.first), key=lambda kv: kv.create_revision or 0)
+        self.initial = [Change(kv.key, kv) for kv in pairs if kv.lease]
+        self.revisions: dict[bytes, dict[int, None]] = {
+            order(held["lock"]): {} for held in traffic.run.holders
+        }
+        for revision, changes in ((0, self.initial), *store.changes.items()):
+            for name in filter(None, (guard.claimed_by(key) for guard in guards for key, _ in changes)):
+                self.revisions.setdefault(name, {}).update({revision: None} if revision else {})
+        self.lessees: dict[int, set[Process]] = defaultdict(set)
+        self.terms: dict[int, list[tuple[int, int]]] = defaultdict(list)  # (ns of a renewal, TTL)
+        self.requests: dict[bytes, list[Operation]] = defaultdict(list)
+        self.releases: dict[bytes | int, list[Operation]] = defaultdict(list)  # by key or by lease
+        for process, operations in traffic.calls.items():
+            for operation in operations:
+                call = operation.call
+                if isinstance(operation.response, (c.GrantAnswer, c.KeepAliveAnswer)):
+                    self.lessees[operation.response.id].add(process)
+                    self.terms[operation.response.id].append(
+                        (operation.call_time_ns, operation.response.ttl or 0)
+                    )
+                elif isinstance(call, c.Revoke):
+                    self.releases[call.id].append(operation)
+                elif isinstance(call, c.Other) and call.rpc in RELEASE:
+                    self.releases[_key(call.request)].append(operation)
+                elif isinstance(call, c.Other) and call.rpc in ACQUIRE:
+                    asked = b"%s/%x" % (c.data(call.request.get("name", "")), call.request.get("lease", 0))
+                    self.requests[_key(operation.response or {}) or asked].append(operation)
+        self.update((name, Lock(name, self)) for name in self.revisions)
+
+    def __missing__(self, name: bytes) -> Lock:
+        return self.setdefault(name, Lock(name, self))
 
 
 def _key(message: Any) -> bytes:

@@ -10,11 +10,12 @@ the same transaction. Otherwise the write is
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from gauntlet.checkers.application.claims import Claim, Lock
+from gauntlet.checkers.application.claims import Claim, Lock, Locks
+from gauntlet.checkers.application.guards import Guard
 from gauntlet.checkers.application.traffic import Traffic
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
@@ -36,19 +37,18 @@ FIX: Final = (
 
 
 def unfenced_writes(
-    traffic: Traffic, locks: Mapping[bytes, Lock], declared: Sequence[tuple[bytes, bytes]], tally: Tally
+    traffic: Traffic, locks: Locks, guards: Sequence[Guard], tally: Tally
 ) -> Iterator[Finding]:
-    """The violations, for (lock name, guarded prefix) pairs. Counts, notes and doubts go to the tally."""
+    """The violations. Counts, notes and doubts go to the tally."""
     lock_keys = {key for lock in locks.values() for key in lock.keys}
-    for name, prefix in declared:
-        lock = locks[name]
-        if not any(claim.owners for claim in lock.holders):
-            tally.doubt(GUARANTEE, f"{_NEVER_HELD} {text(name)}; {_leased_keys(traffic)}")
+    for guard in guards:
+        own = (lock for name, lock in locks.items() if guard.claimed_by(name.rstrip(b"/")) == name)
+        if not any(claim.owners for lock in own for claim in lock.holders):
+            tally.doubt(GUARANTEE, f"{_NEVER_HELD} {text(guard.name)}; {_leased_keys(traffic)}")
             continue
         written = False
-        for revision, changes in traffic.store.changes.items():
-            keys = [key for key, _ in changes if key.startswith(prefix) and key not in lock_keys]
-            authors = traffic.authors[revision] if keys else []
+        for revision, name, keys in _guarded_changes(traffic, guard, lock_keys):
+            lock, authors = locks[name], traffic.authors[revision]
             processes = [process for each in authors if (process := traffic.process(each.client))]
             if not authors or len(processes) < len(authors) or revision > traffic.run.end_revision:
                 continue
@@ -71,7 +71,19 @@ def unfenced_writes(
             else:
                 tally.remark(writes[-1].finding(excuse))
         if not written:
-            tally.doubt(GUARANTEE, f"{_NEVER_WROTE} {text(prefix)}")
+            tally.doubt(GUARANTEE, f"{_NEVER_WROTE} {text(guard.prefix)}")
+
+
+def _guarded_changes(
+    traffic: Traffic, guard: Guard, lock_keys: Container[bytes]
+) -> Iterator[tuple[int, bytes, list[bytes]]]:
+    """A revision, the name of a lock, and the keys of that lock which it changed."""
+    for revision, changes in traffic.store.changes.items():
+        by_lock: dict[bytes, list[bytes]] = {}
+        for key, _ in changes:
+            if key not in lock_keys and (name := guard.lock_of(key)):
+                by_lock.setdefault(name, []).append(key)
+        yield from ((revision, *each) for each in by_lock.items())
 
 
 def is_idle(doubt: str) -> bool:

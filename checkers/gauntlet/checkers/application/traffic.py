@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Hashable, Iterator
 from functools import cached_property
+from typing import Final
 
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.requests import deletes, puts
@@ -12,6 +13,9 @@ from gauntlet.checkers.model.compare import same_changes
 from gauntlet.checkers.run import Process, Run
 from gauntlet.checkers.timeline.known import known_store
 from porcupine.history import Operation
+
+WRITER: Final = "writer"  # the processes of --writer and --verify, which are not judged
+VERIFIER: Final = "verify"
 
 
 class Traffic:
@@ -27,8 +31,9 @@ class Traffic:
                 self.calls[process].append(operation)
 
     def process(self, client: Hashable) -> Process | None:
-        """None for Gauntlet's own clients."""
-        return self.run.processes.get(client)
+        """None for Gauntlet's own clients, and the run's other commands."""
+        process = self.run.processes.get(client)
+        return None if process is None or process.name in (WRITER, VERIFIER) else process
 
     def seen_ns(self, revision: int) -> int:
         """When any client first saw the store at this revision or a later one."""

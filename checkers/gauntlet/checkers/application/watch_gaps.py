@@ -23,7 +23,7 @@ from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.requests import within
 from gauntlet.checkers.etcd.watches import Delivery, Watcher, order, span, text_of
 from gauntlet.checkers.etcd.words import text
-from gauntlet.checkers.guarantees import Finding, Tally, listed, seconds
+from gauntlet.checkers.guarantees import Finding, Tally, active, listed, seconds
 from gauntlet.checkers.run import Process
 from gauntlet.checkers.timeline.known import NEVER
 from porcupine.history import Operation
@@ -35,6 +35,7 @@ FIX: Final = (
     "Usual fix: resume from the revision after the last event received. If that revision is compacted, list"
     " the keys again and watch from the revision after the list's."
 )
+_BY_CHOICE: Final = "It skips changes of these keys without any fault too."
 
 
 class _Watch(NamedTuple):
@@ -82,6 +83,7 @@ class _Observer:
 
     def gaps(self, tally: Tally) -> Iterator[Finding]:
         """Compares each watch with the one that it continues."""
+        gaps = []
         furthest: dict[object, _Watch] = {}
         for new in filter(None, map(_accepted, self.watchers)):
             old = furthest.setdefault(_subject(new.watcher), new)
@@ -90,14 +92,25 @@ class _Observer:
             if old is new or _ended_ns(old.watcher) > new.watcher.call_ns or self._at_a_border(new):
                 continue
             tally.saw(GUARANTEE)
-            if not (missed := self._missed(old, new)):
-                continue
-            if excuse := self._excuse(old, new, missed):
-                tally.remark(self._finding(old, new, missed, f"{excuse} {FIX}"))
+            if missed := self._missed(old, new):
+                gaps.append((old, new, missed))
+        skipping = {_subject(new.watcher) for old, new, _ in gaps if self._skips_by_choice(old, new)}
+        noted = set()
+        for old, new, missed in gaps:
+            subject = _subject(new.watcher)
+            if excuse := _BY_CHOICE if subject in skipping else self._excuse(old, new, missed):
+                if (subject, excuse) not in noted:
+                    tally.remark(self._finding(old, new, missed, f"{excuse} {FIX}"))
+                noted.add((subject, excuse))
             elif self.traffic.known.tells(missed[0].revision):
                 yield self._finding(old, new, missed, FIX)
             else:
                 tally.doubt(GUARANTEE, f"a watch skipped revision {missed[0].revision}, which is not known")
+
+    def _skips_by_choice(self, old: _Watch, new: _Watch) -> bool:
+        """Did it leave a watch with no fault in force, and take the range up again from then on?"""
+        calm = not active(self.traffic.run.faults, _ended_ns(old.watcher), new.created_ns)
+        return calm and _left(old) and not new.watcher.request.start_revision
 
     def _at_a_border(self, new: _Watch) -> bool:
         """Is its start, or the list that may follow it, in another epoch?"""
@@ -174,7 +187,7 @@ class _Observer:
 
     def _excuse(self, old: _Watch, new: _Watch, missed: list[_Change]) -> str:
         """Why the application may be correct anyway; empty if it is not."""
-        if old.end is None or old.end.kind == "closed" or (old.watcher.left_ns or NEVER) < old.end.at_ns:
+        if _left(old):
             return "It ended the first watch itself, so the two may be unrelated."
         asked_ns = new.watcher.call_ns
         recent = (each for ended, _, each in self._lifetimes if 0 <= asked_ns - ended <= UNRELATED_NS)
@@ -218,6 +231,12 @@ class _Observer:
             brief=f"{name} resumed a watch at revision {new.start} instead of {old.reached + 1}, and missed"
             f" {count} change{'s' * (count > 1)}",
         )
+
+
+def _left(watch: _Watch) -> bool:
+    """Did the process end it itself?"""
+    end = watch.end
+    return end is None or end.kind == "closed" or (watch.watcher.left_ns or NEVER) < end.at_ns
 
 
 def _subject(watcher: Watcher) -> object:

@@ -14,7 +14,9 @@ from gauntlet.harness.analysis.liveness import check_liveness
 from gauntlet.harness.analysis.member_logs import check_logs
 from gauntlet.harness.confinement.terms import in_mib
 from gauntlet.harness.faults.episode import TRAP
+from gauntlet.harness.faults.triggered import NEVER_AROSE
 from gauntlet.harness.records import earlier
+from gauntlet.harness.records.schema import FaultRecord
 from msgspec import to_builtins
 from porcupine.search import Verdict
 
@@ -57,6 +59,13 @@ def check_faults(run: Run, _tally: Tally, cluster: Cluster) -> CheckResult:
         never = f"no lock was delayed at {', '.join(cluster.idle_sites)}"
         return CheckResult("faults", Verdict.UNKNOWN, never, details)
     summary = f"{details['took_effect']} of {len(done)} faults took effect" if done else "none"
+    names = {each.name for each in done}
+    refused = [each for each in refused if each.name not in names or not _waited_in_vain(each)]
+    details["never_arose"] = {
+        each.name: str(each.evidence.refused).removeprefix(f"{NEVER_AROSE}: ")
+        for each in refused
+        if _waited_in_vain(each)
+    }
     if named := ", ".join({each.name: f"{each.name} ({each.evidence.refused})" for each in refused}.values()):
         if not done:
             return CheckResult("faults", Verdict.UNKNOWN, f"every fault was refused: {named}", details)
@@ -69,6 +78,10 @@ def check_faults(run: Run, _tally: Tally, cluster: Cluster) -> CheckResult:
     return CheckResult(
         "faults", Verdict.UNKNOWN if done and len(in_vain) == len(done) else Verdict.VALID, summary, details
     )
+
+
+def _waited_in_vain(fault: FaultRecord) -> bool:
+    return str(fault.evidence.refused).startswith(NEVER_AROSE)
 
 
 @checker("members", "No member crashed, and every one served again after the faults.")

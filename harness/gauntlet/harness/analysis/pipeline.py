@@ -261,6 +261,7 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
             plan.load, clients, answered, frozenset(load.probes), frozenset(load.triers), load.missing
         )
     run.locks = [lock.partition("=")[::2] for lock in plan.locks]
+    run.recovered = to_builtins(members.recovered)
     unknown = plan.configured_elsewhere or plan.env or plan.spec.has_own_flags
     flags = None if unknown else stored.get("member_flags")
     run.flags = None if flags is None else flags + ["--client-cert-auth"] * plan.tls

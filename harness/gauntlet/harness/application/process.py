@@ -22,6 +22,15 @@ GRACE_SECONDS: Final = 5.0  # between SIGTERM and SIGKILL
 _KILL_SECONDS: Final = 10.0  # only a process of another user survives that long
 ENDPOINTS: Final = "ETCDCTL_ENDPOINTS"
 COPY: Final = "GAUNTLET_COPY"
+ADDRESSES, HOST, PORT = "GAUNTLET_ETCD_ADDRESSES", "GAUNTLET_ETCD_HOST", "GAUNTLET_ETCD_PORT"
+PLACEHOLDERS: Final = {
+    "endpoints": ENDPOINTS,
+    "copy": COPY,
+    "etcd-addresses": ADDRESSES,
+    "etcd-host": HOST,
+    "etcd-port": PORT,
+}
+_PLACEHOLDER: Final = re.compile(rf"(?<!\$)\{{({'|'.join(PLACEHOLDERS)})\}}")
 # What the user's shell may have set for another cluster.
 _OF_A_CLUSTER: Final = re.compile(r"ETCDCTL_(ENDPOINTS|CACERT|CERT|KEY|USER|PASSWORD|DISCOVERY_.*|AUTH_.*)")
 
@@ -52,8 +61,7 @@ class Copy:
 
     def expand(self, text: str) -> str:
         """Other braces stay as they are, and so does a shell's `${endpoints}`."""
-        values = {"endpoints": self.variables[ENDPOINTS], "copy": self.variables[COPY]}
-        return re.sub(r"(?<!\$)\{(endpoints|copy)\}", lambda found: values[found[1]], text)
+        return _PLACEHOLDER.sub(lambda found: self.variables[PLACEHOLDERS[found[1]]], text)
 
     def _environment(self) -> dict[str, str]:
         inherited = {name: value for name, value in os.environ.items() if not _OF_A_CLUSTER.fullmatch(name)}

@@ -22,6 +22,7 @@ class Readiness:
     def __init__(self, text: str) -> None:
         self._kind, _, self._argument = text.partition(":")
         self.pattern: re.Pattern[str] | None = None
+        self.asks = self._kind in ("tcp", "http", "exec")  # the others hold for good once they have
         self.interval = 0.25 if self._kind == "exec" else 0.05
         try:
             if self._kind == "output" and self._argument:

@@ -31,8 +31,9 @@ class Dialers:
     """Names the process behind a connection: a copy, or `pid1234` for any other. A descendant of a
     client acts for it, as under `etcdctl lock`, unless that client is the test that holds the cluster."""
 
-    def __init__(self, copies: Sequence[Copy]) -> None:
-        self._copies = copies
+    def __init__(self, copies: Sequence[Copy], helpers: Sequence[Copy] = ()) -> None:
+        """helpers: the other commands of the run."""
+        self._copies, self._helpers = copies, helpers
         self._lookup = DialerLookup()
         self._names: dict[int, str] = {}
 
@@ -40,11 +41,13 @@ class Dialers:
         self._lookup.close()
 
     async def name(self, dialer: Address, ours: Address) -> str:
-        if len(self._copies) == 1:  # which may be in a container, and so no descendant
-            return self._copies[0].name
+        only = self._copies[0].name if len(self._copies) == 1 else ""  # it may be in a container
+        helpers = [helper.name for helper in self._helpers if helper.running]
+        if only and not helpers:
+            return only
         inode = self._lookup.inode(dialer, ours)
         found = await asyncio.to_thread(self._owner, f"socket:[{inode}]") if inode else ""
-        return found or f"port{dialer[1]}"
+        return found if found in helpers else only or found or f"port{dialer[1]}"
 
     def _owner(self, socket: str) -> str:
         names = self._names
@@ -52,7 +55,7 @@ class Dialers:
             return names[pid]
         living = sessions()
         names = {pid: name for pid, name in names.items() if pid in living}
-        names |= {pid: copy.name for copy in self._copies for pid in copy.pids()}
+        names |= {pid: copy.name for copy in (*self._copies, *self._helpers) for pid in copy.pids()}
         if pid := holder(names, socket) or holder(living, socket):
             parents = (each for each in names if each != os.getpid() and pid in descendants(each))
             if pid not in names:

@@ -14,7 +14,7 @@ from gauntlet.harness.cli.help import option
 from gauntlet.harness.cli.settings import F as F
 from gauntlet.harness.cli.values import Duration, joined, split
 from gauntlet.harness.confinement.terms import as_typed
-from gauntlet.harness.plan import DEFAULT, FOR_APPLICATIONS, MUTANTS, Plan, option_of
+from gauntlet.harness.plan import DEFAULT, MUTANTS, TIMES, Plan, for_applications, option_of
 
 CLUSTER, EXTERNAL, LOAD, FAULTS = "Cluster", "External cluster (endpoints:)", "Load", "Faults"
 APPLICATION = "Application"
@@ -91,7 +91,14 @@ _HELP = {
             "or exec:COMMAND.",
         ),
         "ready_timeout": ("--ready-timeout TIME", "How long to wait for that."),
-        "locks": ("--lock NAME=PREFIX", "Only the holder of this lock or election may write below PREFIX."),
+        "locks": (
+            "--lock NAME=PREFIX",
+            "Only the holder of this lock or election may write below PREFIX; a * in both is one object.",
+        ),
+        "recovery": ("--recovery TIME", "How long the copies get after a fault to do what they did before."),
+        "writer": ("--writer COMMAND", "A shell command beside the copies that is spared the faults."),
+        "verify": ("--verify COMMAND", "A shell command that runs last, and has to exit with 0."),
+        "port": ("--port PORT", "Serve the first member on this port of 127.0.0.1 too, such as 2379."),
         "digests": ("--digests", "Record digests in place of long values."),
     },
     FAULTS: {
@@ -121,7 +128,7 @@ _HELP = {
 }
 FIELDS = {name: (group, *text) for group, options in _HELP.items() for name, text in options.items()}
 _PARSED: dict[str, dict[str, Any]] = {
-    **{name: {"type": Duration()} for name in ("duration", "timeout", "until", "ready_timeout", "epoch")},
+    **{name: {"type": Duration()} for name in TIMES},
     **{
         name: {"callback": joined, "multiple": True}
         for name in ("workload", "faults", "calls", "only", "left_out")
@@ -183,16 +190,14 @@ def make_plan(**values: Any) -> Plan:
     if source("phases") is source("faults") is ParameterSource.COMMANDLINE:
         raise click.UsageError("--plan says what the faults are: leave --faults out")
     if values.get("application") or values.get("standing"):
-        values |= {
-            name: value for name, value in FOR_APPLICATIONS.items() if source(name) is ParameterSource.DEFAULT
-        }
+        given = {name: value for name, value in values.items() if source(name) is not ParameterSource.DEFAULT}
+        values |= for_applications(given) | given
     else:  # a project's settings for its application do not hinder its other runs
         unused = [name for name in _HELP[APPLICATION] if settings.is_from_file(name)]
         settings.pass_over((option_of(name)[2:] for name in unused), "this run has no command")
         values = {name: value for name, value in values.items() if name not in unused}
     plan = Plan(**settings.without_excluded(values))
-    given = (name for name in values if settings.is_typed(name) or settings.is_from_file(name))
-    for name in given:
+    for name in (name for name in values if settings.is_typed(name) or settings.is_from_file(name)):
         if (why := plan.why_unused(name)) and getattr(plan, name) != getattr(DEFAULT, name):
             settings.notes().append(f"passed over {option_of(name)}: {why}")
     return plan

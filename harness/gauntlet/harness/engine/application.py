@@ -3,15 +3,30 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, closing
 from dataclasses import replace
 from functools import partial
 
+from gauntlet.checkers.application.guards import Guard
+from gauntlet.checkers.application.traffic import VERIFIER, WRITER
+from gauntlet.checkers.codes import Code
+from gauntlet.checkers.etcd.watches import order
 from gauntlet.harness.application.access import access, address
+from gauntlet.harness.application.habits import LONGEST_TTL, Habits
 from gauntlet.harness.application.output import Output, last_lines, log_of
-from gauntlet.harness.application.process import COPY, ENDPOINTS, ApplicationError, Copy
+from gauntlet.harness.application.process import (
+    ADDRESSES,
+    COPY,
+    ENDPOINTS,
+    HOST,
+    PORT,
+    ApplicationError,
+    Copy,
+)
 from gauntlet.harness.application.readiness import Readiness
+from gauntlet.harness.application.recovery import Recovery
+from gauntlet.harness.application.routes import HOST as LOOPBACK
 from gauntlet.harness.application.routes import Dialers, own_links
 from gauntlet.harness.engine.fault_choice import possible
 from gauntlet.harness.engine.prepare import PreparedRun
@@ -20,8 +35,9 @@ from gauntlet.harness.engine.store_watch import StoreWatch
 from gauntlet.harness.engine.usage import Usage
 from gauntlet.harness.faults.application import AppCut
 from gauntlet.harness.faults.fault import ROOT, FaultContext
+from gauntlet.harness.faults.triggered import PATIENCE, Moments
 from gauntlet.harness.records.rundir import RunDirectory
-from gauntlet.harness.records.schema import Members
+from gauntlet.harness.records.schema import Lapse, Members, Recovered
 from gauntlet.harness.relay.server import Relay, Route
 from gauntlet.harness.targets.dialer import Address
 from gauntlet.harness.targets.links import Links
@@ -43,6 +59,9 @@ class Application:
         self._run, self._plan, self._directory, self._record = run, run.plan, directory, record
         self._ready = Readiness(run.plan.ready)
         self._copies: list[Copy] = []
+        self._helpers: dict[str, Copy] = {}
+        self._moments: Moments | None = None
+        self.recovery: Recovery | None = None
         self._links: Links | None = None
         self._stack = AsyncExitStack()
 
@@ -67,35 +86,62 @@ class Application:
             return number
 
         plan, stack = self._plan, self._stack
-        for number, name in enumerate(plan.copy_names, 1):
+        addresses = ["{}:{}".format(*self._access.addresses[name]) for name in self._run.target.members]
+        host, _, port = addresses[0].rpartition(":")
+        shared = self.variables | {ADDRESSES: ",".join(addresses), HOST: host, PORT: port}
+        shared |= {"GAUNTLET_SEED": str(plan.seed), "GAUNTLET_RUN": str(self._directory.path.absolute())}
+
+        def process(name: str, number: int, command: Sequence[str]) -> Copy:
             output = Output(log_of(self._directory.path, name), recorder.now, self._ready.pattern)
-            variables = self.variables | {COPY: str(number), "GAUNTLET_SEED": str(plan.seed)}
-            self._copies.append(Copy(name, plan.application, variables, output, recorder.now))
+            return Copy(name, command, shared | {COPY: str(number)}, output, recorder.now)
+
+        self._copies += (process(name, n, plan.application) for n, name in enumerate(plan.copy_names, 1))
+        for name, command in ((WRITER, plan.writer), (VERIFIER, plan.verify)):
+            self._helpers |= {name: process(name, 0, ("sh", "-c", command))} if command else {}
         if any(issubclass(kind, AppCut) for kind in possible(plan, self._run.faults)):
             log = log_of(self._directory.path, "toxiproxy")
             self._links = await stack.enter_async_context(
                 own_links(self._copies, self._members, plan.toxiproxy, log)
             )
-        self._dialers = stack.enter_context(closing(Dialers(self._copies)))
-        relay = Relay(recorder, new_client, store.told)
+        self._dialers = stack.enter_context(closing(Dialers(self._copies, [*self._helpers.values()])))
+        relay = self._relay = Relay(recorder, new_client, store.told)
         stack.push_async_callback(relay.close)
-        for name, where in self._access.addresses.items():
-            await relay.listen(
-                name, where, partial(self._route, name), self._access.tls, self._members[name].tls
-            )
+        fixed = [(next(iter(self._members)), (LOOPBACK, plan.port))] * bool(plan.port)
+        for name, where in (*self._access.addresses.items(), *fixed):
+            route = partial(self._route, name, where)
+            await relay.listen(name, where, route, self._access.tls, self._members[name].tls)
         stack.push_async_callback(self._stop_copies)
+        if self._copies and self._run.faults.faults:
+            self._follow_habits(recorder, store)
 
-    async def _route(self, member: str, peer: Address) -> Route:
-        name = await self._dialers.name(peer, self._access.addresses[member])
-        upstream, life = address(self._members[member].endpoint), 0
+    def _follow_habits(self, recorder: Recorder, store: StoreWatch) -> None:
+        plan = self._plan
+        guards = [Guard(*map(order, lock.partition("=")[::2])) for lock in dict.fromkeys(plan.locks)]
+
+        def lives() -> dict[str, int]:
+            return {copy.name: copy.life for copy in self._copies if not copy.exited}
+
+        habits = Habits(guards, lives, recorder.now, recorder.pending.values())
+        recorder.taps.append(habits.take)
+        store.listener = habits.changed
+        longest_ttl = LONGEST_TTL if plan.unlimited else max(plan.duration, PATIENCE * 2)
+        self._moments = Moments(habits, self._relay.gates, self.over, longest_ttl, plan.fault_scale)
+        self.recovery = Recovery(plan, self._run.target, habits, self._copies, self._ready)
+
+    async def _route(self, member: str, ours: Address, peer: Address) -> Route:
+        """The other commands go past the links that faults break."""
+        name = await self._dialers.name(peer, ours)
+        member, life = self._relay.gates[name].member or member, 0
+        direct = self._run.target.direct_endpoints if name in self._helpers else {}
+        upstream = address(direct.get(member, self._members[member].endpoint))
         if copy := next((each for each in self._copies if each.name == name), None):
             copy.connected, life = True, copy.life
             upstream = self._links.client(member, name).listen if self._links else upstream
-        return Route(name, life, upstream)
+        return Route(name, life, upstream, member)
 
     async def start(self) -> None:
         """Returns when each copy is ready, or has connected and ended. Else ApplicationError."""
-        for copy in self._copies:
+        for copy in (*filter(None, [self._helpers.get(WRITER)]), *self._copies):
             await copy.start()
         self._stack.push_async_callback(ended, asyncio.create_task(self._until_all_exit(), name="command"))
         waiting = self._copies
@@ -123,7 +169,29 @@ class Application:
         self.over.set()
 
     def added_to(self, context: FaultContext) -> FaultContext:
-        return replace(context, copies=list(self._copies), copy_links=self._links)
+        return replace(context, copies=list(self._copies), copy_links=self._links, moments=self._moments)
+
+    async def finish_checks(self) -> None:
+        """While the copies still run: their recovery, and then --verify."""
+        recovered = await self.recovery.finish() if self.recovery else []
+        if verifier := self._helpers.get(VERIFIER):
+            recovered.append(Recovered([], 0, None, await self._verify(verifier)))
+        self._record.recovered = recovered
+
+    async def _verify(self, verifier: Copy) -> list[Lapse]:
+        await verifier.start()
+        try:
+            await asyncio.wait_for(verifier.wait(), self._plan.ready_timeout)
+        except TimeoutError:
+            raise ApplicationError(
+                f"--verify did not end within {self._plan.ready_timeout:g} s (--ready-timeout)"
+            ) from None
+        end, said = verifier.exits[-1], " | ".join(last_lines(verifier.output.path, 8))
+        if end.code in (126, 127):  # the shell's
+            raise ApplicationError(f"--verify could not be run: {said}")
+        brief = str(end).replace(VERIFIER, "--verify", 1)
+        story = f"{brief}. It said: {said}" if said else f"{brief}."
+        return [Lapse(Code.VERIFY_FAILED.id, brief, story, end.at_ns)] * end.failed
 
     async def stop(self) -> None:
         """ApplicationError for a copy that was ready, but never used the cluster."""
@@ -135,8 +203,9 @@ class Application:
         await shielded(self._stack.aclose())
 
     async def _stop_copies(self) -> None:
-        await asyncio.gather(*(copy.stop() for copy in self._copies))
-        self._record.exits = [each for copy in self._copies for each in copy.exits]
+        processes = (*self._copies, *self._helpers.values())
+        await asyncio.gather(*(each.stop() for each in processes))
+        self._record.exits = [end for each in processes if each.name != VERIFIER for end in each.exits]
 
     async def finish(self, etcd: Client) -> None:
         """The final read: its keys may be anywhere."""
@@ -150,7 +219,10 @@ def _require_connection(copy: Copy) -> None:
 
 def _error(copy: Copy, what: str) -> ApplicationError:
     if not copy.connected and not any(each.failed for each in copy.exits):
-        what += f"; it has to use ${ENDPOINTS}, or {{endpoints}} in its arguments"
+        what += (
+            f"; it has to use ${ENDPOINTS}, or in its arguments {{endpoints}} (URLs), {{etcd-addresses}}"
+            " (HOST:PORT,...) or {etcd-host} and {etcd-port}; for a fixed address give --port"
+        )
     if said := last_lines(copy.output.path, 8):
         what += f"; it said: {' | '.join(said)} (output in {copy.output.path})"
     return ApplicationError(what)

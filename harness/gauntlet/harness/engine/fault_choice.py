@@ -18,6 +18,8 @@ from gauntlet.harness.faults.fault import APPLICATION, USERS, Fault
 from gauntlet.harness.faults.plan import LONG
 from gauntlet.harness.faults.plan_file import read_plan
 from gauntlet.harness.faults.registry import GROUPS
+from gauntlet.harness.faults.rounds import with_rounds
+from gauntlet.harness.faults.triggered import Triggered
 from gauntlet.harness.plan import FaultUnavailable, NotPossible, Plan
 from gauntlet.harness.targets.base import CLOCK, DISK, PACKETS, PEER_PACKETS, POWER, TRACED, Target
 
@@ -111,6 +113,11 @@ def named_faults(plan: Plan) -> list[str]:
     return [name for word in plan.faults.split(",") if word.strip() not in GROUPS for name in _names(word)]
 
 
+def owed_faults(plan: Plan) -> list[str]:
+    """Those that get a turn even if the time is up."""
+    return named_faults(plan) + [kind.name() for kind in _kinds(plan) if issubclass(kind, Triggered)]
+
+
 def _kinds(plan: Plan) -> list[type[Fault]]:
     """An application cannot be told to log in, nor can an API server: for them no group switches
     authentication."""
@@ -122,5 +129,7 @@ def _kinds(plan: Plan) -> list[type[Fault]]:
 
 def _draw(plan: Plan, target: Target, seed: str) -> FaultPlan:
     seconds = ROUND_SECONDS if plan.unlimited else plan.duration / plan.fault_scale
-    drawn = make_plan(_kinds(plan), target.member_names, seed, seconds, _capabilities(plan, target))
-    return drawn.scaled(plan.fault_scale)
+    kinds, members, able = _kinds(plan), target.member_names, _capabilities(plan, target)
+    triggered = [kind for kind in kinds if issubclass(kind, Triggered)]
+    drawn = make_plan([kind for kind in kinds if kind not in triggered], members, seed, seconds, able)
+    return with_rounds(drawn, triggered, members, able).scaled(plan.fault_scale)

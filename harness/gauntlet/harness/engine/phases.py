@@ -43,7 +43,7 @@ from gauntlet.harness.engine.compaction_probe import CompactionProbe
 from gauntlet.harness.engine.durable_state import DurableState
 from gauntlet.harness.engine.episode_player import EpisodePlayer, Scene
 from gauntlet.harness.engine.epoch import Epochs, Notes
-from gauntlet.harness.engine.fault_choice import extensions, is_punctual, named_faults
+from gauntlet.harness.engine.fault_choice import extensions, is_punctual, owed_faults
 from gauntlet.harness.engine.liveness import Liveness
 from gauntlet.harness.engine.load import Load
 from gauntlet.harness.engine.observer import LOAD, Observer, Stop, Stopped, View
@@ -309,6 +309,9 @@ class Play:
 
     async def _stop_application(self) -> None:
         """After the recovery, so that it can shut down on a healthy cluster."""
+        if self._application and self.plan.application and not self._found_down:
+            self.phase("waiting for the command to recover")
+            await self.stop.unless(self._application.finish_checks())
         if self._application:
             self.phase("stopping the command" if self.plan.application else "disconnecting the clients")
             await self._application.stop()
@@ -407,9 +410,11 @@ class Play:
         Toxiproxy that does not obey is a failed run."""
         if self._ends_quietly():
             schedule.before_last_heal, schedule.ends_with_a_fault = self._end_load_early, True
-        schedule.punctual, schedule.owed = is_punctual(self.plan), named_faults(self.plan)
+        schedule.punctual, schedule.owed = is_punctual(self.plan), owed_faults(self.plan)
         schedule.after_phase = self._after_phase
         schedule.over = self._over
+        if self._application and self._application.recovery:
+            schedule.around_phase = self._application.recovery.around
         self.view.active = lambda: schedule.active
         try:
             if self.plan.episodes:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Any
 
@@ -30,6 +30,7 @@ class StoreWatch:
         self._seen = dict.fromkeys(clients, 0)
         self._advanced = asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
+        self.listener: Callable[[Sequence[Any]], None] = lambda _events: None  # gets those of every member
 
     async def start(self, seconds: float) -> None:
         """Reads everything once, and watches from there on. A cluster that answers nobody in so many seconds
@@ -63,6 +64,7 @@ class StoreWatch:
         if answer.events:
             self._seen[member] = max(self._seen[member], answer.events[-1].kv.mod_revision)
             self._advanced.set()
+            self.listener(answer.events)
 
     async def told(self, revision: int, seconds: float = 1.0) -> None:
         """Waits until a member has told what this revision did: so many seconds, and longer if the store has

@@ -46,6 +46,7 @@ from gauntlet.harness.targets.base import (
 
 if TYPE_CHECKING:
     from gauntlet.harness.application.process import Copy
+    from gauntlet.harness.faults.triggered import Moments
     from gauntlet.harness.targets.links import Links
     from gauntlet.workloads.client import Client
 
@@ -116,6 +117,8 @@ class FaultContext:
     """Of the run's command; the one that has gone longest without a fault comes first."""
     copy_links: Links | None = None
     """The links of each copy to each member."""
+    moments: Moments | None = None
+    """For faults that the command's traffic triggers."""
 
     def need_all_members(self) -> None:
         """Raises `Refused` while a fault holds any."""

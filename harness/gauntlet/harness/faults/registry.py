@@ -22,9 +22,11 @@ from gauntlet.harness.faults import (
 )
 from gauntlet.harness.faults.fault import APPLICATION, Fault
 from gauntlet.harness.faults.leaderless import Leaderless
+from gauntlet.harness.faults.triggered import TRIGGERED, Triggered
 from gauntlet.harness.tools.cache import ToolError
 
 GROUP = "gauntlet.faults"  # of entry points
+TRAFFIC = "traffic"
 BUILT_IN: tuple[type[Fault], ...] = (
     *(network.Cut, network.Mute, network.Isolate, network.Split, network.Ring, network.Bridge),
     *(network.Latency, network.Bandwidth, network.Slice, network.Reset, network.Flap, network.Late),
@@ -40,6 +42,7 @@ BUILT_IN: tuple[type[Fault], ...] = (
     *(admin.Compact, admin.Defragment, admin.MoveLeader, admin.NoSpace, admin.Grow, admin.SwitchAuth),
     *(disaster.Restore, disaster.ForceNewCluster),
     *(application.AppPause, application.AppKill, application.AppCut),
+    *TRIGGERED,
 )
 
 # What --faults takes beside names, and the kinds of faults in it.
@@ -53,6 +56,7 @@ GROUPS: dict[str, tuple[str, ...]] = {
     "machine": ("recovery", "machine"),
     "admin": ("recovery", "admin"),
     "disaster": ("disaster",),
+    TRAFFIC: (),
 }
 
 
@@ -71,6 +75,8 @@ def known_faults() -> dict[str, type[Fault]]:
 
 def group_of(fault: type[Fault]) -> str:
     """The heading that it is listed under."""
+    if issubclass(fault, Triggered):
+        return TRAFFIC
     return APPLICATION if fault.needs == APPLICATION else fault.kind
 
 
@@ -87,10 +93,12 @@ def parse_faults(text: str) -> list[type[Fault]]:
 
 
 def _meant(word: str, known: dict[str, type[Fault]]) -> list[type[Fault]]:
+    if word == TRAFFIC:
+        return list(TRIGGERED)
     if word in GROUPS:
         return [each for each in BUILT_IN if each.kind in GROUPS[word] and each.in_groups]
     if word == "app":
-        return [each for each in BUILT_IN if each.needs == APPLICATION]
+        return [each for each in BUILT_IN if group_of(each) == APPLICATION]
     if word in known:
         return [known[word]]
     if word in legacy.ALIASES:

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
 from itertools import chain
 from typing import Any, Protocol
 
@@ -64,6 +64,8 @@ class Schedule:
         self.recovered_ns: int | None = None  # when every member last served again after a phase
         self.before_last_heal: Callable[[], None] = lambda: None  # if that fault took effect
         self.after_phase: Callable[[Sequence[dict[str, Any]]], None] = lambda _records: None
+        self.around_phase: Callable[[Sequence[dict[str, Any]]], AbstractAsyncContextManager[object]]
+        self.around_phase = nullcontext  # gets `records`
         self.punctual = False
         self.owed: Collection[str] = ()  # names of faults
         self.ends_with_a_fault = False  # then the last quiet between faults gives way to them
@@ -105,7 +107,8 @@ class Schedule:
                     return
                 if phase.faults:
                     await self.may_begin.wait()
-                    await self._phase(phase, clock)
+                    async with self.around_phase(self.records):
+                        await self._phase(phase, clock)
             if not endless and self._took_effect():
                 return
 

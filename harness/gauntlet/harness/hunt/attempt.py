@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import math
 import os
 import signal
 import sys
@@ -22,7 +23,7 @@ from gauntlet.harness.engine.observer import Observer, Stop
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults import Command
 from gauntlet.harness.hunt.damage import first_damage
-from gauntlet.harness.hunt.symptoms import START, Symptom, alike, evidence, symptoms
+from gauntlet.harness.hunt.symptoms import COMMAND, START, Symptom, alike, evidence, symptoms
 from gauntlet.harness.instrumented.coverage import PROFILE
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RunDirectory, read_lines
@@ -54,6 +55,7 @@ class Outcome:
     sites: tuple[str, ...] = ()  # at which locks were delayed, where there are symptoms
     coverage: str = ""  # the run's profile, until the hunt has merged it
     episodes: tuple[Played, ...] = ()  # those that began
+    suspects: tuple[str, ...] = ()  # the names of the faults of a command's run, the likeliest cause first
 
     def __str__(self) -> str:
         said = self.failed or "; ".join(self.reasons) or self.verdict.value
@@ -132,6 +134,8 @@ def attempt(plan: Plan, path: Path, observer: Observer | None = None) -> Outcome
             if (about.get("at_ns") or 0) > damage.since_ns
         }
         shown = (damage.symptom, *(each for each in shown if not (each.known and each in later)))
+    if result.record.failed_command:
+        shown += (Symptom(COMMAND, alike(result.record.failed_command)),)
     stored, members = directory.read_plan(), members_of(directory)
     return Outcome(
         replace(plan, left_out=stored["left_out"]),
@@ -148,7 +152,15 @@ def attempt(plan: Plan, path: Path, observer: Observer | None = None) -> Outcome
         sites=tuple(stored.get("delayed_at", ())) if shows else (),
         coverage=(directory.path / PROFILE).read_text(encoding="utf-8") if plan.coverage else "",
         episodes=tuple(members.episodes),
+        suspects=_suspects(played, result.record.explanation) if plan.application and shown else (),
     )
+
+
+def _suspects(run: RunDirectory, explanation: Mapping[str, Any] | None) -> tuple[str, ...]:
+    """Those that began before the finding, the latest first."""
+    at_ns = (explanation or {}).get("at_ns") or math.inf
+    before = (each for each in faults_of(run) if each.start_ns <= at_ns and not each.evidence.refused)
+    return tuple(dict.fromkeys(each.name for each in sorted(before, key=lambda each: -each.start_ns)))
 
 
 def outcome_of(plan: Plan, path: Path) -> Outcome:

@@ -23,8 +23,9 @@ from gauntlet.harness.engine.stimuli import faults_named
 from gauntlet.harness.faults import Command, known_faults, make_plan, parse_faults
 from gauntlet.harness.faults.episode import Episode
 from gauntlet.harness.faults.recovery import SnapshotRecovery
+from gauntlet.harness.faults.registry import TRAFFIC
 from gauntlet.harness.instrumented.settings import drawn_delays
-from gauntlet.harness.plan import DEFAULT, SIMULATED, Plan
+from gauntlet.harness.plan import DEFAULT, NO_WORKLOAD, SIMULATED, Plan
 from gauntlet.harness.profile import read_profile
 from gauntlet.harness.spec import Kind, TargetSpec
 from gauntlet.harness.targets import Target, TargetOptions, create_target
@@ -148,6 +149,8 @@ def drawn(
     """The plan of a seed. given: what is not for it to say, by the names of a plan's values. settings: what
     members can be told, as from `settable`. delays: whether it may choose lock delays."""
     spec = TargetSpec.parse(target)
+    if given.get("application"):
+        return _for_a_command(seed, target, given)
     if spec.simulated and not spec.simulated_etcd:
         return with_seed(replace(SIMULATED, **given), seed)
     random = Random(f"{seed}:hunt")
@@ -188,9 +191,19 @@ def drawn(
     return replace(plan, epoch=plan.duration) if count_epochs(plan, True) > 1 else plan  # to shrink it
 
 
+def _for_a_command(seed: int, target: str, given: Mapping[str, Any]) -> Plan:
+    """The faults that its traffic triggers; with every other seed, those of its copies and a few more too."""
+    random = Random(f"{seed}:hunt")
+    nodes, there = _cluster(random, target, given, "none", (DEFAULT.nodes,))
+    others = _faults(random, there, _dealt(seed, "faults", dict.fromkeys(SEVERE, 1))).replace("none", "")
+    faults = TRAFFIC if seed % 2 else ",".join(filter(None, (TRAFFIC, "app", others)))
+    chosen = {"workload": NO_WORKLOAD, "faults": faults, "duration": 20.0 if seed % 2 else 45.0, **given}
+    return Plan(**{**chosen, "target": target, "seed": seed, "nodes": nodes})
+
+
 def has_episodes(seed: int, target: str, given: Mapping[str, Any]) -> bool:
     """Not where somebody has described a steady load, or has commands for faults."""
-    if given.keys() & {"duration", "lock_delays"} or commanded(given.get("faults", "none")):
+    if given.keys() & {"duration", "lock_delays", "application"} or commanded(given.get("faults", "none")):
         return False
     return seed % STEADY != 0 if TargetSpec.parse(target).simulated_etcd else seed % EPISODIC == 0
 

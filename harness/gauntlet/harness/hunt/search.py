@@ -121,8 +121,9 @@ class Search:
 
     async def _examine(self, finding: Finding, left: Callable[[], float]) -> None:
         """A few requests that show it on a single member say more than any smaller run."""
+        plan = finding.first.plan
         if self.directory is not None and not (
-            finding.first.plan.spec.simulated or finding.symptom.check == DAMAGE
+            plan.spec.simulated or plan.application or finding.symptom.check == DAMAGE
         ):
             folder = self.directory.folder(finding)
             finding.showed = await self.workers.write_script(finding, folder, TRIES, left)

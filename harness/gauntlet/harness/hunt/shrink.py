@@ -28,6 +28,7 @@ MOST_INTERLEAVINGS: Final = 400  # the same for simulated etcd
 ROUNDS: Final = ((1, 3), (4, 3), (2, 16), (8, 4))  # interleavings for each of so many of the boldest plans
 EPISODE_ROUNDS: Final = ((1, 24), (3, 4))
 LEAST_LOAD: Final = 1.0  # seconds
+COMMAND_SECONDS: Final = 8.0  # of a command's run with a single kind of fault
 
 Run = Callable[[Plan], Awaitable[Outcome]]
 
@@ -59,7 +60,8 @@ async def shrink(
     repeats = Repeats.on(outcome.plan.target)
     tries = 0
     steady = (_faults, _no_delays, _administrator, _flags, _load, _clients, _calls, _sites)
-    for less in (_episodes, _parts, _flags) if outcome.plan.episodes else steady:
+    steps = (_episodes, _parts, _flags) if outcome.plan.episodes else steady
+    for less in (_one_fault,) if outcome.plan.application else steps:
         candidates = less(outcome)
         while tries < MOST_TRIES and more() and (batch := list(islice(candidates, at_once))):
             tries += len(batch)
@@ -142,6 +144,18 @@ def _faults(outcome: Outcome) -> Iterator[Plan]:
                 yield replace(plan, only=",".join(faults))
     elif plan.nodes > 1:
         yield replace(plan, nodes=1)
+
+
+def _one_fault(outcome: Outcome) -> Iterator[Plan]:
+    """Of a command. Failing that, fewer of the schedule."""
+    plan = outcome.plan
+    if plan.faults == "none":
+        return
+    short = replace(plan, duration=min(plan.duration, COMMAND_SECONDS), only="", left_out="")
+    alone = [replace(short, faults=name) for name in outcome.suspects]
+    if plan not in alone:
+        yield from (*alone[:1], replace(short, faults="none"), *alone[1:])
+        yield from (replace(plan, only=",".join(faults)) for faults in _without(outcome.faults) if faults)
 
 
 def _no_delays(outcome: Outcome) -> Iterator[Plan]:

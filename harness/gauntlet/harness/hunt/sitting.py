@@ -86,6 +86,10 @@ def hunt_for(
 
 
 def _one_at_a_time(given: Mapping[str, Any], jobs: int | None, dask: str | None) -> bool:
+    if given.get("port") or str(given.get("ready")).startswith(("tcp:", "http:")):
+        if dask is None and (jobs or 1) > 1:
+            raise HarnessError("runs side by side would need the same port: leave --jobs out")
+        return dask is None
     if not commanded(given.get("faults", "none")):
         return False
     if dask is not None or (jobs or 1) > 1:
@@ -138,7 +142,7 @@ def _draws_delays(plan: Plan, dask: str | None, say: Say) -> bool:
     spec = plan.spec
     if plan.delays_locks:
         found_programs(plan.target, say, plan.lock_delays, plan.coverage)
-    if plan.lock_delays or plan.failpoints or not spec.etcds:
+    if plan.lock_delays or plan.failpoints or plan.application or not spec.etcds:
         return False
     if spec.simulated or plan.coverage:
         return True
@@ -162,7 +166,7 @@ def _plans(
     for seed in itertools.count(first):
         if seed in done:
             continue
-        if "episodes" in given:
+        if "episodes" in given and "application" not in given:
             yield for_episodes(seed, target, given, asked["settings"])
         elif table is not None and asked.get("episodes") and has_episodes(seed, target, given):
             yield table.with_episodes(for_episodes(seed, target, given, asked["settings"]))

@@ -17,6 +17,7 @@ from gauntlet.checkers.verdict import CheckResult, Explanation
 
 KNOWN: Final = "known bug"
 START: Final = "start"
+COMMAND: Final = "command"  # the run's own has failed
 DAMAGE: Final = "damage"  # what a crash has left wrong in a member (damage.py)
 FINDINGS: Final = "findings"  # in results.json of a run that is shown: the explanations, by `Symptom.bare`
 _OF_MEMBERS: Final = (Code.CRASH_IN_LOG.id, Code.DATA_RACE.id)  # what the member said tells these apart

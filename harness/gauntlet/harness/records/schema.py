@@ -158,6 +158,26 @@ class Exit(Struct):
         return f"{self.process} {'ended with' if self.ending is Ending.EXITED else 'was killed by'} {how}"
 
 
+class Lapse(Struct):
+    """Something that a copy no longer did, with the `code` of its finding. `by_choice`: it may be correct."""
+
+    code: str
+    brief: str
+    text: str
+    at_ns: int
+    by_choice: bool = False
+
+
+class Recovered(Struct):
+    """After a phase with these faults, or without any at the end of the run. `habits`: how many were owed.
+    `seconds`: from when the cluster served again until they were back; None if they were not."""
+
+    faults: list[str]
+    habits: int
+    seconds: float | None
+    lapses: list[Lapse]
+
+
 class Border(Struct):
     """The read of the whole store with which the next epoch begins: when it was sent, and its revision."""
 
@@ -201,10 +221,20 @@ class Members(Struct):
     ended_before_faults: bool = False  # the application did
     border: Border | None = None  # where an epoch ends, if the run goes on with this cluster
     episodes: list[Played] = []
+    recovered: list[Recovered] = []  # the copies of the command
 
     def to_json(self) -> dict[str, Any]:
         """Earlier releases expect an optional part to be absent, not null."""
-        optional = ("workload", "examined", "guard", "exits", "ended_before_faults", "border", "episodes")
+        optional: tuple[str, ...] = (
+            "workload",
+            "examined",
+            "guard",
+            "exits",
+            "ended_before_faults",
+            "border",
+            "episodes",
+        )
+        optional += ("recovered",)
         return {name: value for name, value in to_builtins(self).items() if value or name not in optional}
 
 

@@ -13,6 +13,7 @@ from typing import Any, Final
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import MethodInfo
 from gauntlet.api.messages.plain import plain
+from gauntlet.harness.relay.gate import Gate, Withheld
 from gauntlet.workloads.client import HURRY, History, pending_of, reads_only
 
 _CANCELLED: Final = RpcError(Code.CANCELLED, "the application cancelled the call")
@@ -34,6 +35,7 @@ class Caller:
     logins: dict[str, dict[str, Any]]
     idle: list[int] = field(default_factory=list)
     compactions: list[int] = field(default_factory=list)
+    gate: Gate = field(default_factory=Gate)
 
     def client(self) -> int:
         return self.idle.pop() if self.idle else self.new_client()
@@ -78,6 +80,8 @@ class Call:
             pending_of(self._history)[self._line["id"]] = {**self._line, "outcome": outcome}
             if self._rpc == "KV/Compact":
                 self._caller.compactions.append(message.revision)
+            if notices := self._caller.gate.notices:
+                notices(self._rpc, message)
             return
         if first:
             self._line |= {"stream": self._history.number(), "client": self._caller.client()}
@@ -91,6 +95,8 @@ class Call:
     def response(self, message: Any) -> None:
         if self._request is None or self._response is not None:
             raise Undecodable("a response without a request")
+        if (withholds := self._caller.gate.withholds) and withholds(self._rpc, self._request, message):
+            raise Withheld
         if not self.method.unary:
             self._write("response", plain(message))
             return

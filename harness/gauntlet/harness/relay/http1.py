@@ -45,6 +45,10 @@ class Http1:
             self._received += data
             self._responses()
 
+    def piece(self, data: bytes) -> int:
+        """How many of these bytes from the member reach to the end of a line or a chunk."""
+        return data.find(b"\r\n") + 2 if b"\r\n" in data else len(data)
+
     def close(self, error: RpcError | None) -> None:
         if self._upgrading and self._sent:
             self._caller.undecoded("data before the end of a WebSocket handshake")

@@ -53,6 +53,11 @@ class Http2:
                 raise Undecodable("an HTTP/2 server push")
         side.rest = data[used:]
 
+    def piece(self, data: bytes) -> int:
+        """How many of these bytes from the member belong to its current frame."""
+        rest = self._member.rest
+        return max(1, frames.HEADER_SIZE + int.from_bytes((rest[:3] + data[:3])[:3]) - len(rest))
+
     def close(self, error: RpcError | None) -> None:
         for exchange in self._open.values():
             exchange.abort(error)

@@ -6,6 +6,7 @@ Rules:
 2. A close is passed on as a close. A reset, or a member that cannot be reached, is passed on as a reset.
 3. A request is decoded before it is forwarded and a response after, so the recorded times enclose the effect.
 4. Whatever goes wrong in decoding, the bytes keep flowing, and the history says that it is incomplete.
+5. A fault may hold up or cut the connections of a process (`gate`). What it withholds is not recorded.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ import asyncio
 import socket
 import ssl
 import struct
+from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
@@ -23,6 +25,7 @@ from gauntlet.api.wire.frames import PREFACE
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.relay.calls import Caller, Undecodable
 from gauntlet.harness.relay.exchanges import UNREADABLE
+from gauntlet.harness.relay.gate import Gate, Withheld
 from gauntlet.harness.relay.http1 import Http1
 from gauntlet.harness.relay.http2 import Http2
 from gauntlet.harness.tasks import ended
@@ -35,6 +38,7 @@ _Socket = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 LOST: Final = RpcError(Code.UNAVAILABLE, "the connection to the member was lost")
 _PROTOCOLS: Final = ("h2", "http/1.1")
 _READ: Final = 1 << 18  # bytes
+_LINGER: Final = 0.1  # seconds for a client to take in what it got before a cut
 
 
 class Route(NamedTuple):
@@ -43,6 +47,7 @@ class Route(NamedTuple):
     process: str
     life: int
     upstream: Address
+    member: str = ""  # if that is another than the one that was dialed
 
 
 class Decoder:
@@ -66,10 +71,16 @@ class Decoder:
                 self._protocol = (Http2 if sent.startswith(PREFACE) else Http1)(self.caller)
                 self._protocol.feed(sent.removeprefix(PREFACE), True)
                 self._protocol.feed(self._early[False], False)
+        except Withheld:
+            self.caller.gate.cut()
         except Exception as error:  # rule 4
             known = isinstance(error, Undecodable)
             self.caller.undecoded(str(error) if known else f"malformed HTTP ({type(error).__name__})")
             self.close(UNREADABLE)
+
+    def piece(self, data: bytes) -> int:
+        """How many of these bytes from the member end no more than one message, as a rule."""
+        return self._protocol.piece(data) if self._protocol and not self._closed else len(data)
 
     def close(self, error: RpcError | None) -> None:
         """Ends the open calls; None: by the application's choice. Only the first close counts."""
@@ -91,6 +102,8 @@ class Relay:
         self._history, self._new_client, self._before_compaction = history, new_client, before_compaction
         self._logins: dict[str, dict[str, Any]] = {}
         self._callers: dict[tuple[str, str, int], Caller] = {}
+        self._secure: dict[str, dict[str, dict[str, Any]]] = {}  # by member and protocol
+        self.gates: dict[str, Gate] = defaultdict(Gate)  # by process
         self._servers: list[asyncio.Server] = []
         self._connections: set[asyncio.Task[None]] = set()
         self._closed = False
@@ -104,7 +117,7 @@ class Relay:
         upstream_tls: Tls | None = None,
     ) -> None:
         """`route` gets the peer's address of each connection. HarnessError if `address` is taken."""
-        secure: dict[str, dict[str, Any]] = {protocol: {} for protocol in _PROTOCOLS}
+        secure = self._secure[member] = {protocol: {} for protocol in _PROTOCOLS}
         if tls is not None:
             tls.set_alpn_protocols(_PROTOCOLS)
         if upstream_tls is not None:
@@ -114,16 +127,20 @@ class Relay:
 
         async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             session, peer = writer.get_extra_info("ssl_object"), writer.get_extra_info("peername")
-            options = secure[(session and session.selected_alpn_protocol()) or "http/1.1"]
+            protocol = (session and session.selected_alpn_protocol()) or "http/1.1"
             try:
                 if peer is None:  # it has already reset the connection
                     return
-                process, life, target = await route(peer[:2])
+                process, life, target, other = await route(peer[:2])
+                await self.gates[process].open.wait()
                 try:
-                    upstream = await asyncio.open_connection(*target, **options)
+                    upstream = await asyncio.open_connection(
+                        *target, **self._secure[other or member][protocol]
+                    )
                 except OSError:
                     return
-                await self._join((reader, writer), upstream, Decoder(self._caller(member, process, life)))
+                caller = self._caller(other or member, process, life)
+                await self._join((reader, writer), upstream, Decoder(caller))
             finally:
                 _reset(writer)
 
@@ -139,7 +156,9 @@ class Relay:
         try:
             self._servers.append(await asyncio.start_server(accept, *address, ssl=tls, backlog=1024))
         except OSError as error:
-            raise HarnessError(f"the relay of {member} cannot listen: {error.strerror}") from error
+            raise HarnessError(
+                f"the relay of {member} cannot listen on port {address[1]}: {error.strerror}"
+            ) from error
 
     async def close(self) -> None:
         """Resets the connections, and records their open calls as cancelled."""
@@ -151,27 +170,45 @@ class Relay:
 
     def _caller(self, member: str, process: str, life: int) -> Caller:
         about = {"member": member, "process": process, "life": life}
-        return self._callers.setdefault(
-            (member, process, life), Caller(self._history, about, self._new_client, self._logins)
-        )
+        caller = Caller(self._history, about, self._new_client, self._logins, gate=self.gates[process])
+        return self._callers.setdefault((member, process, life), caller)
 
     async def _join(self, client: _Socket, member: _Socket, decoder: Decoder) -> None:
         requests = asyncio.create_task(self._requests(client[0], member[1], decoder))
+        gate = decoder.caller.gate
+
+        def cut() -> None:
+            decoder.close(LOST)
+            requests.cancel()
+            _reset(member[1])
+
+        gate.connections.add(cut)
         try:
-            while data := await member[0].read(_READ):
+            while (data := await member[0].read(_READ)) and cut in gate.connections:
                 if client[1].is_closing():
                     decoder.close(None)
                     return
+                while data and gate.withholds:
+                    piece, data = data[: (size := decoder.piece(data))], data[size:]
+                    decoder.feed(piece, False)
+                    if cut in gate.connections:
+                        client[1].write(piece)
+                    else:
+                        data = b""
                 client[1].write(data)
                 decoder.feed(data, False)
                 with suppress(OSError):  # the other direction notices
                     await client[1].drain()
+            if cut not in gate.connections:
+                await asyncio.sleep(_LINGER)
+                return
             decoder.close(LOST)
             client[1].close()
             member[1].close()
         except OSError:
             decoder.close(LOST)
         finally:
+            gate.connections.discard(cut)
             requests.cancel()
             _reset(member[1])
             decoder.close(None)
@@ -187,6 +224,7 @@ class Relay:
                     revision = max(compactions)
                     compactions.clear()
                     await self._before_compaction(revision)
+                await decoder.caller.gate.open.wait()
                 if member.is_closing():
                     return
                 member.write(data)

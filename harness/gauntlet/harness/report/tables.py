@@ -175,6 +175,9 @@ def _fault(run: RunFiles, fault: FaultRecord, recovery: float | None) -> str:
         how += (
             "" if recovery is None else f" Every member served {recovery:.1f} s after its phase was healed."
         )
+        for each in (each for each in run.members.recovered if fault.id in each.faults and each.habits):
+            back = "did not recover" if each.seconds is None else f"had recovered {each.seconds:.1f} s later"
+            how += f" The command {back}."
         state = chip("took effect", "valid") if evidence.took_effect else chip("no effect seen", "unknown")
         if lines := run.logs.window(start - BEFORE_NS, (end or run.end_ns) + AFTER_NS, FAULT_LOG_LINES):
             logged = fold(

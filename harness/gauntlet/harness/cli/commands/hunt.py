@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 from gauntlet.harness.cli import settings
-from gauntlet.harness.cli.help import command, option
-from gauntlet.harness.cli.options import fields_except, output, plan_options, result_as_json
+from gauntlet.harness.cli.help import Wrapper, option
+from gauntlet.harness.cli.options import FIELDS, output, plan_options, result_as_json
 from gauntlet.harness.cli.terminal.layout import near, say, width_of
 from gauntlet.harness.cli.values import Duration, a_file, at_least_one
 from gauntlet.harness.errors import HarnessError
@@ -19,8 +19,10 @@ from gauntlet.harness.spec import TargetSpec
 if TYPE_CHECKING:
     from gauntlet.harness.instrumented.patch import Patch
 
+_DRAWN = ("interleaving", "avoid", "until", "calls", "phases", "only", "epoch")
 
-@command()
+
+@click.command(cls=Wrapper)
 @option("--for", "seconds", type=Duration(positive=True), help="How long, as 90s, 30m or 2h. [10m]")
 @option(
     "--jobs",
@@ -38,9 +40,7 @@ if TYPE_CHECKING:
     metavar="REF",
     help="With a checkout: list the lines changed since this git ref and not reached.",
 )
-@plan_options(
-    *fields_except("interleaving", "avoid", "until", "calls", "phases", "only", "epoch"), defaults=None
-)
+@plan_options(*(name for name in FIELDS if name not in _DRAWN), defaults=None)
 @output("--out", metavar="DIR", type=a_file, help="A new folder, or a hunt to resume. Else in gauntlet-runs.")
 @result_as_json
 @settings.no_config()
@@ -60,6 +60,9 @@ def hunt(
     The seed chooses what no option sets: workload, faults, size and the members' flags. Shrinking follows the
     search, and adds at most half of its time plus 30 s. The default target is the project's
     store, or else reference.
+
+    With `-- COMMAND`, as for run, the seed chooses the faults, and a finding is shrunk to the fault that
+    causes it. If the command listens on fixed ports or shares files, give --jobs 1.
 
     Exit codes: 0 nothing new, 1 a finding that is no known bug, 2 most runs are inconclusive or failed, 3 the
     harness failed or was interrupted.

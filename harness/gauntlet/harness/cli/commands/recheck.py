@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 import click
 from gauntlet.harness.cli.help import command
-from gauntlet.harness.cli.options import result_as_json, verbose
+from gauntlet.harness.cli.options import plan_options, result_as_json, verbose
 from gauntlet.harness.cli.values import a_file
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.plan import Plan, PlanError
@@ -16,9 +17,10 @@ from gauntlet.harness.tools.interrupt import answered_by, leave
 
 @command()
 @click.argument("path", metavar="DIR", type=a_file)
+@plan_options("locks", defaults=None, help="Declare these locks in place of the run's own.")
 @verbose
 @result_as_json
-def recheck(path: Path, verbose: bool, as_json: bool) -> int:
+def recheck(path: Path, locks: tuple[str, ...], verbose: bool, as_json: bool) -> int:
     """Check a run again from its files, without a cluster.
 
     DIR is the directory of the run. Exit codes as for run.
@@ -32,6 +34,8 @@ def recheck(path: Path, verbose: bool, as_json: bool) -> int:
         plan = Plan.from_json(directory.read_plan())
     except PlanError as error:
         raise HarnessError(f"{directory.plan_file}: {error}") from error
+    if locks:
+        _declare(directory, replace(plan, locks=locks))
     with answered_by(leave(terminal=restored(console))), make_display(console, plan, verbose) as display:
         from gauntlet.harness.cli.terminal.result import show_json, show_result
         from gauntlet.harness.run import conclude
@@ -42,3 +46,11 @@ def recheck(path: Path, verbose: bool, as_json: bool) -> int:
     else:
         show_result(console, result, verbose)
     return result.exit_code
+
+
+def _declare(directory: RunDirectory, plan: Plan) -> None:
+    """For good, so that its report and its repeat command agree with the verdict."""
+    if not plan.relayed:
+        raise HarnessError(f"--lock needs a run with an application, and {directory.path} had none")
+    for part in (directory, *(directory.epochs() if directory.is_long else ())):
+        part.update_plan(locks=list(plan.locks), command=plan.command())

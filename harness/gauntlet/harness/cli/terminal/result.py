@@ -11,9 +11,10 @@ from gauntlet.harness.analysis.parts import APPLICATION
 from gauntlet.harness.application.output import FOLDER
 from gauntlet.harness.cli.terminal.layout import command, folded, near, width_of
 from gauntlet.harness.errors import counted
+from gauntlet.harness.faults.triggered import NEVER_AROSE
 from gauntlet.harness.instrumented.coverage import PROFILE, Profile
 from gauntlet.harness.instrumented.settings import instrumentation
-from gauntlet.harness.records.schema import Results, members_of
+from gauntlet.harness.records.schema import Results, faults_of, members_of
 from gauntlet.harness.report.words import all_valid, epoch_words
 from gauntlet.harness.run import RunResult
 from porcupine.search import Verdict
@@ -121,9 +122,15 @@ def _summary(result: RunResult, plan: Mapping[str, Any]) -> Iterator[tuple[str, 
         yield _operations(results)
         total = results.faults.get("total")
         injected = f"{results.faults.get('took_effect')} of {total} took effect" if total else "none"
-        if refused := dict.fromkeys(each["name"] for each in results.faults.get("refused", ())):
+        never = results.faults.get("never_arose", {})
+        names = (
+            each["name"] for each in results.faults.get("refused", ()) if NEVER_AROSE not in each["reason"]
+        )
+        if refused := dict.fromkeys(names):
             injected += f"; refused: {', '.join(refused)}"
         yield "faults", "; ".join([injected, *_service(results)])
+        if never:
+            yield "never arose", ", ".join(never)
         if results.left_out:
             yield "left out", ", ".join(results.left_out)
     if known := dict.fromkeys(bug for check in results.checks for bug in check.known_bugs):
@@ -152,6 +159,14 @@ def _details(result: RunResult, _plan: Mapping[str, Any]) -> Iterator[tuple[str,
     if by_name := results.faults.get("by_name"):
         yield "injected", ", ".join(f"{name} {count}" for name, count in by_name.items())
     yield from map(_check, _checks(results))
+    names = {fault.id: fault.name for fault in faults_of(result.directory)}
+    times = [
+        f"{'+'.join(names.get(id, id) for id in each.faults)} {each.seconds:.1f} s"
+        for each in members_of(result.directory).recovered
+        if each.habits and each.seconds is not None
+    ]
+    if times:
+        yield "recovery", ", ".join(times)
 
 
 def _service(results: Results) -> Iterator[str]:

@@ -1,0 +1,34 @@
+"""`--lock NAME=PREFIX`: which lock guards a key.
+
+Where both have equally many `*`, each stands for the same text without a slash: `/locks/*=/shards/*/`
+declares one lock for each shard. Any other `*` is an ordinary character.
+"""
+
+from __future__ import annotations
+
+import re
+
+
+class Guard:
+    def __init__(self, name: bytes, prefix: bytes) -> None:
+        self.name, self.prefix = name, prefix
+        self._stars = name.count(b"*") * (name.count(b"*") == prefix.count(b"*"))
+        self._guarded = re.compile(self._pattern(prefix))
+        self._claim = re.compile(b"(?P<name>%b)(/+[^/]*)?" % self._pattern(name.rstrip(b"/")))
+
+    def _pattern(self, text: bytes) -> bytes:
+        return b"([^/]+)".join(map(re.escape, text.split(b"*"))) if self._stars else re.escape(text)
+
+    def _named(self, texts: tuple[bytes, ...]) -> bytes:
+        rest = iter(texts)
+        return re.sub(rb"\*", lambda _: next(rest), self.name) if self._stars else self.name
+
+    def lock_of(self, key: bytes) -> bytes | None:
+        """The name of the lock that a writer of this key has to hold."""
+        found = self._guarded.match(key)
+        return found and self._named(found.groups())
+
+    def claimed_by(self, key: bytes) -> bytes | None:
+        """The name of the lock of which this key, if it has a lease, is a claim."""
+        found = self._claim.fullmatch(key)
+        return found and self._named(found.groups()[1:-1])

@@ -1,0 +1,132 @@
+"""Waits after each phase of faults until the copies are back at their habits, and records how long it took.
+
+Rules:
+1. They get `--recovery` seconds from when the cluster serves again. To that come the length of the faults,
+   for clients back off as long as an outage lasts; and the TTL, where a lease may have to expire first.
+2. What may be their choice is waited for only briefly, and noted if it is still so at the end.
+3. After a violation, and in a run without a time limit, faults go on without waiting.
+4. A command that ends by itself is judged by its exit code, and owes nothing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager
+from typing import Any, Final
+
+from gauntlet.checkers.codes import Code
+from gauntlet.harness.application.habits import SECOND, Gravity, Habits, Owed
+from gauntlet.harness.application.process import Copy
+from gauntlet.harness.application.readiness import Readiness
+from gauntlet.harness.plan import Plan
+from gauntlet.harness.records.schema import Lapse, Recovered
+from gauntlet.harness.targets.base import Target
+from msgspec.structs import replace
+
+BRIEFLY: Final = 3.0  # seconds
+AT_THE_END: Final = 10.0  # the same after the last fault
+REST: Final = 0.5  # seconds before the next fault, for a former leader to notice
+_LOOK_AGAIN: Final = 0.05
+
+
+class Recovery:
+    def __init__(
+        self, plan: Plan, target: Target, habits: Habits, copies: Sequence[Copy], ready: Readiness
+    ) -> None:
+        self._plan, self._target, self._habits, self._copies, self._ready = (
+            plan,
+            target,
+            habits,
+            copies,
+            ready,
+        )
+        self._now = copies[0].now
+        self._records: list[Recovered] = []
+        self._served_ns, self._outage = 0, 0.0
+
+    @property
+    def _judging(self) -> bool:
+        violated = any(not lapse.by_choice for record in self._records for lapse in record.lapses)
+        return not (violated or self._plan.unlimited or self._ended)
+
+    @property
+    def _ended(self) -> bool:
+        return all(copy.exited for copy in self._copies)
+
+    @asynccontextmanager
+    async def around(self, records: Sequence[Mapping[str, Any]]) -> AsyncIterator[None]:
+        """A phase, which adds to these records of faults."""
+        self._habits.before_fault()
+        first = len(records)
+        yield
+        faults = [fault for fault in records[first:] if fault["evidence"]["applied"]]
+        if not faults:
+            return
+        self._served_ns, habits = self._now(), self._habits.after_fault()
+        self._outage = (self._served_ns - min(fault["start_ns"] for fault in faults)) / SECOND
+        if self._judging:
+            seconds, owed = await self._wait(BRIEFLY)
+            lapses = self._lapses(owed, Gravity.VIOLATION, f"after {', '.join(f['name'] for f in faults)}")
+            habits += len(self._copies) * self._ready.asks
+            ids = [fault["id"] for fault in faults]
+            self._records.append(Recovered(ids, habits, None if lapses else seconds, lapses))
+        self._habits.forgive(Gravity.SILENT if self._judging else Gravity.VIOLATION)
+        await asyncio.sleep(REST)
+
+    async def finish(self) -> list[Recovered]:
+        """After the load. A key that has outlived the last fault has to be renewed, too."""
+        if self._records and self._judging:
+            begin = self._now()
+            while not self._ended and self._now() - begin < (self._habits.unrenewed() + 1) * SECOND:
+                if not self._habits.unrenewed():
+                    break
+                await asyncio.sleep(_LOOK_AGAIN)
+            _, owed = await self._wait(AT_THE_END)
+            lapses = self._lapses(owed, Gravity.NOTE, "after the last fault")
+            for copy in self._copies:
+                loop = self._habits.loops.of(copy.name, self._now() - 5 * SECOND, 5 * SECOND)
+                if loop and not any(loop in lapse.text for lapse in lapses):
+                    brief = f"{copy.name} repeats a request that cannot succeed"
+                    lapses.append(Lapse(Code.RETRY_CANNOT_SUCCEED.id, brief, loop, self._now(), True))
+            self._records.append(Recovered([], 0, None, lapses))
+        return [] if self._ended else self._records
+
+    async def _wait(self, briefly: float) -> tuple[float, list[Owed]]:
+        """Gives the seconds until the last habit that came back did so, and what is still owed."""
+        unready, last, count = [copy for copy in self._copies if self._ready.asks], 0.0, 0
+        while not self._ended:
+            unready = [copy for copy in unready if not (copy.exited or await self._ready.holds(copy))]
+            owed = [*self._habits.owed(), *map(self._not_ready, unready)]
+            waited = (self._now() - self._served_ns) / SECOND
+            last, count = waited if len(owed) < count else last, len(owed)
+            limits = (
+                self._plan.recovery + self._outage + each.extra_seconds
+                if each.gravity is Gravity.VIOLATION
+                else briefly
+                for each in owed
+            )
+            if waited >= max(limits, default=0.0):
+                if owed:  # a cluster that does not serve is nobody else's fault
+                    await self._target.wait_healthy(BRIEFLY)
+                return round(last, 2), owed
+            await asyncio.sleep(self._ready.interval if unready else _LOOK_AGAIN)
+        return last, []
+
+    def _not_ready(self, copy: Copy) -> Owed:
+        brief = f"{copy.name} is no longer ready"
+        said = f"--ready {self._plan.redacted().ready} held before the faults."
+        return Owed(Gravity.VIOLATION, Lapse(Code.NOT_READY_AGAIN.id, brief, said, self._served_ns))
+
+    def _lapses(self, owed: Sequence[Owed], least: Gravity, when: str) -> list[Lapse]:
+        waited = f"{(self._now() - self._served_ns) / SECOND:.0f} s {when}"
+        return [
+            replace(
+                lapse,
+                brief=f"{lapse.brief}, {waited}",
+                text=f"{lapse.brief}, {waited}. {lapse.text}".strip(),
+                by_choice=gravity < Gravity.VIOLATION,
+            )
+            for gravity, lapse, _ in owed
+            if gravity >= least
+        ]
