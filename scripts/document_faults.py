@@ -16,7 +16,7 @@ from typing import Any
 from gauntlet.harness.faults import Fault, known_faults
 from gauntlet.harness.faults.fault import APPLICATION, LEADER
 from gauntlet.harness.faults.plan_file import FEW, usual_values
-from gauntlet.harness.faults.registry import group_of
+from gauntlet.harness.faults.registry import TRAFFIC, group_of
 from gauntlet.harness.targets import TargetOptions, cluster, create_target, endpoints
 
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "faults.md"
@@ -33,7 +33,7 @@ TARGETS = {
     "simulated:etcd:OLD,...,NEW": "simulated:etcd:" + "3.6.17," * len(MEMBERS) + "3.7.4",
 }
 KINDS = {
-    "recovery": "Recovery: in every group but `client`, `disaster` and `app`",
+    "recovery": "Recovery: in every group but `client`, `disaster`, `app` and `traffic`",
     "network": "Between members: `--faults peer`",
     "client": "Between clients and members: `--faults client`",
     "process": "To the members' processes: `--faults process`",
@@ -41,6 +41,7 @@ KINDS = {
     "admin": "By administrators: `--faults admin`",
     "disaster": "Of the whole cluster: `--faults disaster`, not in `all`",
     APPLICATION: "To a [wrapped command](reference/applications.md): `--faults app`, not in `all`",
+    TRAFFIC: "Triggered by a command's traffic: `--faults traffic`",
 }
 
 
@@ -80,7 +81,7 @@ def tables() -> str:
         ]
         for fault in members:
             few = f" At least {fault.least_members} members." if fault.least_members > 2 else ""
-            seconds = " to ".join(f"{each:g}" for each in fault.seconds)
+            seconds = "" if kind == TRAFFIC else " to ".join(f"{each:g}" for each in fault.seconds)
             lines.append(f"| `{fault.name()}` | {fault.about()}{few} | {seconds} | {parameters(fault)} |")
         lines.append("")
     return "\n".join([*lines, "### Support by target", "", *_targets(), "", ""])

@@ -22,7 +22,10 @@ const (
 	callTimeout  = time.Second
 )
 
-var fenced = flag.Bool("fenced", false, "fix the bug: let etcd check the leadership with every write")
+var (
+	fenced = flag.Bool("fenced", false, "fix the bug: let etcd check the leadership with every write")
+	hang   = flag.Bool("hang", false, "add a bug: take every error for the end of the leadership")
+)
 
 func main() {
 	flag.Parse()
@@ -61,6 +64,9 @@ func lead(client *clientv3.Client) error {
 		time.Sleep(200 * time.Millisecond) // prepare the invoice
 		number++
 		if err := save(client, election, number); err != nil {
+			if *hang {
+				<-session.Done() // but the session is alive, and keeps the leadership
+			}
 			return err
 		}
 		log.Print("issued invoice ", number)

@@ -30,7 +30,15 @@ def copy(name: str, folder: Path) -> str:
 def test_every_example_is_listed_and_tested() -> None:
     folders = {path.parent.name for path in EXAMPLES.glob("[!.]*/README.md")}
     assert folders == set(re.findall(r"\]\((.+?)\)", (EXAMPLES / "README.md").read_text(encoding="utf-8")))
-    assert folders == {"ci", "container", "go-service", "local-etcd", "simulated", "sqlite-bank"}
+    assert folders == {
+        "ci",
+        "container",
+        "go-service",
+        "local-etcd",
+        "lost-events",
+        "simulated",
+        "sqlite-bank",
+    }
 
 
 @pytest.mark.integration

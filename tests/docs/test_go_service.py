@@ -1,4 +1,4 @@
-"""examples/go-service: Gauntlet shows its fencing bug, and passes the fixed service."""
+"""examples/go-service: Gauntlet shows its two bugs, and passes the fixed service."""
 
 import json
 import os
@@ -54,30 +54,25 @@ def run(folder, options, *command):
 
 
 @pytest.mark.integration
-def test_the_bug_is_shown_and_the_fix_passes(service, tmp_path):
-    options = "--nodes 1 --faults app-pause --duration 16 --seed 1"
+def test_the_bugs_are_shown_and_the_fix_passes(service, tmp_path):
+    options = "--nodes 1 --faults late-write,drop-response --recovery 3 --duration 1 --seed 1"
     with ThreadPoolExecutor() as pool:
-        fixed = pool.submit(run, tmp_path / "fixed", options, service, "-fenced")
-        for attempt in range(4):  # a pause that begins during a write does not trigger the bug
-            if attempt:
-                tiers.retried("the bug did not show")
-            done, application, duplicate = run(tmp_path / f"buggy{attempt}", options, service)
-            if duplicate:
-                break
-    assert (done.returncode, application["explanation"]["code"], duplicate) == (
-        1,
-        "write-under-lost-lock",
-        True,
-    )
+        fixed = pool.submit(run, tmp_path / "fixed", f"{options} --recovery 30", service, "-fenced")
+        hangs = pool.submit(run, tmp_path / "hangs", options, service, "-fenced", "-hang")
+        done, application, _ = run(tmp_path / "buggy", options, service)
+    assert (done.returncode, application["explanation"]["code"]) == (1, "write-under-lost-lock")
     assert "Mutex.IsOwner" in done.stdout
     done, application, duplicate = fixed.result()
     assert (done.returncode, application["verdict"], duplicate) == (0, "valid", False)
+    assert "recoveries: 2" in application["summary"]
+    done, application, _ = hangs.result()
+    assert (done.returncode, application["explanation"]["code"]) == (1, "lock-not-used")
 
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("seed", range(1, 1 + tiers.count(2, 10)))
 def test_the_fix_passes_every_seed(service, seed, tmp_path):
-    faults = "app-pause" if seed % 2 else "app,kill,isolate"
+    faults = "traffic,all" if seed % 2 else "app,kill,isolate"
     options = f"--target etcd:3.7.4 --faults {faults} --duration 20 --seed {seed}"
     done, application, duplicate = run(tmp_path / "run", options, service, "-fenced")
     assert (done.returncode, application["verdict"], duplicate) == (0, "valid", False)

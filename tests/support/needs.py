@@ -64,6 +64,7 @@ PROGRAMS: dict[str, tuple[Callable[[], object], str]] = {
     "postgresql": _debian("postgresql libpq-dev", "pg_config"),
     "node": _debian("nodejs npm", "node"),
     **{name: _debian(name) for name in ("curl", "fish", "git", "npm", "zsh")},
+    "mvn": _debian("maven", "mvn"),
     "go": (partial(_on_path, "go"), "install Go 1.26 or later"),
     "pwsh": (partial(_on_path, "pwsh"), "install PowerShell"),
     "actionlint": (

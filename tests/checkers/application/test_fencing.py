@@ -228,3 +228,15 @@ def test_a_misspelled_declaration_does_not_pass(s, lock, hint):
     result = s.check(lock)
     assert (outcome(result), result.exercised) == ("unknown", True)
     assert hint in result.summary
+
+
+@pytest.mark.parametrize(("shard", "verdict"), [("1", "valid"), ("10", "invalid"), ("3", "note")])
+@pytest.mark.parametrize("claim", ["/locks/{}", "/locks/{}/1a"])
+def test_one_lock_for_each_object(claim, shard, verdict):
+    s = Script()
+    for client, lease, name in ((APP1, 26, "1"), (APP2, 27, "10")):
+        s.grant(client, lease)
+        s.put(client, claim.format(name), lease=lease)
+    s.put(APP1, f"/shards/{shard}/x")
+    assert outcome(s.check(("/locks/*", "/shards/*"))) == verdict
+    assert outcome(s.check(("/lock/*", "/shards/*"))) == "unknown"

@@ -136,3 +136,13 @@ def test_a_watch_may_follow_its_own_write(start, expected):
     s = Outage(writer=APP1)
     s.watch(start)
     assert outcome(s.check()) == expected
+
+
+@pytest.mark.parametrize(("fault_ends", "verdict"), [(0, "note"), (10**12, "invalid")])
+def test_a_process_that_skips_changes_without_a_fault_may_skip_them_after_one(fault_ends, verdict):
+    s = Outage(("closed", True))
+    second = s.watch()
+    second(*BROKEN)
+    s.put(APP2)
+    s.deliver(s.watch(), s.put(APP2))
+    assert outcome(s.check(faults=[{"name": "kill", "start_ns": 0, "end_ns": fault_ends}])) == verdict

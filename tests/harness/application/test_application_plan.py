@@ -1,5 +1,6 @@
 """What is decided about an application before anything starts, and how the verdict is divided."""
 
+import asyncio
 import shlex
 from dataclasses import replace
 from itertools import islice
@@ -10,10 +11,17 @@ from gauntlet.harness.analysis.parts import parts
 from gauntlet.harness.cli.root import call
 from gauntlet.harness.engine.fault_choice import extensions
 from gauntlet.harness.engine.prepare import prepare
-from gauntlet.harness.plan import NotPossible
+from gauntlet.harness.faults import parse_faults
+from gauntlet.harness.hunt.attempt import Outcome
+from gauntlet.harness.hunt.draw import drawn
+from gauntlet.harness.hunt.shrink import shrink
+from gauntlet.harness.hunt.symptoms import Symptom
+from gauntlet.harness.plan import UNLIMITED, NotPossible
 from gauntlet.harness.records.schema import Ending, Exit
 from gauntlet.harness.testing import Settings
 from porcupine.search import Verdict
+
+SYMPTOM = Symptom("application", "leased key not restored")
 
 
 @pytest.fixture
@@ -38,6 +46,12 @@ def plans(monkeypatch):
         ("run --ready soon -- true", "it takes connected"),
         ("run --ready 'output:(' -- true", "--ready output:("),
         ("run --ready tcp:80 -- true", "HOST:PORT"),
+        ("run --verify true", "--verify needs a command"),
+        ("run --port 70000 -- true", "--port must be from"),
+        ("run --recovery 0 -- true", "--recovery must be"),
+        ("run --faults traffic", "needs a command"),
+        ("hunt --copies 2", "--copies needs a command"),
+        ("hunt --port 2379 --jobs 2 -- true", "the same port"),
         ("run -w none", "needs other clients"),
         ("run -w auth -- true", "cannot run beside"),
         ("run --target simulated -- true", "cannot connect to a simulated"),
@@ -108,3 +122,42 @@ def test_parts_are_independent(store, use, ending, blamed):
     found = parts(checks, {"etcd"}, [Exit("app1", 0, 1, ending)])
     assert [word for _, word, _ in found.listed()] == [store, use, "failed" if blamed else "ok"]
     assert found.blamed == blamed
+
+
+@pytest.mark.parametrize(
+    ("options", "seconds"),
+    [
+        ("", UNLIMITED),
+        ("--copies 2", 60),
+        ("--lock a=b", 60),
+        ("--copies 2 --faults all", UNLIMITED),
+        ("--copies 2 --duration 1h", 3600),
+        (f"--copies 2 --duration {UNLIMITED:.0f}", UNLIMITED),
+    ],
+)
+def test_only_a_service_under_the_default_faults_has_a_time_limit(plans, options, seconds):
+    call(shlex.split(f"run --seed 1 {options} -- true"))
+    call(shlex.split(plans[0].command())[1:])
+    assert plans[0] == plans[1]
+    assert plans[0].duration == seconds
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_triggered_faults_come_first_and_alone_and_a_compaction_after_the_cuts(seed, tmp_path):
+    plan = Settings.of({"application": ["true"], "copies": 2, "seed": seed}).plan
+    phases = prepare(plan, tmp_path).faults.phases
+    first = [fault.name for phase in phases[:8] for fault in phase.faults]
+    assert sorted(first) == sorted(kind.name() for kind in parse_faults("traffic"))
+    assert first[-1] == "compact-while-away"
+    ids = [fault.id for phase in phases for fault in phase.faults]
+    assert len(set(ids)) == len(ids) > 30
+
+
+def test_a_hunt_shrinks_a_command_to_the_fault_that_matters():
+    async def run(plan):
+        found = (SYMPTOM,) * (plan.faults in ("traffic", "expire-lease"))
+        return Outcome(plan, symptoms=found, suspects=("drop-response", "expire-lease"), faults=("f1", "f2"))
+
+    first = asyncio.run(run(drawn(1, "reference", {"application": ("true",)}, [])))
+    small = asyncio.run(shrink(first, SYMPTOM, run, 2))
+    assert (small.plan.faults, small.plan.duration, small.plan.only) == ("expire-lease", 8, "")

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import os
+import shlex
 import signal
 import subprocess
 import sys
@@ -12,6 +13,7 @@ from gauntlet.harness.cli.root import call
 from gauntlet.harness.engine import borders
 from gauntlet.harness.records.rundir import read_lines
 from gauntlet.harness.testing import ClusterUnderTest, HarnessError, PlanError, RunFailed, Settings
+from support import free_port
 from support.needs import need
 
 pytestmark = pytest.mark.integration
@@ -184,3 +186,38 @@ def test_a_lock_is_followed_through_epochs(cluster, ttl, verdict):
     assert len(result.record.epochs) > 2
     assert result.verdict == verdict
     assert verdict == "valid" or result.record.explanation["code"] == "write-under-lost-lock"
+
+
+# Watches at the fixed port of its first argument, and never again. It checks its other arguments.
+WATCHES_ONCE = """
+import contextlib, http.client, os, sys, time
+
+port, addresses, host, first = sys.argv[1:]
+assert "http://" + addresses == os.environ["ETCDCTL_ENDPOINTS"] == f"http://{host}:{first}"
+connection = http.client.HTTPConnection("127.0.0.1", int(port))
+connection.request("POST", "/v3/watch", '{"create_request": {"key": "YQ=="}}')
+with contextlib.suppress(OSError, http.client.HTTPException):
+    connection.getresponse().read()
+time.sleep(600)
+"""
+
+
+def test_a_dead_watch_beside_a_writer_and_a_last_command(cluster, capsys):
+    port = free_port()
+    arguments = [str(port), "{etcd-addresses}", "{etcd-host}", "{etcd-port}"]
+    result = cluster.run(
+        application=[sys.executable, "-S", "-c", WATCHES_ONCE, *arguments],
+        writer=shlex.join(client(3000)),
+        verify='grep -c wrote "$GAUNTLET_RUN/application/writer.log" && exit 5',
+        port=port,
+        faults="compact-while-away,late-write",
+        duration=0.5,
+        recovery=0.1,
+    )
+    [application] = (check for check in result.record.checks if check.name == "application")
+    assert [each["code"] for each in application.findings] == ["watch-not-resumed", "verify-failed"]
+    assert "--verify ended with exit code 5" in application.findings[1]["text"]
+    assert writers(result) == {("writer", 0)}
+    assert result.record.faults["never_arose"] == {"late-write": "no --lock is declared"}
+    assert call(["recheck", str(result.directory.path), "--lock", "/l=a", "--json"]) == 1
+    assert "--lock=/l=a" in json.loads(capsys.readouterr().out)["command"]

@@ -22,7 +22,7 @@ import pytest
 import support
 from gauntlet.api.errors import USER_EMPTY, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.faults import FaultPlan, Phase, PlannedFault, known_faults
+from gauntlet.harness.faults import FaultPlan, Phase, PlannedFault, known_faults, parse_faults
 from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.base import FEW_FILES, Member
 from gauntlet.harness.targets.data import DATABASE, data_of
@@ -86,7 +86,7 @@ RELEASES: dict[str, Case] = {
     "downgrade": ({"members": MEMBERS}, {"ended", "said goodbye", "went to an older release"}),
 }
 OF_PACKETS = ("packet-loss", "client-packet-loss")
-OF_A_COMMAND = ("app-pause", "app-kill", "app-cut")  # in tests/harness/application
+OF_A_COMMAND = [each.name() for each in parse_faults("app,traffic")]  # in tests/harness/application
 OF_LINKS = [
     name
     for name, fault in known_faults().items()

@@ -48,7 +48,7 @@ def names(text: str) -> list[str]:
 def test_names_and_groups() -> None:
     assert names("kill, cut,cut") == ["cut", "kill"]
     assert names("none") == []
-    assert names("all") + names("disaster,app") == [name for name in FAULTS if name != "leaderless"]
+    assert names("all") + names("disaster,app,traffic") == [name for name in FAULTS if name != "leaderless"]
     assert {FAULTS[name].kind for name in names("process")} == {"process", "recovery"}
     assert names("network") == names("peer,client")
     assert not set(GROUPS) & set(FAULTS)

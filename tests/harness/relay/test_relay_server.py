@@ -28,12 +28,14 @@ HOST = "127.0.0.1"
 
 
 @asynccontextmanager
-async def relayed(folder, upstream, *tls, hold=lambda _revision: asyncio.sleep(0)):
+async def relayed(folder, upstream, *tls, hold=lambda _revision: asyncio.sleep(0), gates=None):
     async def route(_peer):
         return Route("app1", 2, (HOST, upstream))
 
     writer, port = LineWriter(folder / "history"), support.free_port()
     relay = Relay(Recorder(writer, RunClock(), relayed=True), itertools.count().__next__, hold)
+    if gates is not None:
+        gates["app1"] = relay.gates["app1"]
     await relay.listen("m1", (HOST, port), route, *tls)
     try:
         async with asyncio.timeout(support.DEADLINE):
@@ -177,3 +179,32 @@ def test_a_member_that_dies_and_then_refuses_is_not_hidden(tmp_path):
     asyncio.run(session())
     [put] = read_history(tmp_path / "history").history
     assert (put.is_unknown, put.tags["error"]["code"]) == (True, "UNAVAILABLE")
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("dial", [GrpcChannel, GatewayChannel])
+def test_a_withheld_response_reaches_neither_the_client_nor_the_history(tmp_path, dial):
+    gates = {}
+
+    async def session():
+        async with (
+            member(tmp_path) as upstream,
+            relayed(tmp_path, upstream, gates=gates) as port,
+            EtcdClient(f"{HOST}:{port}", dial=dial) as etcd,
+            EtcdClient(f"{HOST}:{port}", dial=dial) as again,
+        ):
+            gates["app1"].withholds = lambda rpc, _, response: rpc == "KV/Put"
+            with pytest.raises(RpcError):
+                await etcd.put(b"a", b"x" * 100_000)
+            gates["app1"].withholds = lambda rpc, _, response: len(response.events) > 0
+            async with await again.watch(
+                pb.WatchRequest(create_request={"key": b"a", "start_revision": 1})
+            ) as watch:
+                assert (await watch.receive()).header.revision == 2
+                with pytest.raises(RpcError):
+                    await watch.receive()
+
+    asyncio.run(session())
+    run = read_history(tmp_path / "history")
+    assert [each.is_unknown for each in run.history] == [True]
+    assert [each.kind for each in run.watches[0].deliveries] == ["created", "error"]

@@ -23,7 +23,8 @@ FIX: Final = (
 
 
 def repeated_writes(traffic: Traffic) -> Iterator[Finding]:
-    """One note for each series of attempts that took effect more than once."""
+    """Of the series of attempts that took effect more than once, the first of each copy at the same keys."""
+    noted = set()
     revisions: dict[int, set[int]] = defaultdict(set)  # by operation: those that it may have made
     for revision, authors in traffic.authors.items():
         for each in authors if traffic.known.tells(revision) else ():
@@ -37,7 +38,9 @@ def repeated_writes(traffic: Traffic) -> Iterator[Finding]:
                 if all(traffic.process(each.client) == process for each in traffic.authors[revision])
                 and traffic.authors[revision][-1] in attempts
             ]
-            if len(applied) > 1:
+            keys = {key for revision in applied for key, _ in traffic.store.changes[revision]}
+            if len(applied) > 1 and (subject := (process.name, frozenset(keys))) not in noted:
+                noted.add(subject)
                 brief = (
                     f"{process.name} repeated {call_words(c.call_of(attempts[0]))} after an unknown outcome"
                 )

@@ -38,6 +38,7 @@ Line = Mapping[str, Any]
 SECOND: Final = 10**9
 CONFIRMED: Final = SECOND // 2  # by then a watch from a compacted revision has been cancelled
 REGULAR: Final = 3 * SECOND // 10  # what repeats for less is a burst
+AGAIN: Final = 2 * SECOND  # what is taken up again so soon was not given up
 FORGOTTEN: Final = 120 * SECOND
 LONGEST_TTL: Final = 65  # seconds; no lease is waited for that has more
 _NUMBERED: Final = re.compile(rb"[0-9A-Za-z]*[0-9][0-9A-Za-z]*")
@@ -175,7 +176,7 @@ class Habits:
         self._claims: dict[bytes, Claim] = {}  # by key
         self._revision = self._handed_over_ns = 0
         self._failed_ns: Counter[str] = Counter()
-        self._choices: set[tuple[str, Kind, bytes]] = set()  # families of which a copy has given one up
+        self._choices: Counter[tuple[str, Kind, bytes]] = Counter()  # habits of a family that were given up
         self._fewest: dict[tuple[Kind, bytes], int] = {}  # copies with a habit of that family at one time
         self._debts: dict[Habit, _Debt] = {}
         self._served_ns = 0
@@ -227,8 +228,8 @@ class Habits:
             habit = self._habit(
                 copy, Kind.WATCH, data(create.get("key", "")), data(create.get("range_end", ""))
             )
-            habit.begin(now, self._failed_ns[copy])
-            habit.open[stream, number], watches[number] = now + CONFIRMED, (habit, create)
+            self._start(habit, (stream, number), now, now + CONFIRMED)
+            watches[number] = habit, create
             self._ranges.update([habit] * bool(habit.end))
         if response.get("events") and number in watches:
             habit = watches[number][0]
@@ -252,7 +253,14 @@ class Habits:
     def _stop(self, habit: Habit, instance: Hashable, now: int, broke: str) -> None:
         habit.stop(instance, now, broke)
         if not broke:
-            self._choices.add((habit.copy, habit.kind, habit.family))
+            self._choices[habit.copy, habit.kind, habit.family] += 1
+
+    def _start(self, habit: Habit, instance: Hashable, now: int, counts_ns: int) -> None:
+        if not (habit.open or habit.broke) and now - AGAIN < habit.done_ns > 0:
+            self._choices[habit.copy, habit.kind, habit.family] -= 1
+        if instance not in habit.open:
+            habit.begin(now, self._failed_ns[habit.copy])
+        habit.open[instance] = counts_ns
 
     def changed(self, events: Sequence[Any]) -> None:
         """Those of any member's watch of the whole store. Fragments may divide a revision."""
@@ -267,10 +275,9 @@ class Habits:
                 self._lose_key(habit, habit.lease, now)
             if lease:
                 habit = self._keys[kv.key] = self._habit(lease.copy, Kind.LEASE, kv.key)
-                if not habit.open:
-                    habit.begin(now, self._failed_ns[lease.copy])
                 habit.renewed |= bool(habit.open) and habit.lease is not lease
-                habit.open[0], habit.lease, habit.broke = now, lease, ""
+                self._start(habit, 0, now, now)
+                habit.lease, habit.broke = lease, ""
                 for lock in filter(None, (guard.claimed_by(kv.key) for guard in self.guards)):
                     self._claims[kv.key], habit.renewed = Claim(lock, kv.create_revision, habit), True
 
@@ -444,7 +451,7 @@ class Habits:
             return "It may not need it any more."
         if habit.kind is Kind.LEASE and self._is_queued(habit):
             return "It still waits for its turn, and may notice the loss when that comes."
-        if not habit.gap_ns and (habit.copy, habit.kind, habit.family) in self._choices:
+        if not habit.gap_ns and self._choices[habit.copy, habit.kind, habit.family] > (not habit.broke):
             return "It has given up such keys before, so it may not need this one any more."
         reads = self._habits.get((habit.copy, Kind.READ, habit.family, b""))
         if habit.kind is Kind.WATCH and reads and reads.done_ns > habit.broke_ns:

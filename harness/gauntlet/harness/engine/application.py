@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, closing
 from dataclasses import replace
 from functools import partial
+from random import Random
 
 from gauntlet.checkers.application.guards import Guard
 from gauntlet.checkers.application.traffic import VERIFIER, WRITER
@@ -14,6 +15,7 @@ from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd.watches import order
 from gauntlet.harness.application.access import access, address
 from gauntlet.harness.application.habits import LONGEST_TTL, Habits
+from gauntlet.harness.application.moments import Moments
 from gauntlet.harness.application.output import Output, last_lines, log_of
 from gauntlet.harness.application.process import (
     ADDRESSES,
@@ -35,7 +37,7 @@ from gauntlet.harness.engine.store_watch import StoreWatch
 from gauntlet.harness.engine.usage import Usage
 from gauntlet.harness.faults.application import AppCut
 from gauntlet.harness.faults.fault import ROOT, FaultContext
-from gauntlet.harness.faults.triggered import PATIENCE, Moments
+from gauntlet.harness.faults.triggered import PATIENCE
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import Lapse, Members, Recovered
 from gauntlet.harness.relay.server import Relay, Route
@@ -125,7 +127,9 @@ class Application:
         recorder.taps.append(habits.take)
         store.listener = habits.changed
         longest_ttl = LONGEST_TTL if plan.unlimited else max(plan.duration, PATIENCE * 2)
-        self._moments = Moments(habits, self._relay.gates, self.over, longest_ttl, plan.fault_scale)
+        self._moments = Moments(
+            habits, self._relay.gates, self.over, longest_ttl, plan.fault_scale, Random(plan.seed)
+        )
         self.recovery = Recovery(plan, self._run.target, habits, self._copies, self._ready)
 
     async def _route(self, member: str, ours: Address, peer: Address) -> Route:

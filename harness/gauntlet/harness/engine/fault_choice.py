@@ -115,7 +115,8 @@ def named_faults(plan: Plan) -> list[str]:
 
 def owed_faults(plan: Plan) -> list[str]:
     """Those that get a turn even if the time is up."""
-    return named_faults(plan) + [kind.name() for kind in _kinds(plan) if issubclass(kind, Triggered)]
+    kinds = _kinds(plan) if plan.application and not plan.phases else ()
+    return named_faults(plan) + [kind.name() for kind in kinds if issubclass(kind, Triggered)]
 
 
 def _kinds(plan: Plan) -> list[type[Fault]]:

@@ -45,8 +45,8 @@ from gauntlet.harness.targets.base import (
 )
 
 if TYPE_CHECKING:
+    from gauntlet.harness.application.moments import Moments
     from gauntlet.harness.application.process import Copy
-    from gauntlet.harness.faults.triggered import Moments
     from gauntlet.harness.targets.links import Links
     from gauntlet.workloads.client import Client
 

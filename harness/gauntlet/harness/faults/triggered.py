@@ -10,10 +10,8 @@ Rules:
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
-from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
 from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Any, ClassVar, Final
@@ -27,27 +25,16 @@ from gauntlet.harness.targets.base import PEER_NETWORK
 from gauntlet.harness.targets.links import PEER
 
 if TYPE_CHECKING:
-    from gauntlet.harness.application.habits import Habit, Habits
+    from gauntlet.harness.application.gate import Gate
+    from gauntlet.harness.application.habits import Habit
+    from gauntlet.harness.application.moments import Moments
     from gauntlet.harness.application.process import Copy
-    from gauntlet.harness.relay.gate import Gate
 
 NEVER_AROSE: Final = "its moment never arose"  # begins a refusal
 SOON: Final = 1.5  # seconds for a moment that can be done without
 PATIENCE: Final = 6.0  # seconds for one that cannot
 BATCH: Final = 1000  # revisions that etcd sends to a watcher at a time
 _LOOK_AGAIN: Final = 0.01
-
-
-@dataclass(frozen=True, slots=True)
-class Moments:
-    """What these faults share. `longest_ttl`: of a lease that is waited for. `scale`: --fault-scale."""
-
-    habits: Habits
-    gates: Mapping[str, Gate]
-    over: asyncio.Event
-    longest_ttl: float
-    scale: float
-    tried: Counter[Hashable] = field(default_factory=Counter)
 
 
 class Triggered(Fault):
@@ -65,7 +52,7 @@ class Triggered(Fault):
 
     @classmethod
     def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
-        return {"away_seconds": round(random.uniform(0.4, 1.0), 2), "choice": random.randrange(1, 1000)}
+        return {"away_seconds": round(random.uniform(0.4, 1.0), 2)}
 
     @property
     def moments(self) -> Moments:
@@ -85,7 +72,7 @@ class Triggered(Fault):
         habits, tried = [habit for habit in habits if habit.copy in self.copies], self.moments.tried
         if not habits:
             raise Refused(f"{NEVER_AROSE}: {otherwise}")
-        Random(self.params["choice"]).shuffle(habits)
+        self.moments.random.shuffle(habits)
         habits.sort(key=lambda habit: (tried[self.name(), habit.family], tried[self.name(), habit.copy]))
         own = [habit for habit in habits if habit.copy == habits[0].copy]
         tried.update((self.name(), what) for what in {own[0].copy, *(habit.family for habit in own)})
@@ -271,9 +258,7 @@ class LaggingMember(Triggered):
         habits, leader = self.moments.habits, await self._leader()
         used = [*habits.watches(), *habits.reads()]
         self.begin(self.least_tried(used, "no copy read or watched")[0].copy)
-        behind = Random(self.params["choice"]).choice(
-            [name for name in self.target.members if name != leader]
-        )
+        behind = self.moments.random.choice([name for name in self.target.members if name != leader])
         links = [link for link in self.target.links.all(PEER) if behind in (link.dialer, link.target)]
         self.links = sorted(f"{link.dialer}>{link.target}" for link in links)
         await self.target.links.block(self.id, links)

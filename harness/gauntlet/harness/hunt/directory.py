@@ -42,6 +42,7 @@ from porcupine.files import only_utf8, plain_or_gzip, read_document, read_lines
 from porcupine.search import Verdict
 
 HUNT: Final = HUNT_FILE
+_BESIDE = ("written", "sites", "suspects")  # the fields of an outcome that format 1 lacks
 TABLE: Final = "episodes.json"
 TABLE_SECONDS: Final = 20.0  # between two writes of it
 FINDING: Final = "finding.json"
@@ -121,7 +122,8 @@ def _stored(name: str, outcome: Outcome) -> dict[str, Any]:
     if value["summary"]:
         del value["summary"]["test"]
         tested = value["summary"].pop("tested")
-    return {"tested": tested, "written": value.pop("written"), "sites": value.pop("sites"), name: value}
+    beside = {field: value.pop(field) for field in _BESIDE}
+    return {"tested": tested, **beside, name: value}
 
 
 def _write(path: Path, value: Mapping[str, Any]) -> None:
@@ -338,7 +340,7 @@ class HuntDirectory:
 
     def _placed(self, name: str, record: Mapping[str, Any]) -> Outcome:
         """With its directory below this one, wherever that has moved."""
-        stored = {"written": record.get("written"), "sites": record.get("sites", ()), **record[name]}
+        stored = {**{field: record[field] for field in _BESIDE if field in record}, **record[name]}
         stored["plan"] = self._with_secrets(stored["plan"])
         if stored.get("summary"):
             stored["summary"] = {**stored["summary"], "tested": record.get("tested", "")}

@@ -140,12 +140,12 @@ class Search:
         plan = replace(start.plan, strict=start.plan.strict or symptom.known)
         outcome = replace(start, plan=plan)
         repeats = Repeats.on(plan.target)
-        if repeats.always or (more() and await showing(plan, symptom, run, Repeats(1, repeats.of))):
+        at_once = repeats.always or plan.application  # whose runs are long, and whose faults are aimed
+        if at_once or (more() and await showing(plan, symptom, run, Repeats(1, repeats.of))):
             outcome = await shrink(outcome, symptom, run, self.workers.size, more)
         if repeats.always or more():
-            await self._count(
-                finding, outcome.plan, 1 if repeats.always and not plan.spec.simulated_etcd else TRIES
-            )
+            times = 1 if repeats.always and not plan.spec.simulated_etcd else TRIES
+            await self._count(finding, outcome.plan, repeats.of if plan.application else times)
 
     async def _count(self, finding: Finding, plan: Plan, times: int) -> None:
         """How often the plan shows it; the first run that does is the example."""

@@ -45,6 +45,7 @@ from gauntlet.harness.tools.releases import should_download
 EVERY = 10.0  # seconds between two lines of progress
 SECONDS = 600.0  # of hunting, when nobody says how long
 AFTERWARDS = 0.5  # how much more, at most, making findings small may take
+FOR_A_COMMAND = 600.0  # seconds for that at least, since a run that does not recover takes a minute
 GRACE = 30.0  # seconds beyond that, for what has begun
 PER_CORE = 2  # runs at a time: clusters of processes wait for most of it
 
@@ -188,6 +189,7 @@ async def _go(
     search = Search(workers, say, directory, bool(directory.asked["given"].get("strict")))
     findings, until = search.findings, directory.asked["seconds"]
     before, exact = findings.runs, Plan(directory.asked["given"]["target"]).spec.simulated_etcd
+    afterwards = max(until * AFTERWARDS, FOR_A_COMMAND * ("application" in directory.asked["given"]))
 
     def more() -> bool:
         enough = findings.hopeless or (fail_fast and findings.new(search.strict))
@@ -196,7 +198,7 @@ async def _go(
         return seconds < until and not enough
 
     def left() -> float:
-        return 0.0 if search.broken else until * (1 + AFTERWARDS) - directory.seconds
+        return 0.0 if search.broken else until + afterwards - directory.seconds
 
     async def work() -> None:
         async with workers:

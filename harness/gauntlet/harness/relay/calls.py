@@ -13,7 +13,7 @@ from typing import Any, Final
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import MethodInfo
 from gauntlet.api.messages.plain import plain
-from gauntlet.harness.relay.gate import Gate, Withheld
+from gauntlet.harness.application.gate import Gate, Withheld
 from gauntlet.workloads.client import HURRY, History, pending_of, reads_only
 
 _CANCELLED: Final = RpcError(Code.CANCELLED, "the application cancelled the call")

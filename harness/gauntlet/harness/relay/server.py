@@ -22,10 +22,10 @@ from typing import Any, Final, NamedTuple
 
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.wire.frames import PREFACE
+from gauntlet.harness.application.gate import Gate, Withheld
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.relay.calls import Caller, Undecodable
 from gauntlet.harness.relay.exchanges import UNREADABLE
-from gauntlet.harness.relay.gate import Gate, Withheld
 from gauntlet.harness.relay.http1 import Http1
 from gauntlet.harness.relay.http2 import Http2
 from gauntlet.harness.tasks import ended

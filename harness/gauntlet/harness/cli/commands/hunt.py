@@ -62,7 +62,7 @@ def hunt(
     store, or else reference.
 
     With `-- COMMAND`, as for run, the seed chooses the faults, and a finding is shrunk to the fault that
-    causes it. If the command listens on fixed ports or shares files, give --jobs 1.
+    causes it, for up to ten minutes. If the command listens on fixed ports or shares files, give --jobs 1.
 
     Exit codes: 0 nothing new, 1 a finding that is no known bug, 2 most runs are inconclusive or failed, 3 the
     harness failed or was interrupted.

@@ -38,10 +38,10 @@ def show(entries: Sequence[Entry], note: str, as_json: bool) -> int:
 def faults(as_json: bool) -> int:
     """List the faults."""
     from gauntlet.harness.faults.fault import APPLICATION
-    from gauntlet.harness.faults.registry import group_of, known_faults
+    from gauntlet.harness.faults.registry import TRAFFIC, group_of, known_faults
 
     groups = {
-        "recovery": "Recovery (in every group but client, disaster and app)",
+        "recovery": "Recovery (in every group but client, disaster, app and traffic)",
         "network": "Between members (--faults peer)",
         "client": "Between clients and members (--faults client)",
         "process": "To the members themselves (--faults process)",
@@ -49,6 +49,7 @@ def faults(as_json: bool) -> int:
         "admin": "By administrators (--faults admin)",
         "disaster": "Disaster recovery (--faults disaster)",
         APPLICATION: "To the command of `gauntlet run -- COMMAND` (--faults app)",
+        TRAFFIC: "Triggered by that command's traffic (--faults traffic)",
     }
     entries = [
         Entry(name, title, fault.about())
@@ -58,7 +59,7 @@ def faults(as_json: bool) -> int:
     ]
     note = (
         "--faults takes names and groups, separated by commas: --faults client,kill. `network` is peer and"
-        " client, `all` is everything but `disaster` and `app`, `none` injects no faults."
+        " client, `all` is everything but `disaster`, `app` and `traffic`, `none` injects no faults."
     )
     return show(entries, note, as_json)
 
