@@ -57,14 +57,19 @@ def run(folder, options, *command):
 def test_the_bugs_are_shown_and_the_fix_passes(service, tmp_path):
     options = "--nodes 1 --faults late-write,drop-response --recovery 3 --duration 1 --seed 1"
     with ThreadPoolExecutor() as pool:
-        fixed = pool.submit(run, tmp_path / "fixed", f"{options} --recovery 30", service, "-fenced")
+        fixed = pool.submit(
+            run, tmp_path / "fixed", "--faults traffic --duration 1 --seed 1", service, "-fenced"
+        )
         hangs = pool.submit(run, tmp_path / "hangs", options, service, "-fenced", "-hang")
         done, application, _ = run(tmp_path / "buggy", options, service)
     assert (done.returncode, application["explanation"]["code"]) == (1, "write-under-lost-lock")
     assert "Mutex.IsOwner" in done.stdout
     done, application, duplicate = fixed.result()
     assert (done.returncode, application["verdict"], duplicate) == (0, "valid", False)
-    assert "recoveries: 2" in application["summary"]
+    assert [each["seconds"] is not None for each in application["details"]["recovered"]] == [True] * 7 + [
+        False
+    ]
+    assert re.search(r"7 of 7 took effect.*\nnever arose +cut-in-backlog\n", done.stdout)
     done, application, _ = hangs.result()
     assert (done.returncode, application["explanation"]["code"]) == (1, "lock-not-used")
 

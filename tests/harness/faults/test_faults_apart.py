@@ -86,7 +86,7 @@ RELEASES: dict[str, Case] = {
     "downgrade": ({"members": MEMBERS}, {"ended", "said goodbye", "went to an older release"}),
 }
 OF_PACKETS = ("packet-loss", "client-packet-loss")
-OF_A_COMMAND = [each.name() for each in parse_faults("app,traffic")]  # in tests/harness/application
+OF_A_COMMAND = tuple(each.name() for each in parse_faults("app,traffic"))  # in tests/harness/application
 OF_LINKS = [
     name
     for name, fault in known_faults().items()

@@ -61,8 +61,8 @@ def check_faults(run: Run, _tally: Tally, cluster: Cluster) -> CheckResult:
     summary = f"{details['took_effect']} of {len(done)} faults took effect" if done else "none"
     names = {each.name for each in done}
     refused = [each for each in refused if each.name not in names or not _waited_in_vain(each)]
-    if never := [each for each in refused if _waited_in_vain(each)]:
-        details["never_arose"] = {each.name: str(each.evidence.refused).partition(": ")[2] for each in never}
+    if unmet := [each for each in refused if _waited_in_vain(each)]:
+        details["never_arose"] = {each.name: str(each.evidence.refused).partition(": ")[2] for each in unmet}
     if named := ", ".join({each.name: f"{each.name} ({each.evidence.refused})" for each in refused}.values()):
         if not done:
             return CheckResult("faults", Verdict.UNKNOWN, f"every fault was refused: {named}", details)

@@ -185,7 +185,7 @@ class Habits:
 
     def take(self, line: Line) -> None:
         """Any line of the history."""
-        if "rpc" not in line or (copy := line.get("process", "")) not in self._lives():
+        if not (copy := line.get("process", "")) or "rpc" not in line or copy not in self._lives():
             return
         now, response = self._now(), line.get("response") or {}
         if "ended" in line or line.get("outcome", "ok") != "ok":
@@ -438,7 +438,8 @@ class Habits:
         at = habit.broke_ns if broke else habit.done_ns
         if not broke and self._lives().get(name, 0) > self._debts[habit].life:
             broke = "It was killed"
-        story = f"{broke or 'It ended that itself'} at {seconds(at)}"
+        chosen = "It ended the watch itself" if kind is Kind.WATCH else "The key was deleted or revoked"
+        story = f"{broke or chosen} at {seconds(at)}"
         missed = habit.changes - habit.changes_seen if habit.broke else 0
         story += f", and it has missed {counted(missed, 'change')}." if missed else "."
         excuse = "" if broke and loop else self._excuse(habit, broke)

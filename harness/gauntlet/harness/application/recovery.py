@@ -46,6 +46,10 @@ class Recovery:
         self._served_ns, self._outage = 0, 0.0
 
     @property
+    def records(self) -> list[Recovered]:
+        return [] if self._ended else self._records
+
+    @property
     def _judging(self) -> bool:
         violated = any(not lapse.by_choice for record in self._records for lapse in record.lapses)
         return not (violated or self._plan.unlimited or self._ended)
@@ -74,13 +78,12 @@ class Recovery:
         self._habits.forgive(Gravity.SILENT if self._judging else Gravity.VIOLATION)
         await asyncio.sleep(REST)
 
-    async def finish(self) -> list[Recovered]:
-        """After the load. A key that has outlived the last fault has to be renewed, too."""
+    async def finish(self) -> None:
+        """After the load. A key that has outlived the last fault has to be renewed, too. TargetError if the
+        cluster no longer serves."""
         if self._records and self._judging:
-            begin = self._now()
-            while not self._ended and self._now() - begin < (self._habits.unrenewed() + 1) * SECOND:
-                if not self._habits.unrenewed():
-                    break
+            deadline = self._now() + (self._habits.unrenewed() + BRIEFLY) * SECOND
+            while self._habits.unrenewed() and self._now() < deadline:  # noqa: ASYNC110
                 await asyncio.sleep(_LOOK_AGAIN)
             _, owed = await self._wait(AT_THE_END)
             lapses = self._lapses(owed, Gravity.NOTE, "after the last fault")
@@ -90,7 +93,6 @@ class Recovery:
                     brief = f"{copy.name} repeats a request that cannot succeed"
                     lapses.append(Lapse(Code.RETRY_CANNOT_SUCCEED.id, brief, loop, self._now(), True))
             self._records.append(Recovered([], 0, None, lapses))
-        return [] if self._ended else self._records
 
     async def _wait(self, briefly: float) -> tuple[float, list[Owed]]:
         """Gives the seconds until the last habit that came back did so, and what is still owed."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Iterator, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager, closing
+from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from dataclasses import replace
 from functools import partial
 from random import Random
@@ -41,6 +41,7 @@ from gauntlet.harness.faults.triggered import PATIENCE
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import Lapse, Members, Recovered
 from gauntlet.harness.relay.server import Relay, Route
+from gauntlet.harness.targets.base import TargetError
 from gauntlet.harness.targets.dialer import Address
 from gauntlet.harness.targets.links import Links
 from gauntlet.harness.tasks import ended, shielded
@@ -64,6 +65,7 @@ class Application:
         self._helpers: dict[str, Copy] = {}
         self._moments: Moments | None = None
         self.recovery: Recovery | None = None
+        self._verified: list[Recovered] = []
         self._links: Links | None = None
         self._stack = AsyncExitStack()
 
@@ -177,10 +179,11 @@ class Application:
 
     async def finish_checks(self) -> None:
         """While the copies still run: their recovery, and then --verify."""
-        recovered = await self.recovery.finish() if self.recovery else []
+        if self.recovery:
+            with suppress(TargetError):  # the checks of the members say so
+                await self.recovery.finish()
         if verifier := self._helpers.get(VERIFIER):
-            recovered.append(Recovered([], 0, None, await self._verify(verifier)))
-        self._record.recovered = recovered
+            self._verified = [Recovered([], 0, None, await self._verify(verifier))]
 
     async def _verify(self, verifier: Copy) -> list[Lapse]:
         await verifier.start()
@@ -209,6 +212,7 @@ class Application:
     async def _stop_copies(self) -> None:
         processes = (*self._copies, *self._helpers.values())
         await asyncio.gather(*(each.stop() for each in processes))
+        self._record.recovered = [*(self.recovery.records if self.recovery else ()), *self._verified]
         self._record.exits = [end for each in processes if each.name != VERIFIER for end in each.exits]
 
     async def finish(self, etcd: Client) -> None:
