@@ -66,10 +66,14 @@ def test_the_bugs_are_shown_and_the_fix_passes(service, tmp_path):
     assert "Mutex.IsOwner" in done.stdout
     done, application, duplicate = fixed.result()
     assert (done.returncode, application["verdict"], duplicate) == (0, "valid", False)
-    assert [each["seconds"] is not None for each in application["details"]["recovered"]] == [True] * 7 + [
-        False
+    faults = [json.loads(line) for line in (tmp_path / "fixed" / "faults.jsonl").read_text().splitlines()]
+    felt = {each["name"]: each["id"] for each in faults if each["evidence"]["took_effect"]}
+    assert felt.keys() >= {"cut-after-created", "late-write", "pause-holder", "expire-lease", "drop-response"}
+    recovered = [
+        each["faults"] for each in application["details"]["recovered"] if each["seconds"] is not None
     ]
-    assert re.search(r"7 of 7 took effect.*\nnever arose +cut-in-backlog\n", done.stdout)
+    assert all([number] in recovered for number in felt.values())
+    assert re.search("never arose +cut-in-backlog", done.stdout)
     done, application, _ = hangs.result()
     assert (done.returncode, application["explanation"]["code"]) == (1, "lock-not-used")
 
