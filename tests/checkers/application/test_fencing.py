@@ -237,6 +237,8 @@ def test_one_lock_for_each_object(claim, shard, verdict):
     for client, lease, name in ((APP1, 26, "1"), (APP2, 27, "10")):
         s.grant(client, lease)
         s.put(client, claim.format(name), lease=lease)
+    s.put(APP2, "/shards/10/x")
     s.put(APP1, f"/shards/{shard}/x")
     assert outcome(s.check(("/locks/*", "/shards/*"))) == verdict
+    assert "a * needs one on the other side" in s.check(("/locks/*", "/shards/")).summary
     assert outcome(s.check(("/lock/*", "/shards/*"))) == "unknown"

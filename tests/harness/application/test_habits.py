@@ -6,7 +6,8 @@ import pytest
 from gauntlet.api import errors
 from gauntlet.api.messages import mvccpb
 from gauntlet.checkers.application.guards import Guard
-from gauntlet.harness.application.habits import Gravity, Habits, family
+from gauntlet.harness.application.debts import Debts, Gravity
+from gauntlet.harness.application.habits import Habits, family
 
 LOST = {"code": "UNAVAILABLE", "message": "the connection to the member was lost"}
 A, B = "app1", "app2"
@@ -16,10 +17,11 @@ class Service:
     def __init__(self, copies=(A, B)):
         self.seconds, self.lives, self.pending = 1.0, dict.fromkeys(copies, 0), {}
         self.numbers, self.created = itertools.count(1), {}
-        guards = [Guard(b"/leader", b"/jobs/")]
+        guards = [Guard(b"/leader", b"/jobs/"), Guard(b"/locks/*", b"/shards/*/")]
         self.habits = Habits(
             guards, lambda: self.lives, lambda: int(self.seconds * 1e9), self.pending.values()
         )
+        self.debts = Debts(self.habits)
 
     def line(self, copy, rpc, **fields):
         self.seconds += 0.001
@@ -57,25 +59,25 @@ class Service:
         self.seconds += 2
         self.change(key, deleted=True)
 
-    def call(self, copy, key, times=1, rpc="KV/Put", every=0.2):
+    def call(self, copy, key, times=1, rpc="KV/Put", every=0.2, **more):
         for _ in range(times):
             self.seconds += every
-            self.line(copy, rpc, outcome="ok", request={"key": key}, response={})
+            self.line(copy, rpc, outcome="ok", request={"key": key, **more}, response={})
 
     def fail(self, copy, message=LOST["message"], **request):
         self.line(copy, "KV/Put", outcome="failed", request=request, error={"message": message})
 
     def __enter__(self):
-        self.habits.before_fault()
+        self.debts.before_fault()
 
     def __exit__(self, *_):
         self.seconds += 0.5
-        self.habits.after_fault()
+        self.debts.after_fault()
 
     def owed(self, after=1):
         self.seconds += after
-        self.texts = " ".join(each.lapse.text for each in self.habits.owed())
-        grave = [each for each in self.habits.owed() if each.gravity]
+        self.texts = " ".join(each.lapse.text for each in self.debts.owed())
+        grave = [each for each in self.debts.owed() if each.gravity]
         return [each.lapse.code if each.gravity is Gravity.VIOLATION else "note" for each in grave]
 
 
@@ -99,7 +101,8 @@ def cut(s):
 def test_a_watch_that_stays_dead(cut):
     cut.change("/cfg/a")
     cut.change("/other")
-    cut.call(A, "/cfg/", rpc="KV/Range")
+    cut.call(A, "/cfg/", rpc="KV/Range", range_end="/cfg0")
+    cut.call(A, "/cfg/health", 5, "KV/Range")
     assert cut.owed() == ["watch-not-resumed"]
     assert "missed 1 change." in cut.texts
 
@@ -120,7 +123,7 @@ def test_a_watch_counts_once_it_can_no_longer_be_cancelled_as_compacted(cut):
 
 
 def test_polling_is_a_choice(cut):
-    cut.call(A, "/cfg/", 5, "KV/Range")
+    cut.call(A, "/cfg/", 5, "KV/Range", range_end="/cfg0")
     assert cut.owed(0) == ["note"]
 
 
@@ -214,7 +217,7 @@ def test_a_key_that_outlives_the_fault_stays_owed_until_it_is_renewed():
     s.register(A, "/services/a")
     with s:
         pass
-    assert (s.owed(0), s.habits.unrenewed()) == ([], 2)
+    assert (s.owed(0), s.debts.unrenewed()) == ([], 2)
     s.expire("/services/a")
     with s:
         pass
@@ -251,6 +254,40 @@ def test_a_holder_that_stops_writing(s, writes, every, fails, owed):
     assert "app1 holds /leader now" in s.texts or not owed
     s.call(B, "/jobs/last")
     assert s.owed() == []
+
+
+@pytest.mark.parametrize("sign", ["reads", "takes over"])
+def test_a_holder_may_run_out_of_work(s, sign):
+    s.register(A, "/leader/1")
+    s.call(A, "/jobs/last", 5)
+    with s:
+        s.fail(A)
+    if sign == "reads":
+        s.call(A, "/jobs/", rpc="KV/Range")
+    else:
+        s.change("/leader/1", deleted=True)
+        s.register(A, "/leader/2")
+    assert s.owed() == ["note"]
+
+
+@pytest.mark.parametrize(("then", "owed"), [("1", ["lock-not-used"]), ("2", []), ("3", [])])
+def test_each_object_has_a_lock_of_its_own(s, then, owed):
+    for shard in "121212":
+        s.call(A, f"/shards/{shard}/x")
+    with s:
+        s.fail(A)
+    for shard in {"1", then}:
+        s.call(A, f"/shards/{shard}/x")
+    assert s.owed() == owed
+
+
+def test_a_worker_may_go_on_to_another_job():
+    s = Service([A])
+    s.register(A, "/claims/resize/owner")
+    with s:
+        s.expire("/claims/resize/owner")
+    s.register(A, "/claims/encode/owner")
+    assert s.owed() == ["note"]
 
 
 def test_a_leader_that_writes_once_for_each_term_has_no_rhythm(s):

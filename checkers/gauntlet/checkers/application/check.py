@@ -95,6 +95,9 @@ def _result(run: Run, tally: Tally, declared: bool) -> CheckResult:
         f"resumed watches: {tally.checked.get(watch_gaps.GUARANTEE, 0)}",
         f"guarded writes: {tally.checked.get(fencing.GUARANTEE, 0)}" if declared else "no lock declared",
     ]
+    deliveries = (each for watch in run.watches if watch.client in run.processes for each in watch.deliveries)
+    if tally.checked.get(watch_gaps.GUARANTEE) and not any(each.events for each in deliveries):
+        counts[0] += " (none got an event, so a gap would not show: give --writer)"
     recovered = [record for record in run.recovered if record["habits"] and record["seconds"] is not None]
     if recovered:
         slowest = max(record["seconds"] for record in recovered)

@@ -42,12 +42,14 @@ def unfenced_writes(
     """The violations. Counts, notes and doubts go to the tally."""
     lock_keys = {key for lock in locks.values() for key in lock.keys}
     for guard in guards:
-        own = (lock for name, lock in locks.items() if guard.claimed_by(name.rstrip(b"/")) == name)
-        if not any(claim.owners for lock in own for claim in lock.holders):
-            tally.doubt(GUARANTEE, f"{_NEVER_HELD} {text(guard.name)}; {_leased_keys(traffic)}")
+        changes = list(_guarded_changes(traffic, guard, lock_keys))
+        names = dict.fromkeys(name for _, name, _ in changes) if guard.stars else [guard.name]
+        if names and not any(claim.owners for name in names for claim in locks[name].holders):
+            hint = "; a * needs one on the other side" * (b"*" in guard.name and not guard.stars)
+            tally.doubt(GUARANTEE, f"{_NEVER_HELD} {text(next(iter(names)))}; {_leased_keys(traffic)}{hint}")
             continue
         written = False
-        for revision, name, keys in _guarded_changes(traffic, guard, lock_keys):
+        for revision, name, keys in changes:
             lock, authors = locks[name], traffic.authors[revision]
             processes = [process for each in authors if (process := traffic.process(each.client))]
             if not authors or len(processes) < len(authors) or revision > traffic.run.end_revision:

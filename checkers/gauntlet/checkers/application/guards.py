@@ -12,21 +12,26 @@ import re
 class Guard:
     def __init__(self, name: bytes, prefix: bytes) -> None:
         self.name, self.prefix = name, prefix
-        self._stars = name.count(b"*") * (name.count(b"*") == prefix.count(b"*"))
+        self.stars = name.count(b"*") * (name.count(b"*") == prefix.count(b"*"))
         self._guarded = re.compile(self._pattern(prefix))
         self._claim = re.compile(b"(?P<name>%b)(/+[^/]*)?" % self._pattern(name.rstrip(b"/")))
 
     def _pattern(self, text: bytes) -> bytes:
-        return b"([^/]+)".join(map(re.escape, text.split(b"*"))) if self._stars else re.escape(text)
+        return b"([^/]+)".join(map(re.escape, text.split(b"*"))) if self.stars else re.escape(text)
 
     def _named(self, texts: tuple[bytes, ...]) -> bytes:
         rest = iter(texts)
-        return re.sub(rb"\*", lambda _: next(rest), self.name) if self._stars else self.name
+        return re.sub(rb"\*", lambda _: next(rest), self.name) if self.stars else self.name
 
     def lock_of(self, key: bytes) -> bytes | None:
         """The name of the lock that a writer of this key has to hold."""
         found = self._guarded.match(key)
         return found and self._named(found.groups())
+
+    def prefix_of(self, key: bytes) -> bytes:
+        """What that lock guards."""
+        found = self._guarded.match(key)
+        return found[0] if found else self.prefix
 
     def claimed_by(self, key: bytes) -> bytes | None:
         """The name of the lock of which this key, if it has a lease, is a claim."""

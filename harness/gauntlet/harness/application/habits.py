@@ -1,38 +1,27 @@
-"""What the copies of a service keep doing, learned from their requests; and what they have stopped doing.
+"""What the copies of a service keep doing, learned from their requests.
 
 A *habit* of a copy is a watch, a key whose lease it renews, or reads or writes that come regularly. Writes
 under a declared lock are a habit of all copies together. A *family* is the keys of one directory, whatever
 numbers and IDs are in its name.
-
-Rules:
-1. A habit that is in force when a fault begins is owed after it.
-2. It is also kept up by a successor: a key of its family that is new to the copy, or the same key at another
-   copy. Where only some copies ever had such a habit at one time, as a leader has, any as many will do.
-3. A lapse is a violation if the store or the connection ended the habit, and the copy has shown no sign that
-   it gives such a thing up by choice. Otherwise it is a note. Reads and writes without a lock are only noted,
-   and only if they stopped at an error.
 """
 
 from __future__ import annotations
 
 import re
 from collections import Counter, defaultdict, deque
-from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Container, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from enum import Enum, IntEnum
+from enum import Enum
 from typing import Any, Final, NamedTuple
 
 from gauntlet.api.messages.plain import plain
 from gauntlet.checkers.application.claims import ACQUIRE
 from gauntlet.checkers.application.guards import Guard
 from gauntlet.checkers.codes import Code
-from gauntlet.checkers.etcd.calls import data
+from gauntlet.checkers.etcd.calls import FROM_KEY, data
 from gauntlet.checkers.etcd.requests import within
 from gauntlet.checkers.etcd.words import text
-from gauntlet.checkers.guarantees import seconds
 from gauntlet.harness.application.retry_loops import RetryLoops
-from gauntlet.harness.errors import counted
-from gauntlet.harness.records.schema import Lapse
 
 Line = Mapping[str, Any]
 SECOND: Final = 10**9
@@ -51,17 +40,6 @@ class Kind(Enum):
     LOCK = Code.LOCK_NOT_USED
     WRITE = "writes"
     READ = "reads"
-
-
-class Gravity(IntEnum):
-    SILENT, NOTE, VIOLATION = range(3)
-
-
-FIXES: Final = {
-    Kind.WATCH: "Usual fix: watch in a loop. After a compaction, list the keys again and watch from there.",
-    Kind.LEASE: "Usual fix: when keep-alives end or the lease is not found, grant a new one and write again.",
-    Kind.LOCK: "Usual fix: after an error, try again or give the lock up. After losing it, use a new lease.",
-}
 
 
 def family(key: bytes) -> bytes:
@@ -90,6 +68,7 @@ class Habit:
     changes: int = 0  # of a watched range, since `first_ns`
     changes_seen: int = 0  # those before `broke_ns`
     responses: int = 0  # with events
+    reads: int = 0  # of all its keys, since `broke_ns`
     renewed: bool = False
     lease: Lease | None = None
 
@@ -104,7 +83,7 @@ class Habit:
         if self.open.pop(instance, None) is None:
             return
         if broke and not self.broke:
-            self.broke, self.broke_ns, self.changes_seen = broke, now, self.changes
+            self.broke, self.broke_ns, self.changes_seen, self.reads = broke, now, self.changes, 0
         elif not broke:
             self.broke, self.done_ns = "", now
 
@@ -120,7 +99,14 @@ class Habit:
         return self.done_ns >= since or any(at <= now for at in self.open.values())
 
     def __str__(self) -> str:
-        return f"the keys from {text(self.key)} on" if self.end else text(self.key)
+        if self.kind is not Kind.WATCH or not self.end:
+            return text(self.key)
+        if self.end[:-1] == self.key[:-1] and self.end[-1] - 1 in self.key[-1:]:
+            return f"the prefix {text(self.key)}"
+        return f"the keys from {text(self.key)} {'on' if self.end == FROM_KEY else f'to {text(self.end)}'}"
+
+    def is_within(self, key: bytes, end: bytes) -> bool:
+        return within(self.key, key, end) and (end == FROM_KEY or FROM_KEY != self.end <= end)
 
 
 @dataclass(slots=True)
@@ -139,21 +125,6 @@ class Claim(NamedTuple):
     habit: Habit
 
 
-class _Debt(NamedTuple):
-    """`before`: all that were in force then."""
-
-    life: int
-    before: Collection[Habit]
-
-
-class Owed(NamedTuple):
-    """`extra_seconds`: a lease may have to expire first."""
-
-    gravity: Gravity
-    lapse: Lapse
-    extra_seconds: int = 0
-
-
 class Habits:
     """`lives`: gives the life of each copy that has not ended by itself. `now` gives ns. `pending`: the lines
     of the calls in flight."""
@@ -165,31 +136,29 @@ class Habits:
         now: Callable[[], int],
         pending: Collection[Line] = (),
     ) -> None:
-        self.guards, self._lives, self._now, self._pending = guards, lives, now, pending
+        self.guards, self.lives, self.now, self._pending = guards, lives, now, pending
         self.loops = RetryLoops()
         self._habits: dict[tuple[str, Kind, bytes, bytes], Habit] = {}
         self._asked: dict[int, deque[Line]] = defaultdict(deque)  # by stream: watches not yet created
         self._watches: dict[int, dict[int, tuple[Habit, Line]]] = defaultdict(dict)  # by stream and ID
         self._ranges: set[Habit] = set()
+        self._broken: set[Habit] = set()  # watches
         self._leases: dict[int, Lease] = {}
         self._keys: dict[bytes, Habit] = {}  # that have a copy's lease now
         self._claims: dict[bytes, Claim] = {}  # by key
         self._revision = self._handed_over_ns = 0
-        self._failed_ns: Counter[str] = Counter()
-        self._choices: Counter[tuple[str, Kind, bytes]] = Counter()  # habits of a family that were given up
-        self._fewest: dict[tuple[Kind, bytes], int] = {}  # copies with a habit of that family at one time
-        self._debts: dict[Habit, _Debt] = {}
-        self._served_ns = 0
+        self.failed_ns: Counter[str] = Counter()
+        self.choices: Counter[tuple[str, Kind, bytes]] = Counter()  # habits of a family that were given up
 
     # What happens.
 
     def take(self, line: Line) -> None:
         """Any line of the history."""
-        if not (copy := line.get("process", "")) or "rpc" not in line or copy not in self._lives():
+        if not (copy := line.get("process", "")) or "rpc" not in line or copy not in self.lives():
             return
-        now, response = self._now(), line.get("response") or {}
+        now, response = self.now(), line.get("response") or {}
         if "ended" in line or line.get("outcome", "ok") != "ok":
-            self._failed_ns[copy] = now
+            self.failed_ns[copy] = now
         self.loops.take(line, now)
         if line["rpc"] == "Watch/Watch":
             self._take_watch(copy, line, now)
@@ -198,16 +167,19 @@ class Habits:
             lease = self._leases.setdefault(response["ID"], Lease(copy, 0, 0))
             lease.copy, lease.ttl, lease.renewed_ns, lease.renewed = copy, response["TTL"], now, renewed
         elif line["rpc"].startswith("KV/") and line.get("outcome") == "ok":
-            for kind, key in {*accesses(line["rpc"], line["request"], response)}:
+            for kind, key, end in {*accesses(line["rpc"], line["request"], response)}:
                 self._take_access(copy, kind, key, now)
+                for watch in self._broken if kind is Kind.READ else ():
+                    watch.reads += watch.copy == copy and watch.is_within(key, end)
 
     def _take_access(self, copy: str, kind: Kind, key: bytes, now: int) -> None:
         guard = self.guard_of(key) if kind is Kind.WRITE else None
         if guard is None:
-            habit, disturbed = self._habit(copy, kind, family(key)), self._failed_ns[copy]
+            habit, disturbed = self._habit(copy, kind, family(key)), self.failed_ns[copy]
         else:
-            habit = self._habit("", Kind.LOCK, guard.prefix, guard.name)
-            disturbed = min(self._handed_over_ns, max(self._failed_ns.values(), default=0))
+            habit = self._habit("", Kind.LOCK, guard.prefix_of(key), guard.lock_of(key) or b"")
+            habit.family = guard.prefix
+            disturbed = min(self._handed_over_ns, max(self.failed_ns.values(), default=0))
         habit.begin(now, disturbed)
         habit.done_ns = now
 
@@ -236,7 +208,7 @@ class Habits:
             habit.open[stream, number], habit.broke = now, ""
             habit.responses += 1
         if response.get("canceled") and number in watches:
-            self._failed_ns[copy], reason = now, response.get("cancel_reason", "")
+            self.failed_ns[copy], reason = now, response.get("cancel_reason", "")
             if response.get("compact_revision"):
                 habit, create = watches[number]
                 self.loops.compacted(copy, create.get("start_revision", 0), now)
@@ -249,22 +221,23 @@ class Habits:
             if habit.open[stream, number] <= now:
                 habit.broke = ""
             self._stop(habit, (stream, number), now, broke and f"Its watch {broke}")
+            (self._broken.add if broke else self._broken.discard)(habit)
 
     def _stop(self, habit: Habit, instance: Hashable, now: int, broke: str) -> None:
         habit.stop(instance, now, broke)
         if not broke:
-            self._choices[habit.copy, habit.kind, habit.family] += 1
+            self.choices[habit.copy, habit.kind, habit.family] += 1
 
     def _start(self, habit: Habit, instance: Hashable, now: int, counts_ns: int) -> None:
         if not (habit.open or habit.broke) and now - AGAIN < habit.done_ns > 0:
-            self._choices[habit.copy, habit.kind, habit.family] -= 1
+            self.choices[habit.copy, habit.kind, habit.family] -= 1
         if instance not in habit.open:
-            habit.begin(now, self._failed_ns[habit.copy])
+            habit.begin(now, self.failed_ns[habit.copy])
         habit.open[instance] = counts_ns
 
     def changed(self, events: Sequence[Any]) -> None:
         """Those of any member's watch of the whole store. Fragments may divide a revision."""
-        now, newest = self._now(), self._revision
+        now, newest = self.now(), self._revision
         for kv in (event.kv for event in events if event.kv.mod_revision >= newest):
             if kv.mod_revision > newest:
                 for watch in self._ranges:
@@ -286,7 +259,7 @@ class Habits:
         if self._claims.pop(habit.key, None):
             self._handed_over_ns = now
         if expired := now >= lease.renewed_ns + (lease.ttl - 0.25) * SECOND:
-            self._failed_ns[habit.copy] = now
+            self.failed_ns[habit.copy] = now
         self._stop(habit, 0, now, "Its lease expired" * expired)
 
     def _habit(self, copy: str, kind: Kind, key: bytes, end: bytes = b"") -> Habit:
@@ -305,7 +278,7 @@ class Habits:
         return [habit for habit in self._habits.values() if habit.kind in kinds]
 
     def in_force(self, *kinds: Kind) -> list[Habit]:
-        now = self._now()
+        now = self.now()
         return [
             habit
             for habit in self.of_kind(*kinds)
@@ -322,21 +295,21 @@ class Habits:
         return self.in_force(Kind.READ)
 
     def wrote_within(self, seconds: float) -> bool:
-        since = self._now() - seconds * SECOND
+        since = self.now() - seconds * SECOND
         return any(habit.begun_ns > since for habit in self.of_kind(Kind.WRITE, Kind.LOCK, Kind.LEASE))
 
     def rate(self, watch: Habit) -> float:
         """Of changes in its range, a second."""
-        return watch.changes / max(1.0, (self._now() - watch.first_ns) / SECOND)
+        return watch.changes / max(1.0, (self.now() - watch.first_ns) / SECOND)
 
     def families_written(self, rpc: str, request: Any, response: Any) -> set[bytes]:
         """By these messages."""
         done = accesses(rpc, plain(request), plain(response)) if rpc.startswith("KV/") else ()
-        return {family(key) for kind, key in done if kind is Kind.WRITE}
+        return {family(key) for kind, key, _ in done if kind is Kind.WRITE}
 
     def needed_claim(self, rpc: str, request: Any) -> Habit | None:
         """The one that holds the lock of a key which this message may write."""
-        for kind, key in accesses(rpc, plain(request)):
+        for kind, key, _ in accesses(rpc, plain(request)):
             guard = self.guard_of(key) if kind is Kind.WRITE else None
             if claim := guard and self.holders().get(guard.lock_of(key) or b""):
                 return claim.habit
@@ -347,122 +320,7 @@ class Habits:
         claims = sorted(self._claims.values(), key=lambda claim: -claim.created)
         return {claim.lock: claim for claim in claims}
 
-    # What is owed.
-
-    def before_fault(self) -> None:
-        lives, before = self._lives(), frozenset(self.in_force(*Kind))
-        self._debts = {habit: self._debts[habit] for habit in self._unpaid()}
-        self._debts |= {habit: _Debt(lives.get(habit.copy, 0), before) for habit in before}
-        copies = Counter(key for _, key in {(each.copy, (each.kind, each.family)) for each in before})
-        for key, count in copies.items():
-            self._fewest[key] = min(count, self._fewest.get(key, count))
-
-    def after_fault(self) -> int:
-        """The cluster serves again. Gives the number of habits that are owed."""
-        self._served_ns = now = self._now()
-        self._habits = {
-            key: habit
-            for key, habit in self._habits.items()
-            if habit.open or habit in self._debts or now - habit.begun_ns < FORGOTTEN
-        }
-        self._ranges &= {*self._habits.values()}
-        self._leases = {
-            number: lease
-            for number, lease in self._leases.items()
-            if now - lease.renewed_ns < lease.ttl * SECOND + FORGOTTEN
-        }
-        return len(self._debts)
-
-    def forgive(self, gravest: Gravity = Gravity.VIOLATION) -> None:
-        for habit in list(self._unpaid()):
-            if self._judged(habit).gravity <= gravest:
-                del self._debts[habit]
-
-    def unrenewed(self) -> int:
-        """The longest TTL of an owed key that is still there, but has not been renewed since the fault."""
-        leases = (habit.lease for habit in self._debts if habit.open and habit.copy in self._lives())
-        stale = (lease.ttl for lease in leases if lease and lease.renewed_ns < self._served_ns)
-        return max((ttl for ttl in stale if ttl <= LONGEST_TTL), default=0)
-
-    def owed(self) -> list[Owed]:
-        """One for each copy and family."""
-        one_each = {(habit.copy, habit.kind, habit.family): habit for habit in self._unpaid()}
-        return [self._judged(habit) for habit in one_each.values()]
-
-    def _unpaid(self) -> Iterator[Habit]:
-        now, since, lives = self._now(), self._served_ns, self._lives()
-        doing: dict[tuple[Kind, bytes], list[Habit]] = defaultdict(list)
-        for habit in self._habits.values():
-            if habit.done_since(since, now):
-                doing[habit.kind, habit.family].append(habit)
-        for habit, debt in self._debts.items():
-            if habit.done_since(since, now) or not (habit.copy in lives or (lives and not habit.copy)):
-                continue
-            alike = doing[habit.kind, habit.family]
-            if any(
-                other not in debt.before and (other.copy == habit.copy or other.key == habit.key)
-                for other in alike
-            ):
-                continue
-            fewest = self._fewest.get((habit.kind, habit.family), len(lives))
-            if fewest < len(lives) and len({other.copy for other in alike}) >= fewest:
-                continue
-            if habit.kind is not Kind.WATCH or not self._needs_no_watch(
-                habit, doing[Kind.LEASE, habit.family]
-            ):
-                yield habit
-
-    def _needs_no_watch(self, habit: Habit, leased: Sequence[Habit]) -> bool:
-        """A wider one has replaced it; or it only waited for a lock, and now holds it or has queued anew."""
-        if not habit.end and any(other.copy == habit.copy for other in leased):
-            return True
-        return any(
-            other.copy == habit.copy
-            and other.done_since(self._served_ns, self._now())
-            and within(habit.key, other.key, other.end)
-            and (other.end == b"\0" or b"\0" != habit.end <= other.end)
-            for other in self._ranges
-        )
-
-    def _judged(self, habit: Habit) -> Owed:
-        name, kind, broke = habit.copy, habit.kind, habit.broke
-        if kind is Kind.LOCK:
-            return self._of_a_lock(habit)
-        loop = self.loops.of(name, self._served_ns)
-        if kind in (Kind.WRITE, Kind.READ):
-            brief = f"{name} no longer {kind.value} keys like {habit}"
-            story = f"{_rhythm(habit)}, and a call failed after that. It may have had no more to do."
-            gravity = Gravity.NOTE if self._failed_ns[name] > habit.done_ns else Gravity.SILENT
-            return Owed(gravity, Lapse(Code.REQUESTS_STOPPED.id, brief, f"{story} {loop}", habit.done_ns))
-        what = f"watches {habit}" if kind is Kind.WATCH else f"keeps a leased key like {habit}"
-        at = habit.broke_ns if broke else habit.done_ns
-        if not broke and self._lives().get(name, 0) > self._debts[habit].life:
-            broke = "It was killed"
-        chosen = "It ended the watch itself" if kind is Kind.WATCH else "The key was deleted or revoked"
-        story = f"{broke or chosen} at {seconds(at)}"
-        missed = habit.changes - habit.changes_seen if habit.broke else 0
-        story += f", and it has missed {counted(missed, 'change')}." if missed else "."
-        excuse = "" if broke and loop else self._excuse(habit, broke)
-        said = " ".join(filter(None, (story, loop, excuse or FIXES[kind])))
-        lapse = Lapse(Code(kind.value).id, f"{name} no longer {what}", said, at)
-        return Owed(Gravity.NOTE if excuse else Gravity.VIOLATION, lapse, _ttl(habit))
-
-    def _excuse(self, habit: Habit, broke: str) -> str:
-        if not broke:
-            return "It may not need it any more."
-        if habit.kind is Kind.LEASE and self._is_queued(habit):
-            return "It still waits for its turn, and may notice the loss when that comes."
-        if not habit.gap_ns and self._choices[habit.copy, habit.kind, habit.family] > (not habit.broke):
-            return "It has given up such keys before, so it may not need this one any more."
-        reads = self._habits.get((habit.copy, Kind.READ, habit.family, b""))
-        if habit.kind is Kind.WATCH and reads and reads.done_ns > habit.broke_ns:
-            if reads.in_force(self._now()):
-                return "It polls these keys."
-            if habit.responses < 2:
-                return "It has read the keys since, and may have waited for one change only."
-        return ""
-
-    def _is_queued(self, claim: Habit) -> bool:
+    def is_queued(self, claim: Habit) -> bool:
         """etcd's recipes and services wait for the key before their own, and do not look at their lease."""
         return any(
             line.get("process") == claim.copy and line["rpc"] in ACQUIRE for line in self._pending
@@ -475,31 +333,24 @@ class Habits:
             if not watch.end
         )
 
-    def _of_a_lock(self, habit: Habit) -> Owed:
-        guard = next(each for each in self.guards if (each.prefix, each.name) == (habit.key, habit.end))
-        claims = [claim.habit for claim in self.holders().values() if guard.claimed_by(claim.habit.key)]
-        holders = " and ".join(sorted({each.copy for each in claims})) or "Nobody"
-        failed = max(self._failed_ns.values(), default=0) > habit.done_ns
-        said = (
-            f"{_rhythm(habit)}. {holders} holds {text(guard.name)} now.",
-            *(self.loops.of(name, self._served_ns) for name in self._lives()),
-            FIXES[Kind.LOCK] if failed else "No call failed after that, so it may have had no more to do.",
-        )
-        brief = f"no copy writes below {text(guard.prefix)} any more"
-        lapse = Lapse(Code.LOCK_NOT_USED.id, brief, " ".join(filter(None, said)), habit.done_ns)
-        longest = max(map(_ttl, self.of_kind(Kind.LEASE)), default=0)
-        return Owed(Gravity.VIOLATION if failed else Gravity.NOTE, lapse, longest)
+    def forget(self, kept: Container[Habit]) -> None:
+        """What has long been over."""
+        now = self.now()
+        self._habits = {
+            key: habit
+            for key, habit in self._habits.items()
+            if habit.open or habit in kept or now - habit.begun_ns < FORGOTTEN
+        }
+        self._ranges &= {*self._habits.values()}
+        self._broken = {watch for watch in self._broken if watch in kept}
+        self._leases = {
+            number: lease
+            for number, lease in self._leases.items()
+            if now - lease.renewed_ns < lease.ttl * SECOND + FORGOTTEN
+        }
 
 
-def _ttl(habit: Habit) -> int:
-    return min(habit.lease.ttl, LONGEST_TTL) if habit.lease else 0
-
-
-def _rhythm(habit: Habit) -> str:
-    return f"That had happened at least every {habit.gap_ns / SECOND:.2g} s, last at {seconds(habit.done_ns)}"
-
-
-def accesses(rpc: str, request: Line, response: Line | None = None) -> Iterator[tuple[Kind, bytes]]:
+def accesses(rpc: str, request: Line, response: Line | None = None) -> Iterator[tuple[Kind, bytes, bytes]]:
     """The keys that a call reads or writes. Without its response, those of both branches."""
     if rpc == "KV/Txn":
         taken = ("success", "failure") if response is None else ("failure",)
@@ -508,7 +359,8 @@ def accesses(rpc: str, request: Line, response: Line | None = None) -> Iterator[
                 for name, inner in operation.items():
                     yield from accesses(_OPERATIONS.get(name, ""), inner)
     elif rpc in _OPERATIONS.values():
-        yield Kind.READ if rpc == "KV/Range" else Kind.WRITE, data(request.get("key", ""))
+        kind = Kind.READ if rpc == "KV/Range" else Kind.WRITE
+        yield kind, data(request.get("key", "")), data(request.get("range_end", ""))
 
 
 _OPERATIONS: Final = {

@@ -8,6 +8,7 @@ from collections.abc import Hashable, Mapping
 from dataclasses import dataclass, field
 from random import Random
 
+from gauntlet.harness.application.debts import Debts
 from gauntlet.harness.application.gate import Gate
 from gauntlet.harness.application.habits import Habits
 
@@ -18,6 +19,7 @@ class Moments:
     `tried`: how often each kind of fault has hit each copy or family of keys."""
 
     habits: Habits
+    debts: Debts
     gates: Mapping[str, Gate]
     over: asyncio.Event
     longest_ttl: float

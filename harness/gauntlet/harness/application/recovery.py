@@ -5,18 +5,20 @@ Rules:
    for clients back off as long as an outage lasts; and the TTL, where a lease may have to expire first.
 2. What may be their choice is waited for only briefly, and noted if it is still so at the end.
 3. After a violation, and in a run without a time limit, faults go on without waiting.
-4. A command that ends by itself is judged by its exit code, and owes nothing.
+4. A command that ends by itself is judged by its exit code, and owes nothing. It gets a note if it ends just
+   as a fault takes a watch or a key from it.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from typing import Any, Final
 
 from gauntlet.checkers.codes import Code
-from gauntlet.harness.application.habits import SECOND, Gravity, Habits, Owed
+from gauntlet.harness.application.debts import Debts, Gravity, Owed
+from gauntlet.harness.application.habits import SECOND
 from gauntlet.harness.application.process import Copy
 from gauntlet.harness.application.readiness import Readiness
 from gauntlet.harness.plan import Plan
@@ -32,22 +34,25 @@ _LOOK_AGAIN: Final = 0.05
 
 class Recovery:
     def __init__(
-        self, plan: Plan, target: Target, habits: Habits, copies: Sequence[Copy], ready: Readiness
+        self,
+        plan: Plan,
+        target: Target,
+        debts: Debts,
+        copies: Sequence[Copy],
+        ready: Readiness,
+        say: Callable[[str], None],
     ) -> None:
-        self._plan, self._target, self._habits, self._copies, self._ready = (
-            plan,
-            target,
-            habits,
-            copies,
-            ready,
-        )
-        self._now = copies[0].now
+        self._plan, self._target, self._debts = plan, target, debts
+        self._copies, self._ready = copies, ready
+        self._now, self._say = copies[0].now, say
         self._records: list[Recovered] = []
+        self._ends: dict[str, Lapse] = {}  # by copy
         self._served_ns, self._outage = 0, 0.0
 
     @property
     def records(self) -> list[Recovered]:
-        return [] if self._ended else self._records
+        ends = [Recovered([], 0, None, list(self._ends.values()))] * bool(self._ends)
+        return ends if self._ended else self._records + ends
 
     @property
     def _judging(self) -> bool:
@@ -61,13 +66,13 @@ class Recovery:
     @asynccontextmanager
     async def around(self, records: Sequence[Mapping[str, Any]]) -> AsyncIterator[None]:
         """A phase, which adds to these records of faults."""
-        self._habits.before_fault()
+        self._debts.before_fault()
         first = len(records)
         yield
         faults = [fault for fault in records[first:] if fault["evidence"]["applied"]]
         if not faults:
             return
-        self._served_ns, habits = self._now(), self._habits.after_fault()
+        self._served_ns, habits = self._now(), self._debts.after_fault()
         self._outage = (self._served_ns - min(fault["start_ns"] for fault in faults)) / SECOND
         if self._judging:
             seconds, owed = await self._wait(BRIEFLY)
@@ -75,20 +80,29 @@ class Recovery:
             habits += len(self._copies) * self._ready.asks
             ids = [fault["id"] for fault in faults]
             self._records.append(Recovered(ids, habits, None if lapses else seconds, lapses))
-        self._habits.forgive(Gravity.SILENT if self._judging else Gravity.VIOLATION)
+        self._note_ends()
+        self._debts.forgive(Gravity.SILENT if self._judging else Gravity.VIOLATION)
         await asyncio.sleep(REST)
+
+    def _note_ends(self) -> None:
+        for copy in self._copies if not self._plan.unlimited else ():
+            habit = self._debts.last_break(copy.name) if copy.exited else None
+            if habit and not (end := copy.exits[-1]).failed and 0 < end.at_ns - habit.broke_ns < 2 * SECOND:
+                brief = f"{copy.name} ended with exit code 0 just after it lost {habit}"
+                story = f"{brief}. {habit.broke}. A test may do that; a service has stopped for good."
+                self._ends[copy.name] = Lapse(Code.REQUESTS_STOPPED.id, brief, story, end.at_ns, True)
 
     async def finish(self) -> None:
         """After the load. A key that has outlived the last fault has to be renewed, too. TargetError if the
         cluster no longer serves."""
         if self._records and self._judging:
-            deadline = self._now() + (self._habits.unrenewed() + BRIEFLY) * SECOND
-            while self._habits.unrenewed() and self._now() < deadline:  # noqa: ASYNC110
+            deadline = self._now() + (self._debts.unrenewed() + BRIEFLY) * SECOND
+            while self._debts.unrenewed() and self._now() < deadline:  # noqa: ASYNC110
                 await asyncio.sleep(_LOOK_AGAIN)
             _, owed = await self._wait(AT_THE_END)
             lapses = self._lapses(owed, Gravity.NOTE, "after the last fault")
             for copy in self._copies:
-                loop = self._habits.loops.of(copy.name, self._now() - 5 * SECOND, 5 * SECOND)
+                loop = self._debts.loops.of(copy.name, self._now() - 5 * SECOND, 5 * SECOND)
                 if loop and not any(loop in lapse.text for lapse in lapses):
                     brief = f"{copy.name} repeats a request that cannot succeed"
                     lapses.append(Lapse(Code.RETRY_CANNOT_SUCCEED.id, brief, loop, self._now(), True))
@@ -97,17 +111,21 @@ class Recovery:
     async def _wait(self, briefly: float) -> tuple[float, list[Owed]]:
         """Gives the seconds until the last habit that came back did so, and what is still owed."""
         unready, last, count = [copy for copy in self._copies if self._ready.asks], 0.0, 0
+        said = ""
         while not self._ended:
             unready = [copy for copy in unready if not (copy.exited or await self._ready.holds(copy))]
-            owed = [*self._habits.owed(), *map(self._not_ready, unready)]
+            owed = [*self._debts.owed(), *map(self._not_ready, unready)]
             waited = (self._now() - self._served_ns) / SECOND
             last, count = waited if len(owed) < count else last, len(owed)
-            limits = (
+            limits = [
                 self._plan.recovery + self._outage + each.extra_seconds
                 if each.gravity is Gravity.VIOLATION
                 else briefly
                 for each in owed
-            )
+            ]
+            if waited > AT_THE_END and waited < max(limits, default=0.0) and not said:
+                said = owed[limits.index(max(limits))].lapse.brief
+                self._say(f"{said}; waiting for {max(limits) - waited:.0f} s more")
             if waited >= max(limits, default=0.0):
                 if owed:  # a cluster that does not serve is nobody else's fault
                     await self._target.wait_healthy(BRIEFLY)
@@ -126,7 +144,8 @@ class Recovery:
             replace(
                 lapse,
                 brief=f"{lapse.brief}, {waited}",
-                text=f"{lapse.brief}, {waited}. {lapse.text}".strip(),
+                text=f"{lapse.brief}, {waited}. {lapse.text}".strip()
+                + f" If that is intended, give --known {lapse.code}." * (gravity is Gravity.VIOLATION),
                 by_choice=gravity < Gravity.VIOLATION,
             )
             for gravity, lapse, _ in owed

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from dataclasses import replace
 from functools import partial
@@ -14,6 +14,7 @@ from gauntlet.checkers.application.traffic import VERIFIER, WRITER
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd.watches import order
 from gauntlet.harness.application.access import access, address
+from gauntlet.harness.application.debts import Debts
 from gauntlet.harness.application.habits import LONGEST_TTL, Habits
 from gauntlet.harness.application.moments import Moments
 from gauntlet.harness.application.output import Output, last_lines, log_of
@@ -57,8 +58,10 @@ class Application:
     `over` is set when every copy has ended by itself, or when a standing cluster is to stop.
     """
 
-    def __init__(self, run: PreparedRun, directory: RunDirectory, record: Members) -> None:
-        self.over = asyncio.Event()
+    def __init__(
+        self, run: PreparedRun, directory: RunDirectory, record: Members, say: Callable[[str], None]
+    ) -> None:
+        self.over, self._say = asyncio.Event(), say
         self._run, self._plan, self._directory, self._record = run, run.plan, directory, record
         self._ready = Readiness(run.plan.ready)
         self._copies: list[Copy] = []
@@ -127,12 +130,12 @@ class Application:
 
         habits = Habits(guards, lives, recorder.now, recorder.pending.values())
         recorder.taps.append(habits.take)
-        store.listener = habits.changed
+        store.listener, debts = habits.changed, Debts(habits)
         longest_ttl = LONGEST_TTL if plan.unlimited else max(plan.duration, PATIENCE * 2)
         self._moments = Moments(
-            habits, self._relay.gates, self.over, longest_ttl, plan.fault_scale, Random(plan.seed)
+            habits, debts, self._relay.gates, self.over, longest_ttl, plan.fault_scale, Random(plan.seed)
         )
-        self.recovery = Recovery(plan, self._run.target, habits, self._copies, self._ready)
+        self.recovery = Recovery(plan, self._run.target, debts, self._copies, self._ready, self._say)
 
     async def _route(self, member: str, ours: Address, peer: Address) -> Route:
         """The other commands go past the links that faults break."""
@@ -187,18 +190,15 @@ class Application:
 
     async def _verify(self, verifier: Copy) -> list[Lapse]:
         await verifier.start()
-        try:
+        with suppress(TimeoutError):
             await asyncio.wait_for(verifier.wait(), self._plan.ready_timeout)
-        except TimeoutError:
-            raise ApplicationError(
-                f"--verify did not end within {self._plan.ready_timeout:g} s (--ready-timeout)"
-            ) from None
+        await verifier.stop()
         end, said = verifier.exits[-1], " | ".join(last_lines(verifier.output.path, 8))
-        if end.code in (126, 127):  # the shell's
-            raise ApplicationError(f"--verify could not be run: {said}")
-        brief = str(end).replace(VERIFIER, "--verify", 1)
+        brief = f"--verify did not end within {self._plan.ready_timeout:g} s (--ready-timeout)"
+        if verifier.exited:
+            brief = str(end).replace(VERIFIER, "--verify", 1)
         story = f"{brief}. It said: {said}" if said else f"{brief}."
-        return [Lapse(Code.VERIFY_FAILED.id, brief, story, end.at_ns)] * end.failed
+        return [Lapse(Code.VERIFY_FAILED.id, brief, story, end.at_ns)] * (end.failed or not verifier.exited)
 
     async def stop(self) -> None:
         """ApplicationError for a copy that was ready, but never used the cluster."""

@@ -107,7 +107,9 @@ class Play:
         self._hash_seconds = HASH_SECONDS
         self._patience = max(HEALTHY_SECONDS, FOR_EACH_MEMBER * self.plan.nodes)
         self._patience += KEEP_ALIVE_SECONDS * self.plan.spec.simulated_etcd
-        self._application = Application(prepared, epochs.root, self.members) if self.plan.relayed else None
+        self._application = (
+            Application(prepared, epochs.root, self.members, observer.say) if self.plan.relayed else None
+        )
         self._over = enough if prepared.epoch else None  # ends the load and the faults before their time
         if self._application:
             self._over = self._application.over

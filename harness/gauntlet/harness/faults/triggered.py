@@ -80,7 +80,7 @@ class Triggered(Fault):
 
     def begin(self, copy: str) -> None:
         """The moment has come."""
-        self.moments.habits.before_fault()
+        self.moments.debts.before_fault()
         self._hit, self.links = copy, [f"{copy}>{member}" for member in self.target.members]
         self.spans = dict.fromkeys(self.target.members, (asyncio.get_running_loop().time(), None))
 

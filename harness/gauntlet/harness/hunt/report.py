@@ -62,7 +62,7 @@ def write_report(finding: Finding, folder: Path) -> None:
 def _circumstances(run: RunDirectory, finding: Finding, about: Explanation) -> list[str]:
     """Of what needs a fault or a trap. Requests alone have a script."""
     plan = finding.example.plan
-    if run.is_long or not (finding.example.faults or plan.episodes):
+    if run.is_long or plan.application or not (finding.example.faults or plan.episodes):
         return []
     lines = list(read_lines(run.history_file))
     symptom, checks = finding.symptom, RunResult(run, judge(run, strict=False)).record.checks
