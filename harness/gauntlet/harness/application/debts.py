@@ -160,9 +160,9 @@ class Debts:
             return "It polls these keys."
         if habit.reads and habit.responses < 2:
             return "It has read the keys since, and may have waited for one change only."
-        ended = max(habit.broke_ns, habit.done_ns)
         for other in self._habits.of_kind(habit.kind):
-            if other.copy == habit.copy and other.first_ns > ended and _place(other) == _place(habit):
+            newer = other.begun_ns > habit.begun_ns and other not in self._debts[habit].before
+            if newer and other.copy == habit.copy and _place(other) == _place(habit):
                 return f"It has gone on to {other}."
         return ""
 
