@@ -56,7 +56,8 @@ class Recovery:
 
     @property
     def _judging(self) -> bool:
-        violated = any(not lapse.by_choice for record in self._records for lapse in record.lapses)
+        lapses = (lapse for record in self._records for lapse in record.lapses)
+        violated = any(not (lapse.by_choice or lapse.code in self._plan.known) for lapse in lapses)
         return not (violated or self._plan.unlimited or self._ended)
 
     @property
@@ -74,6 +75,7 @@ class Recovery:
             return
         self._served_ns, habits = self._now(), self._debts.after_fault()
         self._outage = (self._served_ns - min(fault["start_ns"] for fault in faults)) / SECOND
+        lapses: list[Lapse] = []
         if self._judging:
             seconds, owed = await self._wait(BRIEFLY)
             lapses = self._lapses(owed, Gravity.VIOLATION, f"after {', '.join(f['name'] for f in faults)}")
@@ -81,7 +83,7 @@ class Recovery:
             ids = [fault["id"] for fault in faults]
             self._records.append(Recovered(ids, habits, None if lapses else seconds, lapses))
         self._note_ends()
-        self._debts.forgive(Gravity.SILENT if self._judging else Gravity.VIOLATION)
+        self._debts.forgive(Gravity.SILENT if self._judging and not lapses else Gravity.VIOLATION)
         await asyncio.sleep(REST)
 
     def _note_ends(self) -> None:
@@ -111,11 +113,11 @@ class Recovery:
     async def _wait(self, briefly: float) -> tuple[float, list[Owed]]:
         """Gives the seconds until the last habit that came back did so, and what is still owed."""
         unready, last, count = [copy for copy in self._copies if self._ready.asks], 0.0, 0
-        said = ""
+        begin, said = self._now(), ""
         while not self._ended:
             unready = [copy for copy in unready if not (copy.exited or await self._ready.holds(copy))]
             owed = [*self._debts.owed(), *map(self._not_ready, unready)]
-            waited = (self._now() - self._served_ns) / SECOND
+            waited = (self._now() - begin) / SECOND
             last, count = waited if len(owed) < count else last, len(owed)
             limits = [
                 self._plan.recovery + self._outage + each.extra_seconds

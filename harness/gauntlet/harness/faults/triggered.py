@@ -342,7 +342,8 @@ class LateWrite(OfALease):
         await self.until_held()
 
         def notice(copy: str, rpc: str, request: Any) -> None:
-            if not keys and (claim := habits.needed_claim(rpc, request)) and claim.copy == copy:
+            claim = None if keys else habits.needed_claim(rpc, request)
+            if claim and claim.copy == copy and copy in self.copies:
                 keys.append(claim)
                 self.freeze(copy)
                 self.gate.open.clear()
