@@ -5,19 +5,26 @@ from __future__ import annotations
 import importlib
 import sys
 import traceback
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from difflib import get_close_matches
 from typing import Any
 
 
-def unknown(what: str, name: str, known: Iterable[str], listed_by: str = "") -> str:
+def unknown(
+    what: str, name: str, known: Iterable[str], listed_by: str = "", meant: Mapping[str, str] | None = None
+) -> str:
     """The one line for a name that there is not: `unknown model 'regster': did you mean register?`
 
-    Where nothing is near, it lists what there is, or names the command that does (`listed_by`).
+    Where nothing is near, it lists what there is, or names the command that does (`listed_by`). `meant`:
+    by the words of other tools, which are no typing errors.
     """
     known = list(known)
     spelled = {each.lower(): each for each in known}
-    near = get_close_matches(name.lower(), spelled, n=1)
+    if meant and name in meant:
+        return f"unknown {what} {name!r}: did you mean {meant[name]}?"
+    # Two options are alike by their dashes alone.
+    near = get_close_matches(name.lower(), spelled, n=1, cutoff=0.8 if name.startswith("--") else 0.6)
+    near += [each for each in spelled if len(name) > 4 and each.startswith(name.lower())]
     if near:
         return f"unknown {what} {name!r}: did you mean {spelled[near[0]]}?"
     there_are = f"`{listed_by}` lists them" if listed_by else f"there are: {', '.join(known)}"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from gauntlet.harness.redaction import redact
 
@@ -26,11 +26,13 @@ class RunFailed(AssertionError):
     """The verdict of a run is not valid; the message says why, in its first line, and how to repeat it."""
 
 
-def unknown(what: str, name: str, known: Iterable[str], listed_by: str = "") -> str:
+def unknown(
+    what: str, name: str, known: Iterable[str], listed_by: str = "", meant: Mapping[str, str] | None = None
+) -> str:
     """`porcupine.names.unknown`, which only a mistyped name waits for."""
     from porcupine import names
 
-    return names.unknown(what, name, known, listed_by)
+    return names.unknown(what, name, known, listed_by, meant)
 
 
 def counted(number: int, noun: str) -> str:

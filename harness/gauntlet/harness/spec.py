@@ -180,6 +180,9 @@ class TargetSpec:
             return unknown("kind of proxy", word, _PROXIES)
         if word in ("http", "https") or rest.partition(",")[0].isdigit():  # a URL, or HOST:PORT
             return unknown("target", self.members, [f"endpoints:{self.members}"])
+        if re.fullmatch(r"(etcd[-@ ]?)?v?\d+\.\d+[-.\w]*|[~./].*", self.members):  # a version, or a path
+            program = re.sub(r"^etcd[-@ ]?", "", self.members)
+            return unknown("target", self.members, (), meant={self.members: f"etcd:{program}"})
         if word == Kind.SIMULATED:
             return unknown(
                 "target", self.members, [f"simulated:etcd:{rest if Version.find(rest) else 'VERSION'}"]

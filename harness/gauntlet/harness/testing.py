@@ -116,7 +116,7 @@ def run_once(settings: Settings, parent: Path) -> RunResult:
     """A whole run on a cluster of its own, in a new directory below `parent`, judged."""
     plan = settings.changed({})
     work = record(plan, default_directory(plan, parent))
-    with closing(Runner()) as runner:
+    with closing(Runner(not plan.spec.simulated)) as runner:
         directory = runner.blocking(lambda: _play(plan, work, runner))
     result = conclude(directory, just_recorded=True)
     tidy(result)
@@ -158,7 +158,7 @@ class ClusterUnderTest:
         self.runs = self.directory / "runs"
         self.results: list[RunResult] = []
         self.on_result: Callable[[RunResult], None] = lambda _result: None
-        self._runner = Runner()
+        self._runner = Runner(not settings.plan.spec.simulated)
         self._busy: asyncio.AbstractEventLoop | None = None  # the loop, while `up` has it run in a thread
         self.target: Target = standing_target(settings.plan, self.directory / "members")
         self._logs = NewLogs(self.target)

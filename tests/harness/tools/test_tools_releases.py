@@ -1,5 +1,8 @@
 """Release archives, from a server on loopback."""
 
+import io
+from http.server import SimpleHTTPRequestHandler
+
 import pytest
 from gauntlet.harness.tools import build, cache, releases
 from gauntlet.harness.tools.find import find_etcd
@@ -14,6 +17,7 @@ def url(bare, tmp_path, monkeypatch):
     monkeypatch.setattr("platform.machine", lambda: "x86_64")
     with serving(tmp_path) as url:
         monkeypatch.setattr(releases, "_OFFICIAL", url)
+        monkeypatch.setattr(releases, "_PAUSES", (0, 0, 0))
         monkeypatch.delenv("GAUNTLET_MIRROR")
         monkeypatch.setenv("no_proxy", "127.0.0.1")
         yield url
@@ -60,10 +64,39 @@ def test_it_is_downloaded_once(spec, system, machine, path, checksums, name, pro
 
 
 @pytest.mark.integration
-def test_go_comes_first_unless_a_mirror_is_set(archive, url, bare, script, monkeypatch):
+def test_a_build_that_fails_is_replaced_by_the_archive(archive, bare, script, monkeypatch):
+    script(bare / "go", "echo go: toolchain not available; exit 1")
+    with monkeypatch.context() as patch:
+        patch.setenv("GAUNTLET_MIRROR", "off")
+        with pytest.raises(cache.ToolError, match="toolchain not available"):
+            find_etcd("3.7.4", print)
+    with pytest.raises(cache.ToolError, match=r"toolchain not available.*; and cannot download.*404"):
+        find_etcd("3.6.1", print)
+    assert cache.ask([str(find_etcd("3.7.4", print).path)]) == "released\n"
+
+
+@pytest.mark.parametrize("trouble", ["503", "cut", "gzip"])
+def test_a_download_survives_a_mirror_that_stumbles(archive, trouble, monkeypatch):
+    send_head, asked = SimpleHTTPRequestHandler.send_head, []
+
+    def stumbling(self):
+        if not self.path.endswith(".gz") or (asked.append(self.path) or asked[2:]):
+            return send_head(self)
+        content = archive.read_bytes()
+        self.send_response(503 if trouble == "503" else 200)
+        self.send_header("Content-Length", len(content) + (trouble == "cut"))
+        self.send_header("Content-Encoding", "gzip")
+        self.end_headers()
+        return io.BytesIO(content)
+
+    monkeypatch.setattr(SimpleHTTPRequestHandler, "send_head", stumbling)
+    assert releases.download("etcd", "3.7.4", print).read_text().endswith("echo released\n")
+    assert len(asked) == (1 if trouble == "gzip" else 3)
+
+
+@pytest.mark.integration
+def test_a_mirror_comes_before_go(archive, url, bare, script, monkeypatch):
     script(bare / "go", "echo from go; exit 1")
-    with pytest.raises(cache.ToolError, match="from go"):
-        find_etcd("3.7.4", print)
     monkeypatch.setenv("GAUNTLET_MIRROR", url.replace("//", "//me:secret@") + "/")
     said = []
     assert cache.ask([str(find_etcd("3.7.4", said.append).path)]) == "released\n"

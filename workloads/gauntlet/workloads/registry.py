@@ -74,7 +74,9 @@ def find(name: str) -> Sequence[type[Workload]]:
         if (mistake := kind.mistake()) is not None:
             raise UnknownWorkload(f"workload {name}: {mistake}")
         return [kind]
-    raise UnknownWorkload(unknown("workload", name, sorted([*known, MIXED]), "gauntlet workloads"))
+    of_jepsen = {"cas": "register", "cas-register": "register", "list-append": "append", "rw-register": "wr"}
+    of_jepsen |= {"bank": "txn", "lock-set": "lock", "lock-etcd-set": "lock", "mutex": "lock"}
+    raise UnknownWorkload(unknown("workload", name, sorted([*known, MIXED]), "gauntlet workloads", of_jepsen))
 
 
 def taken(name: str, clients: int, seed: int) -> list[type[Workload]]:

@@ -7,6 +7,8 @@ from functools import partial
 from typing import Any
 
 import click
+from gauntlet.harness.cli.first_day import COMMANDS, FIRST_DAY, TARGET, FirstDay
+from gauntlet.harness.cli.other_words import unknown_command
 from gauntlet.harness.cli.terminal.layout import folded, width_of
 from gauntlet.harness.errors import unknown
 from gauntlet.harness.redaction import redact
@@ -14,6 +16,7 @@ from gauntlet.harness.tools.interrupt import EXIT_CODE
 
 PROGRAM = "gauntlet"
 COMPLETE = "_GAUNTLET_COMPLETE"
+_ALL = "gauntlet.help_all"  # in a context's meta
 
 
 class Option(click.Option):
@@ -52,17 +55,49 @@ class Command(click.Command):
             ctx.fail(f"{ctx.command_path} takes no command; `{PROGRAM} run -- COMMAND` does")
         return super().parse_args(ctx, args)
 
+    def get_params(self, ctx: click.Context) -> list[click.Parameter]:
+        return [*super().get_params(ctx), _HELP_ALL]
+
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        first_day = _first_day(ctx)
+        shown = first_day.options.split() if first_day and _ALL not in ctx.meta else []
+        options = [param for param in self.get_params(ctx) if isinstance(param, click.Option)]
         groups: dict[str, list[tuple[str, str]]] = {}
-        for param in self.get_params(ctx):
-            record = param.get_help_record(ctx) if isinstance(param, click.Option) else None
-            if record is not None:
+        for param in [each for name in shown for each in options if name in each.opts] or options:
+            if record := param.get_help_record(ctx):
                 name, text = record
-                group = groups.setdefault(getattr(param, "group", "Options"), [])
+                if shown and text.startswith("What to test:"):
+                    text = TARGET
+                group = groups.setdefault("Options" if shown else getattr(param, "group", "Options"), [])
                 group.append((name, text.replace(".0]", "]")))
+        if shown:
+            groups["Options"].append(("--help-all", f"Show all {len(options) - 2} options."))
         for title, records in groups.items():
             with formatter.section(title):
                 formatter.write_dl(records)
+
+    def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        super().format_epilog(ctx, formatter)
+        if first_day := _first_day(ctx):
+            with formatter.section("Examples"):
+                for example in first_day.examples:
+                    formatter.write(f"  {ctx.command_path} {example}".rstrip() + "\n")
+
+
+def _first_day(ctx: click.Context) -> FirstDay | None:
+    return FIRST_DAY.get(ctx.command_path.removeprefix(f"{PROGRAM} "))
+
+
+def _help_all(ctx: click.Context, _param: click.Parameter, asked: bool) -> None:
+    if asked and not ctx.resilient_parsing:
+        ctx.meta[_ALL] = True
+        click.echo(ctx.get_help())
+        ctx.exit()
+
+
+_HELP_ALL = click.Option(
+    ["--help-all"], is_flag=True, is_eager=True, expose_value=False, hidden=True, callback=_help_all
+)
 
 
 class Wrapper(Command):
@@ -91,8 +126,17 @@ class Group(click.Group):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         if self.get_command(ctx, args[0]) is None and not args[0].startswith("-"):
-            ctx.fail(unknown("command", args[0], self.list_commands(ctx)))
+            ctx.fail(unknown_command(args[0], self.list_commands(ctx)))
         return super().resolve_command(ctx, args)
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        if ctx.parent:
+            return super().format_commands(ctx, formatter)
+        width = max(len(name) for commands in COMMANDS.values() for name in commands)
+        for title, commands in COMMANDS.items():
+            with formatter.section(title):
+                formatter.write_dl([(name.ljust(width), about) for name, about in commands.items()])
+        return None
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(self.commands)  # in the order in which they were added

@@ -14,28 +14,14 @@ from importlib import import_module
 
 import click
 from click.core import ParameterSource
+from gauntlet.harness.cli.first_day import COMMANDS
 from gauntlet.harness.cli.help import COMPLETE, PROGRAM, Group, fail
+from gauntlet.harness.cli.other_words import unknown_option
 from gauntlet.harness.config import read_config
 from gauntlet.harness.engine.blame import in_a_line
-from gauntlet.harness.errors import unknown
 from gauntlet.harness.tools.interrupt import EXIT_CODE
 
-_NAMES = (
-    *("run", "up", "cleanup", "recheck", "report", "runs", "init", "hunt", "simulate", "replay", "bisect"),
-    *(
-        "check",
-        "conformance",
-        "bench",
-        "faults",
-        "workloads",
-        "checks",
-        "tools",
-        "ctl",
-        "utl",
-        "ui",
-        "completion",
-    ),
-)
+_NAMES = [name for commands in COMMANDS.values() for name in commands]
 _IN_LISTS = ("faults", "workloads", "checks")  # the others have a module each
 _NOT_LOADED = click.Command(None)
 
@@ -63,9 +49,8 @@ class _Commands(UserDict[str, click.Command]):
 @click.option("--version", is_flag=True, help="Print the version and exit.")
 @click.pass_context
 def main(context: click.Context, version: bool) -> None:
-    """Tests etcd and compatible stores under load and faults, and checks every response.
-
-    Start with `gauntlet run`: it needs nothing else and ends with a verdict after about a minute.
+    """Tests etcd, compatible stores and the services that use them, under faults. Start with
+    `gauntlet run`: it needs nothing else, and ends with a verdict after about a minute.
     """
     if version:
         from gauntlet.harness.records.versions import gauntlet_version
@@ -98,10 +83,12 @@ def _wrong_usage(error: click.UsageError) -> str:
     if param is not None and context.get_parameter_source(param.name) is ParameterSource.DEFAULT_MAP:
         where = f"in {read_config().path}"
     if isinstance(error, click.NoSuchOption):
-        options = [
-            name for each in context.command.get_params(context) for name in each.opts if name[0] == "-"
-        ]
-        return unknown("option", error.option_name, options, f"{context.command_path} --help")
+        commands = {f"{PROGRAM} {name}": main.commands[name] for name in _NAMES if context.parent}
+        options = {
+            path: [name for each in command.get_params(context) for name in each.opts if name[0] == "-"]
+            for path, command in (commands | {context.command_path: context.command}).items()
+        }
+        return unknown_option(error.option_name, context.command_path, options)
     said = re.sub(r"a valid integer( range)?\.", "a whole number", error.format_message())
     said = re.sub(r"a valid float( range)?\.", "a number", said)
     return f"{said} ({where})"

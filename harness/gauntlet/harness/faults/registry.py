@@ -58,6 +58,20 @@ GROUPS: dict[str, tuple[str, ...]] = {
     "disaster": ("disaster",),
     TRAFFIC: (),
 }
+# The words of Jepsen and of etcd's robustness tests.
+_OF_OTHERS = {
+    **dict.fromkeys(("partition", "partitions", "blackhole"), "isolate"),
+    **dict.fromkeys(("corrupt", "corruption", "bitflip-wal", "bitflip-snap"), "bit-flip"),
+    **dict.fromkeys(("member", "membership"), "grow"),
+    **dict.fromkeys(("crash", "sigkill"), "kill"),
+    "delay": "latency",
+    "drop": "packet-loss",
+    "lazyfs": "power",
+    "truncate-wal": "torn-file",
+    "majorities-ring": "ring",
+    "clock-skew": "clock",
+    "defrag": "defragment",
+}
 
 
 class FaultSpecError(ToolError):
@@ -105,7 +119,7 @@ def _meant(word: str, known: dict[str, type[Fault]]) -> list[type[Fault]]:
         return [legacy.ALIASES[word]]
     if ":" in word:
         return [_imported(word)]
-    raise FaultSpecError(unknown("fault", word, (*known, *GROUPS), "gauntlet faults"))
+    raise FaultSpecError(unknown("fault", word, (*known, *GROUPS), "gauntlet faults", _OF_OTHERS))
 
 
 def _imported(name: str) -> type[Fault]:

@@ -6,6 +6,7 @@ repository's conftest.py nor its plugins. The store is named in pyproject.toml, 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -37,7 +38,20 @@ NEEDS: dict[Kind | None, str] = {
     Kind.DOCKER: "that image, and a Docker daemon on the runner itself (not a dind service)",
     Kind.ENDPOINTS: "a route to that cluster, and its credentials in etcdctl's variables",
 }
-SIMULATED_ETCD = "Go, which builds that etcd: add a step that installs it"
+SIMULATED_ETCD = "Go, which builds that etcd: the job installs it"
+# A line of each job, and what goes before it for Go. Any recent Go fetches the toolchain that etcd asks for.
+GO = {
+    "github": (
+        b"      - name: Install Gauntlet",
+        b"      - uses: actions/setup-go@v7\n        with:\n"
+        b"          go-version: stable\n          cache: false\n",
+    ),
+    "gitlab": (
+        b"    - " + INSTALL,
+        b"    - command -v go || { apt-get update && apt-get install -y golang-go; }\n"
+        b"    - export GOTOOLCHAIN=auto\n",
+    ),
+}
 
 
 def init(repository: Path, given: str | None, ci: str | None, source: str | None) -> int:
@@ -67,7 +81,7 @@ def init(repository: Path, given: str | None, ci: str | None, source: str | None
     others += other_pytest_targets(target, repository)
     wanted = {STORE: target} if given or not others else {}  # the default must not pass for a choice
     settings = with_settings(config, repository, wanted | {FAIL_UNSEEN: True})
-    for name, content in dict(_files(target, ci, source)).items():
+    for name, content in dict(_files(target, ci, source, _lacks_test_stage(repository))).items():
         path = repository / name
         print(f"wrote  {path}" if _create(path, content) else f"kept   {path} (it exists)")
     if settings:
@@ -86,7 +100,7 @@ def init(repository: Path, given: str | None, ci: str | None, source: str | None
     return 0
 
 
-def _files(target: str, ci: str, source: str | None) -> Iterator[tuple[str, bytes]]:
+def _files(target: str, ci: str, source: str | None, other_stages: bool) -> Iterator[tuple[str, bytes]]:
     """Path in the repository, and content."""
     tests, spec = (TEMPLATES / "test_faults.py.txt").read_bytes(), TargetSpec.parse(target)
     if spec.external or not spec.takes_flags:  # which may have no members to isolate
@@ -103,9 +117,20 @@ def _files(target: str, ci: str, source: str | None) -> Iterator[tuple[str, byte
     job = (TEMPLATES / f"{ci}.yml").read_bytes()
     if containers:
         job = job.replace(INSTALL, INSTALL + b" && gauntlet tools install toxiproxy")
+    if spec.simulated_etcd:
+        job = job.replace(GO[ci][0], GO[ci][1] + GO[ci][0])
+    if ci == "gitlab" and other_stages:
+        job = job.replace(b"  image:", b"  stage: .post # which every pipeline has\n  needs: []\n  image:")
     yield JOBS[ci], job
     if ci == "gitlab":
         yield PIPELINE, _lines("include:", f"  - local: {JOBS[ci]}")
+
+
+def _lacks_test_stage(repository: Path) -> bool:
+    """GitLab rejects a whole pipeline for one job in a stage that it does not list. The default is `test`."""
+    text = (repository / PIPELINE).read_text(errors="replace") if (repository / PIPELINE).is_file() else ""
+    stages = re.search(r"^stages:.*(\n[-\s\]].*)*", re.sub("#.*", "", text), re.MULTILINE)
+    return stages is not None and "test" not in re.findall(r"[\w.-]{2,}", stages[0])
 
 
 def _lines(*lines: str) -> bytes:

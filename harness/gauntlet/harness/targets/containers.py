@@ -365,6 +365,11 @@ def _image_of(spec: str, program: str, say: Callable[[str], None]) -> str:
     path = Path(spec).expanduser()
     if not is_program(path):
         raise TargetSpecError(f"docker: {path} is no executable file")
+    if b"/ld-" in path.read_bytes()[:4096]:  # the name of its ELF interpreter
+        raise TargetSpecError(
+            f"docker: {path} is linked dynamically, and cannot start in an image of its own; build it with"
+            " CGO_ENABLED=0, as `gauntlet tools install` does, or name an image"
+        )
     recipe = f'FROM scratch\nCOPY {program} /usr/local/bin/\nENTRYPOINT ["/usr/local/bin/{program}"]\n'
     tag = f"gauntlet-{program}:{hashlib.sha256(recipe.encode() + path.read_bytes()).hexdigest()[:16]}"
     with closing(DockerClient().client) as client:

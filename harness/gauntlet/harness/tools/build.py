@@ -13,12 +13,13 @@ import subprocess
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 from gauntlet.harness.errors import unknown
 from gauntlet.harness.spec import NEWEST
 from gauntlet.harness.tools.cache import ToolError, building, cached
-from gauntlet.harness.tools.releases import download, should_download
+from gauntlet.harness.tools.releases import built_or_downloaded, download, should_download
 
 Say = Callable[[str], None]
 
@@ -74,7 +75,8 @@ def install_etcd(version: str, say: Say) -> Path:
         )
     queries = [f"go.etcd.io/etcd/{part}/v3@v{version}" for part in _ETCD_PARTS.values()]
     packages = {program: f"go.etcd.io/etcd/{part}/v3" for program, part in _ETCD_PARTS.items()}
-    return _build_in_wrapper("etcd", version, queries, packages, say)
+    build = partial(_build_in_wrapper, "etcd", version, queries, packages, say)
+    return built_or_downloaded("etcd", version, build, say)
 
 
 def has_module(version: str) -> bool:
@@ -159,7 +161,8 @@ def install_toxiproxy(version: str, say: Say) -> Path:
     if should_download() and cached("toxiproxy", version, "toxiproxy-server") is None:
         return download("toxiproxy", version, say)
     module = "github.com/Shopify/toxiproxy/v2/cmd/server"
-    return _install_program("toxiproxy", version, module, "server", "toxiproxy-server", say)
+    build = partial(_install_program, "toxiproxy", version, module, "server", "toxiproxy-server", say)
+    return built_or_downloaded("toxiproxy", version, build, say)
 
 
 def install_h2spec(version: str, say: Say) -> Path:
@@ -236,7 +239,7 @@ def run_go(command: list[str], folder: Path, purpose: str, **more: str) -> str:
     if result.returncode == 0:
         return result.stdout
     text = result.stderr + result.stdout
-    if any(words in text for words in _NO_SUCH_VERSION):
+    if "toolchain not available" not in text and any(words in text for words in _NO_SUCH_VERSION):
         raise ToolError(f"there is no {purpose}: the Go modules know no such version")
     lines = [line for line in text.splitlines() if line.strip()]
     words = " ".join([Path(command[0]).name, *command[1:3]])

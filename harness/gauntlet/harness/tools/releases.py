@@ -7,6 +7,7 @@ replaces https://github.com for both files; the value `off` forbids downloads.
 from __future__ import annotations
 
 import hashlib
+import io
 import os
 import platform
 import re
@@ -14,6 +15,7 @@ import shutil
 import sys
 import tarfile
 import tempfile
+import time
 import zipfile
 import zlib
 from collections.abc import Callable, Iterator
@@ -26,6 +28,8 @@ MIRROR = "GAUNTLET_MIRROR"
 _OFFICIAL = "https://github.com"
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}  # where Go's name differs
 _SILENCE_SECONDS = 30.0
+_PAUSES = (1.0, 3.0, 9.0)  # seconds between two tries
+_PASSING = (408, 429, 500, 502, 503, 504)
 _MIB = 1 << 20
 _LARGEST_LIST, _LARGEST_ARCHIVE = _MIB, 512 * _MIB
 
@@ -54,6 +58,22 @@ def should_download(buildable: bool = True) -> bool:
     return not (buildable and shutil.which("go"))
 
 
+def built_or_downloaded(
+    tool: str, version: str, build: Callable[[], Path], say: Callable[[str], None]
+) -> Path:
+    """The release archive takes the place of a build that fails, as with a Go that is too old."""
+    try:
+        return build()
+    except ToolError as unbuilt:
+        if os.environ.get(MIRROR) == "off":
+            raise
+        say(f"{tool} {version}: the build failed ({unbuilt})")
+        try:
+            return download(tool, version, say)
+        except ToolError as error:
+            raise ToolError(f"{unbuilt}; and {error}", unbuilt.detail) from error
+
+
 def download(tool: str, version: str, say: Callable[[str], None]) -> Path:
     """The main program of `etcd` or `toxiproxy`. After a ToolError the cache has nothing of this version."""
     release, mirror = release_of(tool, version), os.environ.get(MIRROR) or _OFFICIAL
@@ -64,8 +84,7 @@ def download(tool: str, version: str, say: Callable[[str], None]) -> Path:
     say(f"{tool} {version}: downloading {_shown(url)}")
     expected = _checksum(f"{base}/{release.checksums}", release.archive)
     with building(tool, version) as folder, tempfile.TemporaryFile(dir=folder) as archive:
-        archive.writelines(_get(url, _LARGEST_ARCHIVE))
-        archive.seek(0)
+        _get(url, _LARGEST_ARCHIVE, archive)
         if (found := hashlib.file_digest(archive, "sha256").hexdigest()) != expected:
             raise ToolError(f"{_shown(url)} has the SHA-256 {found}, but {release.checksums} says {expected}")
         archive.seek(0)
@@ -74,30 +93,44 @@ def download(tool: str, version: str, say: Callable[[str], None]) -> Path:
 
 
 def _checksum(url: str, archive: str) -> str:
-    listed = b"".join(_get(url, _LARGEST_LIST)).decode("utf-8-sig", "replace")
+    _get(url, _LARGEST_LIST, file := io.BytesIO())
+    listed = file.read().decode("utf-8-sig", "replace")
     found = re.search(rf"^([0-9a-fA-F]{{64}}) +\*?(?:\./)?{re.escape(archive)}\s*$", listed, re.MULTILINE)
     if found is None:
         raise ToolError(f"{_shown(url)} has no checksum for {archive}: was it released for this platform?")
     return found[1].lower()
 
 
-def _get(url: str, limit: int) -> Iterator[bytes]:
+def _get(url: str, limit: int, file: IO[bytes]) -> None:
+    """The bytes as the server has them, whatever encoding it names. Tries again after a passing failure."""
     import requests  # slow to load, and rarely needed
+    import urllib3
 
     failed = f"cannot download {_shown(url)}"
-    try:
-        with requests.get(url, stream=True, timeout=_SILENCE_SECONDS) as response:
-            if not response.ok:
-                advice = f"check the version and {MIRROR}"
-                raise ToolError(f"{failed}: {response.status_code} {response.reason}; {advice}")
-            size = 0
-            for chunk in response.iter_content(_MIB):
-                if (size := size + len(chunk)) > limit:
-                    raise ToolError(f"{failed}: it is larger than {limit // _MIB} MiB")
-                yield chunk
-    except requests.RequestException as error:
-        advice = f"set {MIRROR} to a mirror that this machine reaches, or put the program on PATH"
-        raise ToolError(f"{failed}: {type(error).__name__}; {advice}", _shown(str(error))) from error
+    for pause in (*_PAUSES, None):
+        file.seek(0)
+        file.truncate()
+        try:
+            plain = {"Accept-Encoding": "identity"}
+            with requests.get(url, stream=True, timeout=_SILENCE_SECONDS, headers=plain) as response:
+                if response.status_code in _PASSING:
+                    response.raise_for_status()
+                if not response.ok:
+                    advice = f"check the version and {MIRROR}"
+                    raise ToolError(f"{failed}: {response.status_code} {response.reason}; {advice}")
+                for chunk in response.raw.stream(_MIB, decode_content=not url.endswith(".gz")):
+                    if file.tell() + len(chunk) > limit:
+                        raise ToolError(f"{failed}: it is larger than {limit // _MIB} MiB")
+                    file.write(chunk)
+            file.seek(0)
+            return
+        except (requests.RequestException, urllib3.exceptions.HTTPError) as error:
+            if pause is None:
+                advice = f"set {MIRROR} to a mirror that this machine reaches, or put the program on PATH"
+                why = getattr(getattr(error, "response", None), "status_code", type(error).__name__)
+                tries = f"in {len(_PAUSES) + 1} tries"
+                raise ToolError(f"{failed} {tries}: {why}; {advice}", _shown(str(error))) from error
+            time.sleep(pause)
 
 
 def _shown(text: str) -> str:

@@ -9,25 +9,35 @@ from __future__ import annotations
 import asyncio
 import signal
 import threading
+import time
 from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import ExitStack, contextmanager, nullcontext
+from types import BuiltinFunctionType
 from typing import Any, TypeVar
 
+from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.tools.interrupt import answered_by, interrupted
 
 T = TypeVar("T")
 
 
 class Runner:
-    def __init__(self) -> None:
-        self.closed = False
+    def __init__(self, real_time: bool = False) -> None:
+        """real_time: its work needs a clock that runs."""
+        self.closed, self._real_time = False, real_time
         self._runner = asyncio.Runner()
         self._thread = ThreadPoolExecutor(1, "gauntlet")
         self._loop: asyncio.AbstractEventLoop | None = None
         self._abandoned: Future[None] | None = None  # done once the caller of the thread's job stops waiting
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
+        if self._real_time and _clock_is_frozen():
+            work.close()
+            raise HarnessError(
+                "time.monotonic is frozen, as by freezegun, and a real cluster needs it to run: freeze the"
+                " clock only around your own code, or pass tick=True"
+            )
         return self.blocking(lambda: self._runner.run(self._cancellable(work)))
 
     def blocking(self, job: Callable[[], T]) -> T:
@@ -84,6 +94,14 @@ class Runner:
         task = loop.create_task(work)
         abandoned.add_done_callback(lambda _: task.done() or loop.call_soon_threadsafe(task.cancel))
         return await task
+
+
+def _clock_is_frozen() -> bool:
+    if isinstance(time.monotonic, BuiltinFunctionType):
+        return False
+    before = time.monotonic()
+    time.sleep(0.002)
+    return time.monotonic() == before
 
 
 def _gets_signals() -> bool:

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import sys
 from contextlib import aclosing
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from gauntlet.harness.cli.commands.run import no_config
 from gauntlet.harness.cli.help import command
-from gauntlet.harness.cli.options import cluster, plan_options
+from gauntlet.harness.cli.options import cluster, plan_options, result_as_json
+from gauntlet.harness.cli.terminal.as_json import print_json
 from gauntlet.harness.confinement.terms import Terms
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.spec import TargetSpec
@@ -20,8 +23,9 @@ if TYPE_CHECKING:
 @command()
 @cluster("--target", metavar="TARGET", required=True, help="The cluster, as endpoints:HOST:PORT,...")
 @plan_options("credentials", "prefix")
+@result_as_json
 @no_config
-def cleanup(target: str, prefix: str, credentials: str) -> int:
+def cleanup(target: str, prefix: str, credentials: str, as_json: bool) -> int:
     """Remove the keys and leases that killed runs have left in an external cluster.
 
     Active runs, and other clients' keys and leases, are left alone.
@@ -38,13 +42,13 @@ def cleanup(target: str, prefix: str, credentials: str) -> int:
     cluster = EndpointsTarget(spec.members, TargetOptions(Path(), credentials=credentials))
     cluster.attach()
     try:
-        run_until_interrupted(_remove(cluster, prefix))
+        run_until_interrupted(_remove(cluster, prefix, as_json))
     except RpcError as error:
         raise HarnessError(f"cannot clean up below {prefix}/: {error.message}") from error
     return 0
 
 
-async def _remove(cluster: EndpointsTarget, prefix: str) -> None:
+async def _remove(cluster: EndpointsTarget, prefix: str, as_json: bool) -> None:
     """Keys without a marker are never deleted, whichever prefix is given."""
     import asyncio
 
@@ -52,15 +56,19 @@ async def _remove(cluster: EndpointsTarget, prefix: str) -> None:
     from gauntlet.harness.confinement.marker import markers
     from gauntlet.harness.confinement.session import Session
 
+    say = partial(print, file=sys.stderr if as_json else sys.stdout, flush=True)
+    runs: dict[str, dict[str, int]] = {}
     async with aclosing(Session(cluster)) as session:
         found = [marker async for marker in markers(session, prefix)]
         answers = await asyncio.gather(*(marker.run_answers() for marker in found))
         for marker, alive in zip(found, answers, strict=True):
             if alive:
-                print(f"{marker.prefix}: still running, and left alone", flush=True)
+                runs[marker.prefix] = {"running": True}
+                say(f"{marker.prefix}: still running, and left alone")
                 continue
             removed = await remove(session, marker.prefix, await existing(session, marker.leases))
-            print(
-                f"{marker.prefix}: removed (keys: {removed.keys:,}, leases: {removed.leases:,})", flush=True
-            )
-    print(f"no killed run is left below {prefix}/")
+            runs[marker.prefix] = {"running": False, "keys": removed.keys, "leases": removed.leases}
+            say(f"{marker.prefix}: removed (keys: {removed.keys:,}, leases: {removed.leases:,})")
+    say(f"no killed run is left below {prefix}/")
+    if as_json:
+        print_json({"runs": runs})

@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Sequence
 from contextlib import nullcontext
 from functools import partial
+from json import dumps
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -14,6 +15,7 @@ from gauntlet.harness.cli import completion, settings
 from gauntlet.harness.cli.completion import offer
 from gauntlet.harness.cli.help import command, option
 from gauntlet.harness.cli.options import TERMS, plan_options, seed_option
+from gauntlet.harness.cli.terminal.as_json import print_json
 from gauntlet.harness.cli.terminal.layout import say
 from gauntlet.harness.cli.values import a_file, at_least_one
 from gauntlet.harness.confinement.terms import Terms
@@ -24,6 +26,8 @@ from gauntlet.harness.tools.interrupt import answered_by, interrupted
 if TYPE_CHECKING:
     from gauntlet.harness.conformance.case import Case
     from gauntlet.harness.profile import Profile
+
+PRINTED = Path("-")  # as the file of --json
 
 
 @command()
@@ -51,7 +55,14 @@ if TYPE_CHECKING:
     shell_complete=offer(completion.areas),
 )
 @option("--case", "globs", metavar="NAME", multiple=True, help="Only cases of this name; * and ? match any.")
-@option("--json", metavar="FILE", type=a_file, help="Write the results to this file.")
+@option(
+    "--json",
+    metavar="[FILE]",
+    type=a_file,
+    is_flag=False,
+    flag_value=str(PRINTED),
+    help="Print the result as JSON, or write it to this file.",
+)
 @option("--html", metavar="FILE", type=a_file, help="Write an HTML report to this file.")
 @option("--random", metavar="N", type=int, callback=at_least_one, help="Compare N random steps, not cases.")
 @seed_option(help="Seed for names and random steps; random by default.")
@@ -92,16 +103,18 @@ def conformance(
     if draft is not None and (draft.exists() or against or random):
         raise HarnessError(f"--draft takes a new file and one target, without --random; {draft} is unchanged")
     if list_cases:
-        print("\n".join(f"{each.name}: {each.text} ({each.offered_text()})" for each in cases))
+        listed = [{"name": each.name, "about": each.text, "offered": each.offered_text()} for each in cases]
+        lines = ("{name}: {about} ({offered})".format_map(each) for each in listed)
+        print(dumps(listed, indent=2) if json == PRINTED else "\n".join(lines))
         return 0
     settings.note_unread(target, settings.is_typed("target"))
     if random is not None:
         of_cases = {"profile": "--profile", "areas": "--area", "globs": "--case", "json": "--json"}
         for name, flag in (of_cases | {"html": "--html", "jobs": "--jobs"}).items():
-            if settings.is_typed(name):
+            if settings.is_typed(name) and (name, json) != ("json", PRINTED):
                 settings.notes().append(f"passed over {flag}: it is for cases, not for --random")
-        return _compare_at_random(target, against, random, seed, toxiproxy)
-    console = Console()
+        return _compare_at_random(target, against, random, seed, toxiproxy, json == PRINTED)
+    console = Console(stderr=json == PRINTED)
 
     progress, counts = console.status("starting"), Counter[str]()
 
@@ -125,13 +138,16 @@ def conformance(
         else:
             differences, outcome = run_until_interrupted(drafted(suite, cases, differences))
     for path, text in ((json, as_json), (html, as_html), (draft, lambda _: differences.as_toml())):
-        if path is not None:
+        if path is not None and not path == json == PRINTED:
             try:
                 path.write_text(text(outcome), encoding="utf-8")
             except OSError as error:
                 raise HarnessError(f"{path} cannot be written: {error}") from error
             say(f"wrote {path}")
-    print(*map(printable, as_text(outcome, settings.notes()).split("\n")), sep="\n")
+    if json == PRINTED:
+        print(as_json(outcome))
+    else:
+        print(*map(printable, as_text(outcome, settings.notes()).split("\n")), sep="\n")
     return 0 if outcome.ok else 1
 
 
@@ -158,7 +174,9 @@ def _chosen(profile: Profile, areas: Sequence[str], globs: Sequence[str]) -> lis
     return found if areas or globs else found + probes((*profile.traits, *profile.lacks))
 
 
-def _compare_at_random(target: str, against: str | None, steps: int, seed: int, toxiproxy: str) -> int:
+def _compare_at_random(
+    target: str, against: str | None, steps: int, seed: int, toxiproxy: str, as_json: bool
+) -> int:
     """0 when both gave the same answers."""
     if against is None:
         raise HarnessError("--random compares two targets: give --against as well")
@@ -170,6 +188,9 @@ def _compare_at_random(target: str, against: str | None, steps: int, seed: int, 
         raise HarnessError("--random needs the package hypothesis") from error
     with answered_by(interrupted), tempfile.TemporaryDirectory(prefix="gauntlet-conformance-") as scratch:
         found = run_random(target, against, steps, seed, Path(scratch), toxiproxy)
-    settings.print_notes()
-    print(*map(printable, redact(found.text).split("\n")), sep="\n")
+    if as_json:
+        print_json({"same": found.same, "seed": seed, "text": redact(found.text)})
+    else:
+        settings.print_notes()
+        print(*map(printable, redact(found.text).split("\n")), sep="\n")
     return 0 if found.same else 1

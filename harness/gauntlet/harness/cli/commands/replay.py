@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 from gauntlet.harness.cli.commands.simulate import dump_option, run_one, simulated_target
 from gauntlet.harness.cli.help import command, option
-from gauntlet.harness.cli.options import output, verbose
+from gauntlet.harness.cli.options import output, result_as_json, verbose
 from gauntlet.harness.cli.values import a_file
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.rundir import COMPLETE, EPOCH_OF, RUNS, RunDirectory
@@ -20,8 +20,15 @@ from gauntlet.harness.records.rundir import COMPLETE, EPOCH_OF, RUNS, RunDirecto
 @dump_option
 @output("--out", metavar="DIR", type=a_file, default=RUNS, help="Where the replay's run directory goes.")
 @verbose
+@result_as_json
 def replay(
-    directory: Path, target: str | None, story: bool, dump_at: tuple[float, ...], out: Path, verbose: bool
+    directory: Path,
+    target: str | None,
+    story: bool,
+    dump_at: tuple[float, ...],
+    out: Path,
+    verbose: bool,
+    as_json: bool,
 ) -> int:
     """Repeat a simulated run, and check that it matches the original.
 
@@ -41,4 +48,4 @@ def replay(
         raise HarnessError(f"{directory} did not run to its end; to run it again: {plan.command()}")
     course_of(original)
     plan = plan.changed({"target": simulated_target(target or plan.target)})
-    return run_one(plan, out, story, dump_at, verbose, original)
+    return run_one(plan, out, story, dump_at, verbose, original, as_json)

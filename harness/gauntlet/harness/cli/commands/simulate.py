@@ -11,8 +11,9 @@ from typing import Any
 import click
 from gauntlet.harness.cli import settings
 from gauntlet.harness.cli.help import command, option
-from gauntlet.harness.cli.options import make_plan, output, plan_options, verbose
+from gauntlet.harness.cli.options import make_plan, output, plan_options, result_as_json, verbose
 from gauntlet.harness.cli.terminal import layout
+from gauntlet.harness.cli.terminal.as_json import print_json
 from gauntlet.harness.cli.terminal.layout import near, say
 from gauntlet.harness.cli.values import Duration, a_file
 from gauntlet.harness.errors import HarnessError, counted
@@ -65,6 +66,7 @@ dump_option = option(
 @plan_options("fault_scale", "lock_delays", "interleaving", defaults=SIMULATED)
 @output("--out", metavar="DIR", type=a_file, default=RUNS, help="Where findings go, and the run of --seed.")
 @verbose
+@result_as_json
 @settings.no_config()
 def simulate(
     seeds: int | None,
@@ -78,6 +80,7 @@ def simulate(
     target: str,
     out: Path,
     verbose: bool,
+    as_json: bool,
     **values: Any,
 ) -> int:
     """Run clusters in simulated time: a seed controls the network, disks, clocks and randomness.
@@ -104,10 +107,32 @@ def simulate(
         target = simulated_store(target)
     plan = make_plan(target=simulated_target(target), **values)
     if seed is not None:
-        return run_one(with_seed(plan, seed), out, story, dump_at, verbose)
+        return run_one(with_seed(plan, seed), out, story, dump_at, verbose, as_json=as_json)
     begin = secrets.randbelow(2**31) if first is None else first
     tried = range(begin, begin + (seeds or 100))
     found = campaign(plan, tried, jobs=jobs, keep_going=keep_going, shrink=shrink, say=say)
+    kept = [keep(finding.example.plan, out).directory for finding in found.counting]
+    if as_json and (found.counting or not found.failed):
+        verdict = "invalid" if found.counting else "unknown" if found.proves_little else "valid"
+        findings = [
+            {"title": each.title, "runs": each.times, "command": each.example.plan.command()}
+            | {"run_dir": directory and str(directory)}
+            for each, directory in zip(found.counting, kept, strict=True)
+        ]
+        known_bugs = {str(each.symptom): each.times for each in found if not each.counts}
+        counts = {"first": begin, "runs": found.runs, "undecided": len(found.undecided)}
+        print_json(
+            {
+                "verdict": verdict,
+                **counts,
+                "findings": findings,
+                "known_bugs": known_bugs,
+                "tested": found.tested,
+            }
+        )
+        return FOUND if found.counting else UNDECIDED * found.proves_little
+    if as_json:
+        raise HarnessError(f"{found.failed.total()} of {found.runs} seeds could not be run")
     print(f"{found.runs} seeds from {begin} on, {found.seconds / 3600:.2f} virtual hours")
     width = layout.width_of(sys.stdout)
     for line in found.describe_undecided():
@@ -117,9 +142,8 @@ def simulate(
         print(layout.command(repeat, width, REPEAT, "    "))
     if known := [f"{each.symptom} ({each.times})" for each in found if not each.counts]:
         print(layout.folded(f"known bugs found: {', '.join(known)}", width, indent="    "))
-    for finding in found.counting:
-        if directory := keep(finding.example.plan, out).directory:
-            print(f"kept in {directory}")
+    for directory in filter(None, kept):
+        print(f"kept in {directory}")
     if found.failed and not found.counting:
         raise HarnessError(f"{found.failed.total()} of {found.runs} seeds could not be run")
     print(layout.folded(f"target: {found.tested or plan.target}", width, indent="    "))
@@ -150,10 +174,11 @@ def run_one(
     dump_at: tuple[float, ...],
     verbose: bool,
     original: RunDirectory | None = None,
+    as_json: bool = False,
 ) -> int:
     """Prints the result, and gives the exit code. original: the run that this one has to match."""
     from gauntlet.harness.analysis.divergence import divergence
-    from gauntlet.harness.cli.terminal.result import show_result
+    from gauntlet.harness.cli.terminal.result import show_json, show_result
     from gauntlet.harness.engine.observer import Observer
     from gauntlet.harness.hunt.simulate import keep
     from gauntlet.harness.run import RunResult, tidy
@@ -162,7 +187,7 @@ def run_one(
 
     class Teller(Observer):
         def say(self, message: str) -> None:
-            print(message, flush=True)
+            print(message, flush=True, file=sys.stderr if as_json else sys.stdout)
 
     if dump_at and not (plan.spec.etcds and all(0 <= seconds < math.inf for seconds in dump_at)):
         raise click.BadParameter("--dump-at takes a time from 0 on, and needs --target simulated:etcd:...")
@@ -173,8 +198,14 @@ def run_one(
     if original and (
         lines := divergence(original, directory) if directory else ["the cluster did not start"]
     ):
-        print(*lines[1:], f"DIVERGED: {lines[0]}", sep="\n")
+        if as_json:
+            print_json({"verdict": "unknown", "diverged": lines})
+        else:
+            print(*lines[1:], f"DIVERGED: {lines[0]}", sep="\n")
         return UNDECIDED
+    if directory is None and as_json:
+        print_json({"verdict": outcome.verdict, "headline": str(outcome), "command": plan.command()})
+        return FOUND
     if directory is None:  # the cluster did not come up
         print(f"target       {describe_target(plan.target, (), plan.mutant)}")
         print(f"repeat with  {plan.command()}")
@@ -189,7 +220,10 @@ def run_one(
         rows += [("goroutines", str(near(file))) for file in dumps]
     result = RunResult(directory, directory.read_results())
     tidy(result)
-    show_result(Console(), result, verbose, rows, settings.notes())
+    if as_json:
+        show_json(result, settings.notes(), {"virtual_seconds": outcome.seconds, "hash": outcome.digest})
+    else:
+        show_result(Console(), result, verbose, rows, settings.notes())
     if any(plan.strict or not each.known for each in outcome.symptoms):
         return FOUND
     return 0 if outcome.verdict is Verdict.VALID else UNDECIDED

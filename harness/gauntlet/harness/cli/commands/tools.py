@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import json
+from dataclasses import asdict
+
 import click
 from gauntlet.harness.cli import completion
 from gauntlet.harness.cli.completion import offer
 from gauntlet.harness.cli.help import Group
+from gauntlet.harness.cli.options import as_json
 
 
 @click.group(cls=Group)
@@ -22,8 +26,8 @@ def install_tool(program: str) -> int:
     (which checks a database) or dumps (etcd's
     own programs that print a log and a database); all take @VERSION.
 
-    Without Go, or if GAUNTLET_MIRROR is set, etcd and toxiproxy come from their official release archives.
-    The others need Go.
+    Without a Go that can build them, or if GAUNTLET_MIRROR is set, etcd and toxiproxy come from their
+    official release archives. The others need Go.
     """
     from gauntlet.harness.tools.build import install
     from gauntlet.harness.tools.interrupt import answered_by, interrupted
@@ -34,12 +38,16 @@ def install_tool(program: str) -> int:
 
 
 @tools.command("list")
-def list_tools() -> int:
+@as_json
+def list_tools(as_json: bool) -> int:
     """List the installed programs with their versions and origins."""
     from gauntlet.harness.tools.cache import cache_folder
     from gauntlet.harness.tools.find import known_programs
 
     programs = known_programs()
+    if as_json:
+        click.echo(json.dumps([asdict(program) for program in programs], indent=2, default=str))
+        return 0
     for program in programs:
         click.echo(f"{program.path.name:<18} {program.version:<10} {program.origin:<15} {program.path}")
     if not programs:

@@ -40,8 +40,8 @@ def show_result(
     console.print(Text(folded(headline(result), width), f"bold {COLOURS[result.verdict]}"), soft_wrap=True)
 
 
-def show_json(result: RunResult, notes: Sequence[str] = ()) -> None:
-    more: dict[str, Any] = {"headline": headline(result), "report": str(result.report)}
+def show_json(result: RunResult, notes: Sequence[str] = (), extra: Mapping[str, Any] | None = None) -> None:
+    more: dict[str, Any] = {**(extra or {}), "headline": headline(result), "report": str(result.report)}
     more |= {"tested": result.tested, "passed_over": notes}
     print(json.dumps({**result.results, **more}, indent=2))
 

@@ -1,0 +1,14 @@
+"""`--json` of the commands whose result is no saved file."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import Any
+
+from gauntlet.harness.cli import settings
+from gauntlet.harness.records.formats import OUTPUT_FORMAT
+
+
+def print_json(result: Mapping[str, Any]) -> None:
+    print(json.dumps(OUTPUT_FORMAT.stamped({**result, "passed_over": settings.notes()}), indent=2))
