@@ -69,47 +69,31 @@ nav:
   - Start:
       - Overview: index.md
       - Tutorial: tutorial.md
+      - reference/installation.md
+      - how-to/read-a-report.md
+      - What a verdict means: explanation/verdicts.md
 
-  - How-to:
-      - how-to/test-a-service.md
+  - Test:
       - how-to/test-a-cluster-in-ci.md
+      - Suites and CI jobs: ci.md
+      - how-to/validate-a-running-cluster.md
+      - how-to/test-a-service.md
       - how-to/test-your-store.md
       - how-to/test-an-etcd-patch.md
-      - how-to/validate-a-running-cluster.md
-      - how-to/soak-a-cluster.md
-      - how-to/read-a-report.md
-      - how-to/write-a-workload.md
-      - how-to/write-a-fault.md
-      - how-to/write-a-check.md
+      - Check a saved history: histories.md
       - how-to/benchmark-two-versions.md
-      - how-to/run-the-node.md
-      - Use the etcd client: ctl.md
-      - Suites and CI jobs: ci.md
+
+  - Search:
       - Hunt for bugs: hunt.md
       - Episodes: episodes.md
       - Use the simulated cluster: simulation.md
       - Simulate real etcd: simulated-etcd.md
-      - Check a saved history: histories.md
-      - Browse a cluster: ui.md
-      - Recover a member: recovery.md
+      - how-to/soak-a-cluster.md
 
-  - Reference:
-      - reference/installation.md
-      - Command line: reference/cli.md
-      - Client commands: reference/ctl.md
-      - Runs and settings: reference/runs.md
-      - Applications: reference/applications.md
-      - pytest plugin: reference/pytest.md
-      - Targets: targets.md
-      - Workloads: reference/workloads.md
-      - Faults: faults.md
-      - Recording an application: reference/recording.md
-      - Checks: reference/checks.md
-      - Guarantees: guarantees.md
-      - Transaction checks: transactions.md
-      - API coverage: coverage.md
-      - Conformance: conformance.md
-      - Stores compared: matrix.md
+  - Extend:
+      - how-to/write-a-workload.md
+      - how-to/write-a-fault.md
+      - how-to/write-a-check.md
       - Python API:
           - reference/python/index.md
           - reference/python/testing.md
@@ -118,25 +102,45 @@ nav:
           - reference/python/faults.md
           - reference/python/checks.md
           - reference/python/porcupine.md
-      - The node:
-          - Flags: flags.md
-          - Metrics: metrics.md
-          - Data files: utl.md
-          - Proxies: proxies.md
-          - The v2 API: v2.md
 
-  - Explanation:
-      - What a verdict means: explanation/verdicts.md
-      - How the node works: explanation/node.md
-      - Architecture: architecture.md
-      - Upstream's tests on the node: upstream-tests.md
-      - Speed of the node: performance.md
+  - Reference:
+      - Command line: reference/cli.md
+      - Runs and settings: reference/runs.md
+      - Targets: targets.md
+      - Workloads: reference/workloads.md
+      - Faults: faults.md
+      - Checks: reference/checks.md
+      - Guarantees: guarantees.md
+      - Transaction checks: transactions.md
+      - Applications: reference/applications.md
+      - Recording an application: reference/recording.md
+      - Conformance: conformance.md
+      - pytest plugin: reference/pytest.md
+
+  - Evidence:
+      - Findings: findings.md
+      - API coverage: coverage.md
+      - Stores compared: matrix.md
       - Benchmarks: benchmarks.md
       - Speed of the checkers: checkers-benchmark.md
+      - Speed of the node: performance.md
+      - Upstream's tests on the node: upstream-tests.md
 
-  - Findings: findings.md
+  - The node:
+      - how-to/run-the-node.md
+      - How the node works: explanation/node.md
+      - Flags: flags.md
+      - Metrics: metrics.md
+      - Use the etcd client: ctl.md
+      - Client commands: reference/ctl.md
+      - Data files: utl.md
+      - Browse a cluster: ui.md
+      - Proxies: proxies.md
+      - The v2 API: v2.md
+      - Recover a member: recovery.md
 
   - Project:
+      - Architecture: architecture.md
       - upgrading.md
       - CHANGELOG.md
       - CONTRIBUTING.md

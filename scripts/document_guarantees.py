@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 
 from gauntlet.checkers.application.check import NAME as APPLICATION
-from gauntlet.checkers.registry import CHECKERS
+from gauntlet.checkers.registry import BESIDE, CHECKERS
 from gauntlet.harness.analysis.member_checks import MEMBER_CHECKS
 from gauntlet.workloads.registry import BUILT_IN
 
@@ -26,7 +26,7 @@ def table(name: str) -> str:
             {each.name: each.about for each in (*MEMBER_CHECKS.values(), CHECKERS["stats"])},
         )
     else:
-        fed = [f"`{kind.name()}`" for kind in BUILT_IN if name in kind.checks]
+        fed = [f"`{kind.name()}`" for kind in BUILT_IN if name in kind.checks and name not in BESIDE]
         head = f"Workloads: {', '.join(fed) if 0 < len(fed) < len(BUILT_IN) else 'all'}.\n\n| guarantee"
         if name == APPLICATION:
             head = "| rule"

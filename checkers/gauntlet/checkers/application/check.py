@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from typing import Final
 
@@ -106,7 +107,7 @@ def _result(run: Run, tally: Tally, declared: bool) -> CheckResult:
         counts.append(f"notes: {tally.counts['remarks']}")
     subject = ", ".join(counts)
     result = tally.result(NAME, subject, {RECOVERED: list(run.recovered)}, run.faults)
-    result.exercised = True
+    result.exercised, result.summary = True, re.sub(r"; broken: [\w, ]+(?= \()", "", result.summary)
     if tally.unproven and not tally.findings:
         result.summary = "; ".join(dict.fromkeys(tally.unproven.values()))
         is_an_epoch = run.continued or run.end_ns < UNLIMITED

@@ -241,8 +241,8 @@ class Listed(NamedTuple):
     administration="only root changes users, roles and members; a permission is for at least one key",
     told="users, roles, permissions and the authentication status are reported correctly",
     passwords="a user logs in with the password of that time, and with no other",
-    tokens="a token counts at every member from the moment it was given: none that a member calls invalid "
-    "is taken by it later",
+    tokens="a token counts at every member from the moment it was given, and a member never accepts one "
+    "that it has rejected",
 )
 def check_auth(run: Run, tally: Tally) -> CheckResult:
     """Whoever was logged in stands in the history as `user`."""

@@ -27,8 +27,7 @@ NAME: Final = "cluster"
 @checker(
     NAME,
     "What members say of themselves agrees: terms, hashes, members and alarms.",
-    hashes="members compacted alike have the same hash at the same revision, and none calls its store "
-    "corrupt",
+    hashes="members at the same revision and compaction have the same hash, and none raises CORRUPT",
     terms="the term of a member never goes back",
     revisions="the revision in a member's headers never goes back; events may be one ahead, as in etcd",
     identity="all responses come from one cluster, and each member keeps its own ID",

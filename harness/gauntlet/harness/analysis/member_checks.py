@@ -131,7 +131,7 @@ def check_hashes(run: Run, tally: Tally, cluster: Cluster) -> CheckResult:
             summary = f"{examined}, so none were compared" if examined.members < 2 else f"{examined}: {equal}"
         return CheckResult("hashes", Verdict.VALID, summary, details)
     what = "the checksum of the keys" if by_keys else "HashKV"
-    text = f"After all faults were healed the members hold different stores: {what} {at} is {listed}."
+    text = f"At the end of the run the members hold different stores: {what} {at} is {listed}."
     finding = Finding("", Code.MEMBERS_DIFFER, text, brief=f"the members hold different stores {at}")
     if tally.excuses(finding):
         return CheckResult("hashes", Verdict.VALID, f"members differ {at}", details)

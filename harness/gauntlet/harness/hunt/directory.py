@@ -14,6 +14,7 @@ These files are all that a hunt remembers. The last line of runs.jsonl may be ha
 from __future__ import annotations
 
 import json
+import shlex
 import shutil
 import time
 from collections.abc import Iterator, Mapping, Sequence
@@ -23,7 +24,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import msgspec
-from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.errors import HarnessError, counted
 from gauntlet.harness.hunt.aim import Table
 from gauntlet.harness.hunt.attempt import Outcome, tested_in
 from gauntlet.harness.hunt.findings import Finding, Findings
@@ -31,11 +32,11 @@ from gauntlet.harness.hunt.report import REPORT
 from gauntlet.harness.hunt.script import MEMBERS
 from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.instrumented.coverage import Profile
-from gauntlet.harness.plan import Plan, describe_target, redacted_values
+from gauntlet.harness.plan import Plan, describe_target, option_of, redacted_values
 from gauntlet.harness.records.formats import HUNT_FORMAT
 from gauntlet.harness.records.rundir import FAILED, LineWriter, write_lines
 from gauntlet.harness.records.runs import HUNT_FILE, RunSummary
-from gauntlet.harness.report.html import table, text
+from gauntlet.harness.report.html import chip, table, text
 from gauntlet.harness.report.index import link, write_index
 from gauntlet.harness.report.markdown import page_of
 from porcupine.files import only_utf8, plain_or_gzip, read_document, read_lines
@@ -261,7 +262,7 @@ class HuntDirectory:
 
     def write_index(self, findings: Findings, patch: Sequence[str] = ()) -> Path:
         """The page of the whole hunt. patch: what is said of its coverage."""
-        runs = [_counted(each, each.summary) for each in self.outcomes if each.summary is not None]
+        runs = [self._listed(each, each.summary, findings) for each in self.outcomes if each.summary]
         runs += [_failed(each, self.path) for each in self.outcomes if each.failed and not each.summary]
         rows = [
             (
@@ -273,9 +274,31 @@ class HuntDirectory:
             for each in sorted(findings, key=lambda each: each.symptom.known)
         ]
         heads = ("Finding", "Example", "Runs", "Reproduced")
-        return write_index(
-            self.path, runs, (table(heads, rows, (2, 3)) if rows else "") + self._covered(patch)
-        )
+        listed = (table(heads, rows, (2, 3)) if rows else "") + self._covered(patch)
+        return write_index(self.path, runs, listed, self._result(findings))
+
+    def _result(self, findings: Findings) -> str:
+        given = self.asked["given"]
+        new = findings.new(bool(given.get("strict")))
+        verdict = "invalid" if new else "unknown" if findings.proves_little or not findings.runs else "valid"
+        said = f"{counted(len(new), 'finding')} in {counted(findings.runs, 'run')} on {self.tested}"
+        words = ["gauntlet", "hunt", "--for", f"{self.asked['seconds']:.0f}s"]
+        saved = redacted_values(given)
+        command = saved.pop("application", ())
+        for name, value in saved.items():
+            for item in value if isinstance(value, list | tuple) else [value]:
+                words.append(option_of(name) + ("" if item is True else f"={item}"))
+        line = shlex.join([*words, "--", *command] if command else words)
+        return f'<p class="lead">{chip(verdict, verdict)} {text(said)}</p><p><code>{text(line)}</code></p>'
+
+    def _listed(self, outcome: Outcome, summary: RunSummary, findings: Findings) -> RunSummary:
+        """A failed run that was not kept links to its finding, and has the command that repeats it."""
+        summary = _counted(outcome, summary)
+        if outcome.directory or summary.state == Verdict.VALID:
+            return summary
+        found = (findings.found[symptom] for symptom in outcome.symptoms if symptom in findings.found)
+        path = next((self.folder(finding) for finding in found), summary.path)
+        return replace(summary, path=path, about=f"{summary.about}. Repeat: {outcome.plan.command()}")
 
     def _write_page(self, finding: Finding) -> Path:
         """What the index links to. An interrupted hunt may not have written the report."""

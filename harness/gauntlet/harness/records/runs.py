@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
-from gauntlet.harness.errors import HarnessError, printable
+from gauntlet.harness.errors import HarnessError, counted, printable
 from gauntlet.harness.plan import UNLIMITED, load_of, tested_of
 from gauntlet.harness.records.rundir import (
     EPOCHS,
@@ -67,7 +67,7 @@ def find_runs(folder: Path) -> list[RunSummary]:
 
 
 def _directories(folder: Path) -> Iterator[Path]:
-    """Directories of runs; and hunts, and those right in the folder that hold neither a run nor a cluster."""
+    """Directories of runs; and right in the folder, hunts and runs that have lost their plan."""
     if RunDirectory(folder).plan_file.exists():
         yield folder
         return
@@ -75,7 +75,9 @@ def _directories(folder: Path) -> Iterator[Path]:
         if child.is_dir():
             runs = list(_runs_below(child))
             yield from runs
-            if (child / HUNT_FILE).exists() or (not runs and not _only_clusters(child)):
+            run = RunDirectory(child)
+            remains = not runs and (run.history_file.exists() or run.results_file.exists())
+            if remains or (child / HUNT_FILE).exists():
                 yield child
 
 
@@ -84,14 +86,6 @@ def _runs_below(folder: Path) -> Iterator[Path]:
         if "plan.json" in files:
             folders[:] = (name for name in folders if name != EPOCHS)
             yield Path(path)
-
-
-def _only_clusters(folder: Path) -> bool:
-    """Is it what a cluster leaves that a test used without a run, or a folder of those?"""
-    inside = list(folder.iterdir()) if folder.is_dir() else []
-    return bool(inside) and all(
-        path == RunDirectory(folder).members or _only_clusters(path) for path in inside
-    )
 
 
 def summary(path: Path) -> RunSummary:
@@ -129,7 +123,7 @@ def summary(path: Path) -> RunSummary:
 def _outcome(plan: Mapping[str, Any], results: Results | None) -> tuple[str, str]:
     if results is not None:
         why, reason = results.explanation or {}, results.undecided and results.undecided.reason
-        left_out = f"faults left out: {', '.join(results.left_out)}" * bool(results.left_out)
+        left_out = f"{counted(len(results.left_out), 'fault')} left out" * bool(results.left_out)
         reason = reason or results.failed_command
         said = reason or why.get("headline") or why.get("label"), results.suppressed, left_out
         return results.verdict.value, "; ".join(filter(None, said))

@@ -12,6 +12,7 @@ cost = in_words
 def drawn(run: RunFiles, around: Record) -> str:
     """What the timeline shows and what it leaves out."""
     left = f", {around['left_out']:,} of them not drawn" if around["left_out"] else ""
+    left += f", and {around['own']:,} by Gauntlet's own clients, which have no rows" * bool(around["own"])
     more = (
         f" {around['elsewhere']:,} operations further away are only counted, in the strip at the top."
         if around["elsewhere"]

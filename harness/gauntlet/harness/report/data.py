@@ -71,6 +71,7 @@ class Log:
         self.key, self.keys = _column(subject(each)[1] for each in every)
         self.member, self.members = _column(str(each.tags.get("member", "") or "") for each in every)
         self.client, self.clients = _column(each.client for each in every)
+        self.of_processes = {str(each.client).partition("/")[0] for each in every if "process" in each.tags}
         self.error, self.errors = _column(_error_text(each.tags.get("error")) for each in every)
 
     def __len__(self) -> int:
@@ -80,6 +81,7 @@ class Log:
         operation = self._operations[index]
         return {
             "client": operation.client,
+            "process": operation.tags.get("process"),
             "member": operation.tags.get("member"),
             "key": subject(operation)[1],
             "call_ns": self.call[index],

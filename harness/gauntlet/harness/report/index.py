@@ -31,9 +31,9 @@ _FIRST_NUMBER = 4  # of them
 _RANKS: Final = {"valid": 0, "invalid": 2}
 
 
-def write_index(folder: Path, runs: Sequence[RunSummary], findings: str = "") -> Path:
-    """`runs`: the oldest first. findings: of a hunt, as HTML; its runs are no two alike, and have no trends.
-    HarnessError where the page cannot be written."""
+def write_index(folder: Path, runs: Sequence[RunSummary], findings: str = "", result: str = "") -> Path:
+    """`runs`: the oldest first. findings, result: of a hunt, as HTML; its runs are no two alike, and have no
+    trends. HarnessError where the page cannot be written."""
     page = folder / "index.html"
     ranked = sorted(runs, key=lambda run: _RANKS.get(run.state, 1))[::-1]
     counts = Counter(run.state for run in runs)
@@ -42,9 +42,10 @@ def write_index(folder: Path, runs: Sequence[RunSummary], findings: str = "") ->
     )
     body = fill(
         "index.html",
+        result=result,
         numbers=numbers,
         findings=f'<section id="findings"><h2>Findings</h2>{findings}</section>' if findings else "",
-        trends="" if findings else _trends(folder, runs),
+        trends="" if findings or result else _trends(folder, runs),
         filters=_filters(runs),
         heads="".join(
             f'<th scope="col" role="columnheader"{" class=n" if number >= _FIRST_NUMBER else ""}>{head}</th>'

@@ -456,7 +456,7 @@ function story(box, t) {
   // Close by, where every operation is drawn, they are counted in finer pieces.
   function pieces() {
     counts = data.density.counts; piece = data.density.width_us;
-    if (t.left_out || v.from < t.drawn_from || v.to > t.drawn_to || (v.to - v.from) / piece > 100) return data.begin;
+    if (t.left_out || t.own || v.from < t.drawn_from || v.to > t.drawn_to || (v.to - v.from) / piece > 100) return data.begin;
     piece = (v.to - v.from) / 120;
     counts = new Array(121).fill(0);
     for (const bar of t.bars) if (bar.from >= v.from && bar.from <= v.to) counts[Math.floor((bar.from - v.from) / piece)]++;
@@ -478,7 +478,7 @@ function story(box, t) {
       const y = roof + row * ROW;
       if (row % 2) { c.fillStyle = css.faint; c.globalAlpha = .6; c.fillRect(0, y, width, ROW); c.globalAlpha = 1; }
       c.fillStyle = css.soft; c.textAlign = "right";
-      c.fillText(c.measureText(name).width < LEFT - 8 ? name : name.replace("client ", "").slice(0, 8), LEFT - 7, y + ROW / 2);
+      c.fillText(c.measureText(name).width < LEFT - 8 ? name : name.replace("client ", "").slice(0, 10), LEFT - 7, y + ROW / 2);
     });
     clip(c, width, 0, floor, () => {
       for (const fault of happened) {
@@ -504,13 +504,17 @@ function story(box, t) {
         c.textAlign = "left";
         if (strong) c.font = "bold 12px system-ui";
         const room = c.measureText(label).width + 10, seen = Math.min(a + w, width - RIGHT) - Math.max(a, LEFT);
-        if (room < seen) { c.fillStyle = strong || bar.same ? css.card : css.text; c.fillText(label, Math.max(a, LEFT) + 5, y + (ROW - 8) / 2 + .5); }
+        const at = Math.max(a, LEFT) + 5;
+        // A label inside its bar, unless another bar of the row would be drawn over it.
+        const covered = () => t.bars.some(other => other !== bar && other.row === bar.row && 
+          xOf(other.from, width, v) < at + room && xOf(other.to, width, v) > at);
+        if (room < seen && (strong || !covered())) { c.fillStyle = strong || bar.same ? css.card : css.text; c.fillText(label, at, y + (ROW - 8) / 2 + .5); }
         else if (strong) {
           // The whole label beside its bar where nothing numbered is in the way, else only the number.
           for (const [said, size] of [[label, room], [String(bar.number), c.measureText(String(bar.number)).width + 10]]) {
             const x = [a + w + 5, a - size + 4].find(at => free(bar.row, at - 2, at + size - 8));
             if (x === undefined) continue;
-            c.fillStyle = css.card; c.globalAlpha = .88; c.fillRect(x - 2, y, size - 6, ROW - 8); c.globalAlpha = 1;
+            c.fillStyle = css.card; c.fillRect(x - 2, y, size - 6, ROW - 8);
             c.fillStyle = css.bad; c.fillText(said, x, y + (ROW - 8) / 2 + .5);
             taken.push({ row: bar.row, from: x - 2, to: x + size - 8 });
             break;

@@ -13,6 +13,7 @@ from gauntlet.checkers.registry import CHECKERS
 from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.analysis.liveness import recovery_seconds
 from gauntlet.harness.analysis.member_checks import MEMBER_CHECKS
+from gauntlet.harness.errors import counted
 from gauntlet.harness.plan import NO_WORKLOAD, UNLIMITED
 from gauntlet.harness.records.schema import FaultRecord
 from gauntlet.harness.report.about import cost
@@ -52,15 +53,35 @@ def _checks(run: RunFiles) -> str:
     rows, behind = [], []
     for check in checks:
         name, verdict = f"<b>{text(check.name)}</b>", check.verdict.value
-        rows.append([name, chip(verdict, verdict), text(check.summary)])
+        declared = (CHECKERS | MEMBER_CHECKS).get(check.name)
+        verdict = verdict if check.exercised else "not exercised"
+        about = text(declared.about if declared else "")
+        said = f'{about}<p class="note">{text(_result_of(check))}</p>'
+        rows.append([name, chip(verdict, verdict * check.exercised), said])
         found = check.details.get("certificate") or {}
         if found or cost(check):
             behind.append([name, text(found.get("text", "")), text(cost(check))])
     folded = fold("Evidence and cost", table(["Check", "What stands behind it", "Cost"], behind))
+    heads = ["Check", "Verdict", "What it checks, and what it found"]
     return (
-        f'<section id="checks"><h2>Checks</h2>{table(["Check", "Verdict", "In one sentence"], rows)}'
+        f'<section id="checks"><h2>Checks</h2>{table(heads, rows)}'
         f"{by_guarantee(checks)}{folded if behind else ''}</section>"
     )
+
+
+def _result_of(check: CheckResult) -> str:
+    """Its summary, with the guarantees counted or spelled out in place of their short names."""
+    declared = (CHECKERS | MEMBER_CHECKS).get(check.name)
+
+    def in_words(found: re.Match[str]) -> str:
+        names = found[2].split(", ")
+        if not (declared and {*names} <= check.details.get("guarantees", {}).keys()):
+            return found[0]
+        if found[1] == "broken":
+            return f"it violates: {'; '.join(declared.guarantee(name).text for name in names)}"
+        return f"{counted(len(names), 'guarantee')} {'held' if found[1] == 'kept' else 'had no occasion'}"
+
+    return re.sub(r"(kept|broken|not exercised): (\w+(?:, \w+)*)", in_words, check.summary)
 
 
 def by_guarantee(checks: Sequence[CheckResult]) -> str:
@@ -91,11 +112,11 @@ def _counts(run: RunFiles) -> str:
         [text(op), *(f"{by_outcome[outcome]:,}" for outcome in OUTCOMES), f"{sum(by_outcome.values()):,}"]
         for op, by_outcome in sorted(counts.items())
     ]
-    counted = table(["Operation", "ok", "failed", "unknown", "all"], rows, (1, 2, 3, 4))
+    outcomes = table(["Operation", "ok", "failed", "unknown", "all"], rows, (1, 2, 3, 4))
     stats = next((each.details for each in run.results.checks if each.name == "stats"), run.results.stats)
     return (
         '<section id="operations"><h2>Operations</h2><div class="columns">'
-        f"<div><h3>Outcomes</h3>{counted}</div>{_latencies(stats)}{_availability(stats)}{_errors(run)}</div></section>"
+        f"<div><h3>Outcomes</h3>{outcomes}</div>{_latencies(stats)}{_availability(stats)}{_errors(run)}</div></section>"
     )
 
 

@@ -58,12 +58,14 @@ def timeline(run: RunFiles) -> Record | None:
         drawn_from = log.call[first - spare] if first - spare > 0 else min(start, 0)
         drawn_to = log.call[behind + spare] - 1 if behind + spare < len(log) else max(end, last)
         around = _inside(log, drawn_from, drawn_to, last)
-    there = {log.client[index] for index in inside}
+    own = _own_clients(run) - {log.client[index] for index in marked}
+    folded = sum(log.client[index] in own for index in inside)
+    there = {log.client[index] for index in inside} - own
     shown, rows = _most_telling([index for index in around if log.client[index] in there], marked, run)
     explanation = run.explanation() or {}
     shrunk, keys = set(explanation.get("shrunk") or []), {log.key[index] for index in marked}
     numbers = {index: position for position, index in enumerate(marked, 1)}
-    names = log.clients.listed()
+    last_of = {log.client[index]: index for index in shown}
     bars = [_bar(run, index, rows, numbers.get(index, 0), shrunk, keys) for index in shown]
     drawn = set(shown)
     return {
@@ -71,12 +73,27 @@ def timeline(run: RunFiles) -> Record | None:
         "to": end // 1000,
         "drawn_from": drawn_from // 1000,
         "drawn_to": drawn_to // 1000,
-        "rows": [f"client {names[client]}" for client in rows],
+        "rows": [_row_name(log.record(last_of[client])) for client in rows],
         "bars": bars,
         "inside": len(inside),
-        "left_out": sum(1 for index in inside if index not in drawn),
+        "left_out": sum(1 for index in inside if index not in drawn) - folded,
+        "own": folded,
         "elsewhere": len(log) - len(drawn.union(inside)),
     }
+
+
+def _own_clients(run: RunFiles) -> set[int]:
+    """Gauntlet's probes, administrators and final reads, where the run says which are the load's."""
+    if run.members.workload is None:
+        return set()
+    load = set(map(str, run.members.workload.clients)) | run.history.of_processes
+    names = run.history.clients.listed()
+    return {number for number, name in enumerate(names) if str(name).partition("/")[0] not in load}
+
+
+def _row_name(record: Record) -> str:
+    who = record.get("process") or f"client {record['client']}"
+    return f"{who} · {record['member']}" if record.get("member") else str(who)
 
 
 def _bar(

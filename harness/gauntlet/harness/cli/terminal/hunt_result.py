@@ -51,7 +51,8 @@ class HuntResult:
             yield folded(f"failed {counted(times, 'time')}: {reason}", width, indent="    ")
         for finding in (each for each in findings if search.strict or not each.symptom.known):
             yield folded(str(finding), width, indent="    ")
-            yield f"  {near(directory.folder(finding) / REPORT)}"
+            report = directory.folder(finding) / REPORT
+            yield f"  {near(page if (page := report.with_suffix('.html')).exists() else report)}"
             yield command(_command(finding), width, "  ", "    ")
             if finding.example.plan.spec.simulated_etcd and finding.example.directory:
                 yield f"  gauntlet replay {shlex.quote(str(near(finding.example.directory)))}"
