@@ -197,7 +197,7 @@ def conclude(directory: RunDirectory, tell: Tell = quietly, just_recorded: bool 
         opened,
         tell,
         keep_epochs=just_recorded,
-        lend=lambda run: read.append(Log(run.history, begin_ns=run.begin_ns)),
+        lend=lambda run: read.append(Log.of(run)),
     )
     tell("writing the report")
     with gc_paused():  # the history is millions of objects, and no garbage

@@ -292,13 +292,13 @@ class HuntDirectory:
         return f'<p class="lead">{chip(verdict, verdict)} {text(said)}</p><p><code>{text(line)}</code></p>'
 
     def _listed(self, outcome: Outcome, summary: RunSummary, findings: Findings) -> RunSummary:
-        """A failed run that was not kept links to its finding, and has the command that repeats it."""
+        """A failed run that was not kept links to its finding, or else has the command that repeats it."""
         summary = _counted(outcome, summary)
         if outcome.directory or summary.state == Verdict.VALID:
             return summary
-        found = (findings.found[symptom] for symptom in outcome.symptoms if symptom in findings.found)
-        path = next((self.folder(finding) for finding in found), summary.path)
-        return replace(summary, path=path, about=f"{summary.about}. Repeat: {outcome.plan.command()}")
+        for symptom in (symptom for symptom in outcome.symptoms if symptom in findings.found):
+            return replace(summary, path=self.folder(findings.found[symptom]))
+        return replace(summary, about=f"{summary.about}. Repeat: {outcome.plan.command()}")
 
     def _write_page(self, finding: Finding) -> Path:
         """What the index links to. An interrupted hunt may not have written the report."""

@@ -69,7 +69,8 @@ class Symptom:
         if self.known:
             return self.label
         call = f" ({self.call})" if self.call else ""
-        return f"{' '.join(filter(None, (self.check, self.promise)))}: {self.label}{call}"
+        promise = self.promise * (self.check != "application")  # "recovered" would say the opposite
+        return f"{' '.join(filter(None, (self.check, promise)))}: {self.label}{call}"
 
     @property
     def bare(self) -> str:

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from gauntlet.checkers.explain.story import describe, subject
+from gauntlet.checkers.run import Process, Run
 from gauntlet.checkers.verdict import Explanation, first_explanation
 from gauntlet.harness.analysis.pipeline import history_of
 from gauntlet.harness.records.rundir import RunDirectory
@@ -71,8 +72,14 @@ class Log:
         self.key, self.keys = _column(subject(each)[1] for each in every)
         self.member, self.members = _column(str(each.tags.get("member", "") or "") for each in every)
         self.client, self.clients = _column(each.client for each in every)
-        self.of_processes = {str(each.client).partition("/")[0] for each in every if "process" in each.tags}
+        self.processes: Mapping[Hashable, Process] = {}  # by client, of an application
         self.error, self.errors = _column(_error_text(each.tags.get("error")) for each in every)
+
+    @classmethod
+    def of(cls, run: Run) -> Log:
+        log = cls(run.history, begin_ns=run.begin_ns)
+        log.processes = run.processes
+        return log
 
     def __len__(self) -> int:
         return len(self.call)
@@ -81,7 +88,6 @@ class Log:
         operation = self._operations[index]
         return {
             "client": operation.client,
-            "process": operation.tags.get("process"),
             "member": operation.tags.get("member"),
             "key": subject(operation)[1],
             "call_ns": self.call[index],
@@ -153,7 +159,7 @@ def load_run(path: Path, history: Log | None = None) -> RunFiles:
     members = members_of(run)
     if history is None:
         read = history_of(run)
-        history = Log(read.history, begin_ns=read.begin_ns)
+        history = Log.of(read)
         del read
     return RunFiles(path, *records, history, members=members, logs=read_logs(path, members))
 

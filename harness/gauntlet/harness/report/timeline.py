@@ -73,7 +73,7 @@ def timeline(run: RunFiles) -> Record | None:
         "to": end // 1000,
         "drawn_from": drawn_from // 1000,
         "drawn_to": drawn_to // 1000,
-        "rows": [_row_name(log.record(last_of[client])) for client in rows],
+        "rows": [_row_name(log, last_of[client]) for client in rows],
         "bars": bars,
         "inside": len(inside),
         "left_out": sum(1 for index in inside if index not in drawn) - folded,
@@ -86,14 +86,16 @@ def _own_clients(run: RunFiles) -> set[int]:
     """Gauntlet's probes, administrators and final reads, where the run says which are the load's."""
     if run.members.workload is None:
         return set()
-    load = set(map(str, run.members.workload.clients)) | run.history.of_processes
+    load = set(map(str, (*run.members.workload.clients, *run.history.processes)))
     names = run.history.clients.listed()
     return {number for number, name in enumerate(names) if str(name).partition("/")[0] not in load}
 
 
-def _row_name(record: Record) -> str:
-    who = record.get("process") or f"client {record['client']}"
-    return f"{who} · {record['member']}" if record.get("member") else str(who)
+def _row_name(log: Log, index: int) -> str:
+    record = log.record(index)
+    process = log.processes.get(record["client"])
+    who = process.name if process else f"client {record['client']}"
+    return f"{who} · {record['member']}" if record.get("member") else who
 
 
 def _bar(
