@@ -41,6 +41,8 @@ def folder(tmp_path: Path) -> Path:
     make(runs / "g", 7, None, state="running")
     make(runs / "h", 8, None)
     (runs / "notes").mkdir()
+    (runs / "notes" / "history.jsonl").touch()
+    (runs / "__pycache__").mkdir()
     (runs / "torn").mkdir()
     (runs / "torn" / "plan.json").write_text('{"target": ')
     return runs

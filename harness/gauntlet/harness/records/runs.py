@@ -75,8 +75,7 @@ def _directories(folder: Path) -> Iterator[Path]:
         if child.is_dir():
             runs = list(_runs_below(child))
             yield from runs
-            run = RunDirectory(child)
-            remains = not runs and (run.history_file.exists() or run.results_file.exists())
+            remains = not runs and any(child.rglob(f"{RunDirectory(child).history_file.name}*"))
             if remains or (child / HUNT_FILE).exists():
                 yield child
 
