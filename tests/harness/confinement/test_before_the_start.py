@@ -49,7 +49,7 @@ def test_the_projects_file_makes_only_its_own_target_disposable(tmp_path, monkey
     for words in ("run", "run --target endpoints:b:1", "run --target endpoints:b:1 --disposable", "cleanup"):
         assert call(words.split()) == 0
     assert [each.args[0].disposable for each in run.call_args_list] == [True, False, True]
-    cleanup.assert_called_once_with(target="endpoints:a:1", prefix="/team", credentials="")
+    cleanup.assert_called_once_with(target="endpoints:a:1", prefix="/team", credentials="", as_json=False)
 
 
 def test_a_hunt_chooses_what_can_be_confined():

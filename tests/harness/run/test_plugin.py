@@ -13,6 +13,8 @@ pytest_plugins = ["pytester"]
 
 OPTIONS = ["-p", "no:cacheprovider", "-p", "no:hypothesispytest", "-p", "no:xdist"]
 QUICK = "target='fake', workload='register', faults='none', duration=0.5, rate=400"
+# Half a second of a slow load may be too little evidence, and an UNKNOWN that nobody reads is an error.
+READ_PLAN = "assert gauntlet_run.verdict != 'invalid'\nplan = gauntlet_run.directory.read_plan()\n"
 
 
 def make(pytester: pytest.Pytester, mark: str, body: str) -> None:
@@ -333,8 +335,7 @@ def test_the_test_rules_then_the_command_line_then_the_file(
     make(
         pytester,
         f"workload='register', faults='none', duration=0.5, {mark}",
-        "plan = gauntlet_run.directory.read_plan()\n"
-        f"assert (plan['target'], plan['seed']) == ('{target}', {seed})",
+        f"{READ_PLAN}assert (plan['target'], plan['seed']) == ('{target}', {seed})",
     )
     pytester.runpytest_inprocess(*OPTIONS, *options).assert_outcomes(passed=1)
 
@@ -344,7 +345,7 @@ def test_the_load_can_be_set_for_all_tests(pytester: pytest.Pytester, fakes: lis
     make(
         pytester,
         "target='fake:a', workload='register'",
-        "plan = gauntlet_run.directory.read_plan()\n"
+        f"{READ_PLAN}"
         "assert [plan[each] for each in ('faults', 'duration', 'rate', 'nodes')] == ['none', 0.5, 77, 2]",
     )
     pytester.runpytest_inprocess(*OPTIONS, "--gauntlet-nodes=2").assert_outcomes(passed=1)
@@ -384,6 +385,7 @@ def test_the_closest_mark_wins(pytester: pytest.Pytester, fakes: list[Any]) -> N
 
         @pytest.mark.gauntlet(seed=2)
         def test_it(gauntlet_run):
+            assert gauntlet_run.verdict != "invalid"
             plan = gauntlet_run.directory.read_plan()
             assert (plan["seed"], plan["nodes"]) == (2, 2)
         """

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
-from gauntlet.harness.errors import HarnessError, counted, printable
+from gauntlet.harness.errors import HarnessError, printable
 from gauntlet.harness.plan import UNLIMITED, load_of, tested_of
 from gauntlet.harness.records.rundir import (
     EPOCHS,
@@ -122,7 +122,9 @@ def summary(path: Path) -> RunSummary:
 def _outcome(plan: Mapping[str, Any], results: Results | None) -> tuple[str, str]:
     if results is not None:
         why, reason = results.explanation or {}, results.undecided and results.undecided.reason
-        left_out = f"{counted(len(results.left_out), 'fault')} left out" * bool(results.left_out)
+        names = list(results.left_out)
+        more = f" and {len(names) - 3} more" * (len(names) > 3)
+        left_out = f"faults left out: {', '.join(names[:3])}{more}" * bool(names)
         reason = reason or results.failed_command
         said = reason or why.get("headline") or why.get("label"), results.suppressed, left_out
         return results.verdict.value, "; ".join(filter(None, said))
