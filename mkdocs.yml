@@ -5,6 +5,9 @@ copyright: Apache-2.0
 strict: true
 use_directory_urls: false  # so that a built site also opens from the disk
 
+# The pages at the top, but for the index, only lead on from paths that released commits print.
+not_in_nav: /*.md
+
 validation:
   omitted_files: warn
   absolute_links: warn
@@ -68,32 +71,45 @@ hooks:
 nav:
   - Start:
       - Overview: index.md
-      - Tutorial: tutorial.md
-      - reference/installation.md
-      - how-to/read-a-report.md
-      - What a verdict means: explanation/verdicts.md
+      - Tutorial: start/tutorial.md
+      - start/installation.md
+      - start/read-a-report.md
+      - What a verdict means: start/verdicts.md
 
   - Test:
-      - how-to/test-a-cluster-in-ci.md
-      - Suites and CI jobs: ci.md
-      - how-to/validate-a-running-cluster.md
-      - how-to/test-a-service.md
-      - how-to/test-your-store.md
-      - how-to/test-an-etcd-patch.md
-      - Check a saved history: histories.md
-      - how-to/benchmark-two-versions.md
+      - test/test-a-cluster-in-ci.md
+      - test/validate-a-running-cluster.md
+      - test/test-a-service.md
+      - test/test-your-store.md
+      - test/test-an-etcd-patch.md
+      - Check a saved history: test/histories.md
+      - test/benchmark-two-versions.md
 
   - Search:
-      - Hunt for bugs: hunt.md
-      - Episodes: episodes.md
-      - Use the simulated cluster: simulation.md
-      - Simulate real etcd: simulated-etcd.md
-      - how-to/soak-a-cluster.md
+      - Hunt for bugs: search/hunt.md
+      - Episodes: search/episodes.md
+      - Use the simulated cluster: search/simulation.md
+      - Simulate real etcd: search/simulated-etcd.md
+      - search/soak-a-cluster.md
 
   - Extend:
-      - how-to/write-a-workload.md
-      - how-to/write-a-fault.md
-      - how-to/write-a-check.md
+      - extend/write-a-workload.md
+      - extend/write-a-fault.md
+      - extend/write-a-check.md
+
+  - Reference:
+      - Command line: reference/cli.md
+      - Runs and settings: reference/runs.md
+      - Targets: reference/targets.md
+      - Workloads: reference/workloads.md
+      - Faults: reference/faults.md
+      - Guarantees: reference/guarantees.md
+      - Transaction checks: reference/transactions.md
+      - Applications: reference/applications.md
+      - Recording an application: reference/recording.md
+      - Conformance: reference/conformance.md
+      - pytest plugin: reference/pytest.md
+      - reference/suites.md
       - Python API:
           - reference/python/index.md
           - reference/python/testing.md
@@ -103,45 +119,31 @@ nav:
           - reference/python/checks.md
           - reference/python/porcupine.md
 
-  - Reference:
-      - Command line: reference/cli.md
-      - Runs and settings: reference/runs.md
-      - Targets: targets.md
-      - Workloads: reference/workloads.md
-      - Faults: faults.md
-      - Checks: reference/checks.md
-      - Guarantees: guarantees.md
-      - Transaction checks: transactions.md
-      - Applications: reference/applications.md
-      - Recording an application: reference/recording.md
-      - Conformance: conformance.md
-      - pytest plugin: reference/pytest.md
-
   - Evidence:
-      - Findings: findings.md
-      - API coverage: coverage.md
-      - Stores compared: matrix.md
-      - Benchmarks: benchmarks.md
-      - Speed of the checkers: checkers-benchmark.md
-      - Speed of the node: performance.md
-      - Upstream's tests on the node: upstream-tests.md
+      - Findings: evidence/findings.md
+      - evidence/detection.md
+      - evidence/speed.md
+      - API coverage: evidence/coverage.md
+      - Stores compared: evidence/matrix.md
+      - Upstream's tests on the node: evidence/upstream-tests.md
 
   - The node:
-      - how-to/run-the-node.md
-      - How the node works: explanation/node.md
-      - Flags: flags.md
-      - Metrics: metrics.md
-      - Use the etcd client: ctl.md
-      - Client commands: reference/ctl.md
-      - Data files: utl.md
-      - Browse a cluster: ui.md
-      - Proxies: proxies.md
-      - The v2 API: v2.md
-      - Recover a member: recovery.md
+      - node/run-the-node.md
+      - How the node works: node/internals.md
+      - node/design.md
+      - Flags: node/flags.md
+      - Metrics: node/metrics.md
+      - Use the etcd client: node/ctl.md
+      - Client commands: node/ctl-commands.md
+      - Data files: node/utl.md
+      - Browse a cluster: node/ui.md
+      - Proxies: node/proxies.md
+      - The v2 API: node/v2.md
+      - Recover a member: node/recovery.md
 
   - Project:
-      - Architecture: architecture.md
-      - upgrading.md
+      - Architecture: project/architecture.md
+      - project/upgrading.md
       - CHANGELOG.md
       - CONTRIBUTING.md
       - SECURITY.md

@@ -1,4 +1,4 @@
-"""Writes the tables of docs/coverage.md: what is asked of etcd, field by field, and who judges the answers.
+"""Writes the tables of docs/evidence/coverage.md: what is asked of etcd, by field, and what checks it.
 
 python scripts/document_coverage.py            write them
 python scripts/document_coverage.py --check    write nothing; exit 1 if there is a gap, or the page has others
@@ -15,8 +15,8 @@ import random
 import selectors
 import sys
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
-from itertools import count, groupby
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import count
 from pathlib import Path
 from typing import Any, Final
 
@@ -30,7 +30,7 @@ from gauntlet.workloads.workload import Place, Settings, Swarm, Workload
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
-PAGE = Path(__file__).resolve().parent.parent / "docs" / "coverage.md"
+PAGE = Path(__file__).resolve().parent.parent / "docs" / "evidence" / "coverage.md"
 BEGIN, END = "<!-- Written by scripts/document_coverage.py -->\n", "<!-- End of it -->\n"
 SEEDS, STEPS, CLIENTS = 8, 60, 2
 DRAWS = 10 * SEEDS, 5  # seeds, and requests of each RPC with each, of the workload that draws them by itself
@@ -40,7 +40,7 @@ EXCUSED: Final = {
     "Health/List": "covered by `gauntlet conformance`",
     "Health/Watch": "covered by `gauntlet conformance`",
 }
-"""RPCs that no workload calls, and fields that none sets, as `Message.field`: why."""
+"""RPCs that no workload calls: why."""
 
 CHECKED: Final = {
     "ResponseHeader": ("cluster responses etcd", "cluster_id member_id revision raft_term"),
@@ -299,63 +299,69 @@ def _fields(message: Descriptor, seen: set[str]) -> Iterator[FieldDescriptor]:
 def _values(each: FieldDescriptor) -> str:
     """The classes of values that requests drawn from their description have."""
     if each.message_type is not None:
-        return "one to five" if each.is_repeated else "set or unset"
+        return "one to five" * each.is_repeated
     if each.type == each.TYPE_BOOL:
-        return "true"
+        return ""
     if each.enum_type is not None:
         named = each.full_name.partition(".")[2] in NAMED
         return "named values" + ("" if named else ", unnamed numbers")
     return ", ".join(kind.name for kind in KINDS[kind_of(each)])
 
 
+def _quoted(names: Iterable[str]) -> str:
+    return ", ".join(f"`{name}`" for name in names)
+
+
 def _responses(gaps: list[str]) -> Iterator[str]:
     """A field that holds one message stands for the fields of that message."""
-    yield from ("## Fields of responses", "", "| field | checked by |", "|---|---|")
+    messages: dict[str, dict[str, None]] = defaultdict(dict)
+    excused: dict[str, list[str]] = defaultdict(list)
     fields = (each for info in services.values() for each in _fields(info.response.DESCRIPTOR, set()))
     for name in dict.fromkeys(_field(each) for each in fields if each.is_repeated or not each.message_type):
         message, _, field = name.partition(".")
         checks, checked = CHECKED.get(message, ("", ""))
         if field in checked.split():
-            yield f"| `{name}` | {', '.join(f'`{each}`' for each in checks.split())} |"
+            messages[_quoted(sorted(checks.split()))][message] = None
         elif name in UNCHECKED:
-            yield f"| `{name}` | not checked: {UNCHECKED[name]} |"
+            excused[UNCHECKED[name]].append(name)
         else:
             gaps.append(name)
+    yield from ("## Fields of responses", "", "| message | checked by |", "|---|---|")
+    yield from (f"| {_quoted(names)} | {checks} |" for checks, names in messages.items())
+    yield from ("", "| not checked | why |", "|---|---|")
+    yield from (f"| {_quoted(names)} | {reason} |" for reason, names in excused.items())
     yield ""
 
 
 def tables() -> tuple[str, list[str]]:
     """The text, and what nobody asks for though nothing excuses it."""
     by_workload = {kind.name(): asked(kind) for kind in (*BUILT_IN, Maintenance)}
-    lines, gaps = [], []
-    first_with: dict[str, str] = {}  # the first field that has these values
-    for service, infos in groupby(services.values(), lambda info: info.service.rpartition(".")[2]):
-        lines += [f"## {service}", ""]
-        for info in infos:
-            rpc = _name(info.path)
-            callers = [name for name, seen in by_workload.items() if rpc in seen]
-            lines += [f"### {info.name}", ""]
-            if not callers:
-                if rpc not in EXCUSED:
-                    gaps.append(rpc)
-                lines += [f"No workload: {EXCUSED.get(rpc)}.", ""]
-                continue
-            lines += [f"Called by {', '.join(callers)}.", ""]
-            rows = []
-            for each in _fields(info.request.DESCRIPTOR, set()):
-                name = _field(each)
-                by = [workload for workload in callers if name in by_workload[workload][rpc]]
-                if not by and name not in EXCUSED:
-                    gaps.append(f"{rpc}: {name}")
-                who = ", ".join(by) or f"none: {EXCUSED.get(name)}"
-                who = "all callers" if by == callers and len(by) > 3 else who
-                values = _values(each) if "api" in by else ""
-                if values.count(",") > 2 and (first := first_with.setdefault(values, name)) != name:
-                    values = f"as `{first}`"
-                rows.append(f"| `{name}` | {values} | {who} |")
-            if rows:
-                lines += ["| field | values in `api` | set by |", "|---|---|---|", *rows, ""]
-    lines += _responses(gaps)
+    lines, gaps = (
+        ["## Requests", "", "| RPC | called by | fields that only `api` sets |", "|---|---|---|"],
+        [],
+    )
+    with_values: dict[str, dict[str, None]] = defaultdict(dict)
+    for info in services.values():
+        rpc = _name(info.path)
+        callers = [name for name, seen in by_workload.items() if rpc in seen]
+        if not callers:
+            gaps += [rpc] * (rpc not in EXCUSED)
+            lines.append(f"| {rpc} | none: {EXCUSED.get(rpc)} | |")
+            continue
+        generated = []
+        for each in _fields(info.request.DESCRIPTOR, set()):
+            by = [workload for workload in callers if _field(each) in by_workload[workload][rpc]]
+            if not by:
+                gaps.append(f"{rpc}: {_field(each)}")
+            if by == ["api"] != callers:
+                generated.append(each.name)
+            if "api" in by and (values := _values(each)):
+                with_values[values][_field(each)] = None
+        lines.append(f"| {rpc} | {', '.join(callers)} | {_quoted(dict.fromkeys(generated))} |")
+    lines += ["", "## Values that `api` generates", "", "| fields | values |", "|---|---|"]
+    for values, (first, *others) in with_values.items():
+        lines.append(f"| `{first}`{f' and {len(others)} more' * bool(others)} | {values} |")
+    lines += ["", *_responses(gaps)]
     return "\n".join(lines) + "\n", gaps
 
 

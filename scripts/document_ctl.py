@@ -1,4 +1,4 @@
-"""Writes the session in docs/ctl.md: runs its `$` lines on a new member, and puts their output below them.
+"""Writes the session in docs/node/ctl.md: runs its `$` lines on a new member, and adds their output.
 
 With --check, nothing is written, and the exit code is 1 if the page is out of date.
 """
@@ -13,7 +13,7 @@ import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-PAGE = Path(__file__).resolve().parent.parent / "docs" / "ctl.md"
+PAGE = Path(__file__).resolve().parent.parent / "docs" / "node" / "ctl.md"
 SOCKET = "unix://client:1"
 # It advertises the usual ports, but takes none.
 MEMBER = f"""gauntlet-etcd --log-level=fatal --listen-client-urls={SOCKET} --listen-peer-urls=unix://peer:1
@@ -46,7 +46,7 @@ def main() -> None:
     if "--check" not in sys.argv:
         PAGE.write_text(page.replace(old, new), "utf-8")
     elif new != old:
-        sys.exit(f"docs/ctl.md is out of date; run scripts/document_ctl.py. The session is now:\n{new}")
+        sys.exit(f"docs/node/ctl.md is out of date; run scripts/document_ctl.py. The session is now:\n{new}")
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Writes the tables of docs/faults.md from the faults' own classes.
+"""Writes the tables of docs/reference/faults.md from the faults' own classes.
 
 python scripts/document_faults.py            write them
 python scripts/document_faults.py --check    write nothing; exit 1 if the page has others
@@ -19,7 +19,7 @@ from gauntlet.harness.faults.plan_file import FEW, usual_values
 from gauntlet.harness.faults.registry import TRAFFIC, group_of
 from gauntlet.harness.targets import TargetOptions, cluster, create_target, endpoints
 
-PAGE = Path(__file__).resolve().parent.parent / "docs" / "faults.md"
+PAGE = Path(__file__).resolve().parent.parent / "docs" / "reference" / "faults.md"
 BEGIN, END = "<!-- Written by scripts/document_faults.py -->\n", "<!-- End of it -->\n"
 MEMBERS = ["m1", "m2", "m3", "m4", "m5"]
 TARGETS = {
@@ -40,7 +40,7 @@ KINDS = {
     "machine": "To the machines under them: `--faults machine`",
     "admin": "By administrators: `--faults admin`",
     "disaster": "Of the whole cluster: `--faults disaster`, not in `all`",
-    APPLICATION: "To a [wrapped command](reference/applications.md): `--faults app`, not in `all`",
+    APPLICATION: "To a [wrapped command](applications.md): `--faults app`, not in `all`",
     TRAFFIC: "Triggered by a command's traffic: `--faults traffic`",
 }
 

@@ -1,4 +1,4 @@
-"""Writes the tables of docs/guarantees.md from the declarations of the checks.
+"""Writes the tables of docs/reference/guarantees.md from the declarations of the checks.
 
 python scripts/document_guarantees.py            write them
 python scripts/document_guarantees.py --check    write nothing; exit 1 if the page has others
@@ -15,7 +15,7 @@ from gauntlet.checkers.registry import BESIDE, CHECKERS
 from gauntlet.harness.analysis.member_checks import MEMBER_CHECKS
 from gauntlet.workloads.registry import BUILT_IN
 
-PAGE = Path(__file__).resolve().parent.parent / "docs" / "guarantees.md"
+PAGE = Path(__file__).resolve().parent.parent / "docs" / "reference" / "guarantees.md"
 EVERY_RUN = "every run"
 
 

@@ -1,7 +1,7 @@
-"""Writes the transcript of docs/proxies.md by running its commands, and the tables of the proxies' flags.
+"""Writes the transcript of docs/node/proxies.md by running its commands.
 
-python scripts/document_proxies.py            write them
-python scripts/document_proxies.py --check    write nothing; exit 1 if the page has others
+python scripts/document_proxies.py            write it
+python scripts/document_proxies.py --check    write nothing; exit 1 if the page differs
 """
 
 from __future__ import annotations
@@ -16,9 +16,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from gauntlet.harness.tools.ports import PortPool
-from gauntlet.proxy.flags import COMMANDS
 
-PAGE = Path(__file__).resolve().parent.parent / "docs" / "proxies.md"
+PAGE = Path(__file__).resolve().parent.parent / "docs" / "node" / "proxies.md"
 WRITTEN = re.compile(
     r"(?<=<!-- Written by scripts/document_proxies.py -->\n).*?(?=<!-- End of it -->)", re.DOTALL
 )
@@ -66,19 +65,9 @@ def answers(port: int) -> bool:
         return False
 
 
-def tables() -> str:
-    lines = []
-    for command, flags in COMMANDS.items():
-        lines += [f"### {command} start", "", "| flag | default | what it does |", "|---|---|---|"]
-        for flag in flags.values():
-            lines.append(f"| `--{flag.name}` | {flag.default and f'`{flag.default}`'} | {flag.words} |")
-        lines.append("")
-    return "\n".join(lines).rstrip()
-
-
 def main() -> int:
-    old, parts = PAGE.read_text(encoding="utf-8"), [transcript(), tables()]
-    new = WRITTEN.sub(lambda _: f"\n{parts.pop(0)}\n\n", old)
+    old = PAGE.read_text(encoding="utf-8")
+    new = WRITTEN.sub(lambda _: f"\n{transcript()}\n\n", old)
     if sys.argv[1:] != ["--check"]:
         PAGE.write_text(new, encoding="utf-8")
     elif new != old:

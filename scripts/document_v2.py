@@ -1,4 +1,4 @@
-"""Writes the transcript of docs/v2.md, by running its commands against a new node.
+"""Writes the transcript of docs/node/v2.md, by running its commands against a new node.
 
 python scripts/document_v2.py
 """
@@ -12,7 +12,7 @@ from pathlib import Path
 
 from gauntlet.harness.tools.ports import PortPool
 
-PAGE = Path(__file__).resolve().parent.parent / "docs" / "v2.md"
+PAGE = Path(__file__).resolve().parent.parent / "docs" / "node" / "v2.md"
 BEGIN, END = "<!-- Written by scripts/document_v2.py -->\n", "<!-- End of it -->\n"
 V2, V3 = "ETCDCTL_API=2 gauntlet-etcdctl", "gauntlet-etcdctl"
 COMMANDS = [

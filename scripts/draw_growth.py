@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures what a request costs the node and etcd as one thing grows, and draws it for docs/performance.md.
+"""Measures what a request costs the node and etcd as one thing grows, for docs/evidence/speed.md.
 
 python scripts/draw_growth.py [NAME ...]
 

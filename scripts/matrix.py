@@ -1,4 +1,4 @@
-"""Writes docs/matrix.md: what etcd's newest releases, our node and other stores keep of etcd's promises.
+"""Writes docs/evidence/matrix.md: how etcd's newest releases, our node and other stores compare.
 
     python scripts/matrix.py              # all of it; an hour at most; goes on where it was interrupted
     python scripts/matrix.py kine t4      # these only, printed and not written
@@ -37,7 +37,7 @@ from gauntlet.harness.tools.cache import building, cached
 from gauntlet.workloads.registry import BUILT_IN
 from porcupine.search import Verdict
 
-PAGE = Path(__file__).resolve().parent.parent / "docs" / "matrix.md"
+PAGE = Path(__file__).resolve().parent.parent / "docs" / "evidence" / "matrix.md"
 SECONDS = 3.0  # of load, for each workload
 SEED = 1
 TRIES = 1  # more, for what failed: a slow machine fails what waits, a store what it always fails
@@ -206,8 +206,8 @@ def page(rows: Mapping[Store, dict[str, Any]]) -> str:
         "# Stores compared",
         "",
         "Made by `python scripts/matrix.py`. Every store ran as Gauntlet starts it"
-        " ([targets.md](targets.md)), unchanged and with nothing in between, and got the same cases"
-        " ([conformance.md](conformance.md)) and workloads.",
+        " ([Targets](../reference/targets.md)), unchanged and with nothing in between, and got the same cases"
+        " ([Conformance](../reference/conformance.md)) and workloads.",
         "",
         "kine, T4 and antietcd do not claim all of etcd's API. A failure says that a client would notice the"
         " difference, not that the store has a bug. kine runs on SQLite with its default parameters.",
@@ -225,8 +225,8 @@ def page(rows: Mapping[Store, dict[str, Any]]) -> str:
         lines.append(f"| {store.title} | {shares} |")
     lines += [
         "",
-        "The [traits](conformance.md#profiles) that probes show, and the Kubernetes cases that do not fail"
-        " under a profile with them:",
+        "The [traits](../reference/conformance.md#profiles) that probes show, and the Kubernetes cases that"
+        " do not fail under a profile with them:",
         "",
         "| store | traits | Kubernetes |",
         "|---|---|---|",

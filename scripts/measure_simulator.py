@@ -1,4 +1,4 @@
-"""Prints the figures for docs/simulation.md, measured in CPU time.
+"""Prints the figures for docs/evidence, measured in CPU time.
 
 python scripts/measure_simulator.py minute [WORKLOAD...]    a virtual minute under all faults
 python scripts/measure_simulator.py etcd [WORKLOAD...]      the same for real etcd, at 100 steps a second

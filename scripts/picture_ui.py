@@ -1,4 +1,4 @@
-"""Make the pictures of docs/ui.md. Needs the extra `browser`, and chromium on PATH."""
+"""Make the pictures of docs/node/ui.md. Needs the extra `browser`, and chromium on PATH."""
 
 from __future__ import annotations
 

@@ -9,15 +9,12 @@ from __future__ import annotations
 import asyncio
 import html
 import inspect
-import json
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import groupby
 from types import SimpleNamespace
 
 import click
-from click.testing import CliRunner
 from gauntlet.ctl.usage import described
 from gauntlet.harness import cli, pytest_plugin
 from gauntlet.harness.testing import Settings
@@ -150,13 +147,6 @@ def workloads() -> Iterator[str]:
     )
 
 
-def checks() -> Iterator[str]:
-    listed = CliRunner().invoke(cli.main, ["checks", "--json"], catch_exceptions=False)
-    for group, entries in groupby(json.loads(listed.stdout), lambda entry: entry["group"]):
-        yield f"## {group}"
-        yield table(("check", "meaning"), ((f"`{each['name']}`", prose(each["about"])) for each in entries))
-
-
 def metrics() -> Iterator[str]:
     page = asyncio.run(scrape())
     rows = []
@@ -192,7 +182,6 @@ SECTIONS: dict[str, Callable[[], Iterator[str]]] = {
         mark_arguments,
         pytest_options,
         workloads,
-        checks,
         metrics,
     )
 }

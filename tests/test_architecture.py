@@ -1,4 +1,4 @@
-"""The import arrows of docs/architecture.md, and the rule that PURE code touches nothing of the world."""
+"""The import arrows of docs/project/architecture.md, and the rule that PURE code does no I/O."""
 
 from __future__ import annotations
 
@@ -264,7 +264,7 @@ def imports_within(package):
 
 @pytest.mark.parametrize("package", ["harness", "checkers"])
 def test_a_package_has_the_layers_of_the_manual(package):
-    text = (TOP / "docs" / "architecture.md").read_text(encoding="utf-8")
+    text = (TOP / "docs" / "project" / "architecture.md").read_text(encoding="utf-8")
     rows = re.findall(r"(?m)^\| (`.*?) \|", text.partition(f"## The {package}")[2].partition("\n#")[0])
     depth = {name: number for number, row in enumerate(rows) for name in re.findall(r"`(.+?)`", row)}
     wrong = []
@@ -356,7 +356,7 @@ def test_a_member_has_the_world_from_its_host() -> None:
 
 def test_what_happens_where() -> None:
     """The table for readers who know etcd names methods that are there."""
-    text = (TOP / "docs" / "architecture.md").read_text(encoding="utf-8")
+    text = (TOP / "docs" / "node" / "design.md").read_text(encoding="utf-8")
     named = re.findall(r"`([\w/]+\.py)`: `(\w+)\.(\w+)`", text)
     assert len(named) > 10
     for path, owner, method in named:

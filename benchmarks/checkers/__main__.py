@@ -1,6 +1,6 @@
 """The linearizability checker beside the Go checker porcupine: two tables and a picture.
 
-    python benchmarks/checkers [--rounds 3] [--quick] [--no-growth] [--page docs/checkers-benchmark.md]
+    python benchmarks/checkers [--rounds 3] [--quick] [--no-growth] [--page docs/evidence/speed.md]
 
 Builds porcupine from its Go module in a temporary folder, judges the same histories with it and with our
 kernels (the native one where it is installed) and prints times, ratios, machine and versions: first of whole
@@ -270,10 +270,10 @@ def main() -> None:
         whole = from_files.table(program, theirs.module(), ours, 1 if chosen.quick else 2 * chosen.rounds - 1)
         timings = measure(every, program, 1 if chosen.quick else chosen.rounds, native)
         kernels = f"porcupine-py {native.name if native else 'without the native kernel'}"
-        lines = [f"{machine()}; {theirs.version()}; {kernels}.", "", "## From file to verdict", "", *whole]
+        lines = [f"{machine()}; {theirs.version()}; {kernels}.", "", "### From file to verdict", "", *whole]
         lines += [
             "",
-            "## The search alone",
+            "### The search alone",
             "",
             "No user gets these ratios: they leave out starting and reading.",
             "",

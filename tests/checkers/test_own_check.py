@@ -11,7 +11,7 @@ from gauntlet.checkers.registry import UnknownCheck, find, judge
 from porcupine.search import Verdict
 from support.history_lines import answer, call, kv, run_of
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "how-to" / "write-a-check.md"
+PAGE = Path(__file__).resolve().parents[2] / "docs" / "extend" / "write-a-check.md"
 SAMPLE = PAGE.read_text(encoding="utf-8").partition('title="sizes.py"\n')[2].partition("```")[0]
 BROKEN = """
 

@@ -11,7 +11,7 @@ import pytest
 from porcupine import Budget, History, Operation, Outcome, check
 from porcupine.models import Register
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "histories.md"
+PAGE = Path(__file__).resolve().parents[2] / "docs" / "test" / "histories.md"
 BEGIN = 1_765_974_000_000_000_000  # clocks do not begin at 0
 
 

@@ -34,14 +34,15 @@ from support.needs import need
 from support.tiers import retried
 
 TOP = Path(__file__).resolve().parents[2]
-HOW_TO = sorted(str(path.relative_to(TOP)) for path in TOP.glob("docs/how-to/**/*.md"))
-DOCUMENTS = ["README.md", "CONTRIBUTING.md", "docs/tutorial.md", *HOW_TO]
+GUIDES = "test/*-*", "extend/*", "start/read-a-report", "search/soak-a-cluster", "node/run-the-node"
+HOW_TO = sorted(str(path.relative_to(TOP)) for each in GUIDES for path in TOP.glob(f"docs/{each}.md"))
+DOCUMENTS = ["README.md", "CONTRIBUTING.md", "docs/start/tutorial.md", *HOW_TO]
 AFTER_README = [
     "docs/reference/runs.md",
-    "docs/histories.md",
+    "docs/test/histories.md",
 ]  # in its shell: they need its clone and its run
 # where INSTEAD applies
-WITH_EXCEPTIONS = ["README.md", "CONTRIBUTING.md", "docs/how-to/test-an-etcd-patch.md", *AFTER_README]
+WITH_EXCEPTIONS = ["README.md", "CONTRIBUTING.md", "docs/test/test-an-etcd-patch.md", *AFTER_README]
 PROGRAMS = ("etcdctl", "gauntlet", "gauntlet-etcd", "git", "pip", "pre-commit", "pytest", "python", "tox")
 SECONDS = 900.0  # for one command; nothing takes so long
 PIECE = re.compile(
@@ -303,7 +304,7 @@ def test_no_exception_outlives_its_command() -> None:
 def test_every_environment_named_exists() -> None:
     known = configparser.ConfigParser()
     known.read(TOP / "tox.ini")
-    for path in (*TOP.glob("*.md"), *TOP.glob("docs/*.md")):
+    for path in (*TOP.glob("*.md"), *TOP.glob("docs/**/*.md")):
         named = re.findall(r"\btox -e ([\w,-]+)", path.read_text(encoding="utf-8"))
         missing = {
             name for names in named for name in names.split(",") if not known.has_section(f"testenv:{name}")

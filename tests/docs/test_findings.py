@@ -1,4 +1,4 @@
-"""The bug counts in the README are those of the tables in docs/findings.md."""
+"""The bug counts in the README are those of the tables in docs/evidence/findings.md."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ TOP = Path(__file__).resolve().parents[2]
 
 
 def test_bug_counts_match_the_tables() -> None:
-    findings = (TOP / "docs" / "findings.md").read_text(encoding="utf-8")
+    findings = (TOP / "docs" / "evidence" / "findings.md").read_text(encoding="utf-8")
     newest = findings.partition("## In the newest releases")[2].partition("\n## ")[0]
     introduction, *tables = newest.split("\n### ")
     tracker, grove, unreported = (table.count("\n| [") for table in tables)

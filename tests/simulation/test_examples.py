@@ -1,4 +1,4 @@
-"""The tests of docs/simulation.md, run as they stand there."""
+"""The tests of docs/search/simulation.md, run as they stand there."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-DOCUMENT = Path(__file__).resolve().parents[2] / "docs" / "simulation.md"
+DOCUMENT = Path(__file__).resolve().parents[2] / "docs" / "search" / "simulation.md"
 Test = Callable[[], Coroutine[Any, Any, None]]
 
 

@@ -1,4 +1,4 @@
-"""docs/coverage.md says what is true, and a field that nobody sets is a gap."""
+"""docs/evidence/coverage.md says what is true, and a field that nobody sets is a gap."""
 
 from __future__ import annotations
 
@@ -28,6 +28,6 @@ def test_what_no_workload_sets_is_a_gap(monkeypatch: pytest.MonkeyPatch) -> None
     spec.loader.exec_module(script)
     monkeypatch.setattr(script, "BUILT_IN", (Register,))
     text, gaps = script.tables()
-    assert "| `Compare.target` |  | register |" in text
+    assert "| KV/Txn | register |" in text
     assert {"Lease/LeaseGrant", "KV/Range: RangeRequest.sort_order"} <= set(gaps)
     assert "KV/Range: RangeRequest.key" not in gaps

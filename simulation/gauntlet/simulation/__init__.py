@@ -1,4 +1,4 @@
-"""A whole etcd cluster in simulated time; see docs/simulation.md.
+"""A whole etcd cluster in simulated time; see docs/search/simulation.md.
 
 from gauntlet.simulation.testing import simulated_cluster
 """

@@ -18,12 +18,20 @@ def terminal(monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
 
 
-@pytest.mark.parametrize("name", ["", *sorted(cli.main.commands.keys() - {"ctl"})])
-def test_help_fits_forty_lines(name, capsys):
+@pytest.mark.parametrize("name", ["", *sorted(cli.main.commands)])
+def test_help_fits_forty_lines(name, capfd):
     assert cli.call([*name.split(), "--help"]) == 0
-    lines = capsys.readouterr().out.splitlines()
-    assert len(lines) <= 40
+    lines = capfd.readouterr().out.splitlines()
+    assert 5 < len(lines) <= 40
     assert max(map(len, lines)) <= 80
+
+
+@pytest.mark.parametrize(
+    ("words", "said"), [("ctl", "--cacert"), ("ctl get", "--cacert"), ("utl", "hashkv"), ("", "bisect")]
+)
+def test_groups_of_commands_take_help_all(words, said, capfd):
+    assert cli.call([*words.split(), "--help-all"]) == 0
+    assert said in capfd.readouterr().out
 
 
 @pytest.mark.parametrize("name", FIRST_DAY)

@@ -259,7 +259,9 @@ def test_pasted_case_compiles() -> None:
 
 
 def test_the_document_shows_the_known_bugs() -> None:
-    document = (Path(__file__).parents[3] / "docs" / "conformance.md").read_text(encoding="utf-8")
+    document = (Path(__file__).parents[3] / "docs" / "reference" / "conformance.md").read_text(
+        encoding="utf-8"
+    )
     rows = [line.split(" | ") for line in document.splitlines() if line.count("](https://") == 1]
     shown = {row[0].removeprefix("| "): row[1] for row in rows if len(row) == 4}
     assert shown == {name: bug.versions for bug in KNOWN_BUGS for name in bug.cases}

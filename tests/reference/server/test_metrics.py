@@ -22,7 +22,7 @@ from gauntlet.reference.server.metrics.families import counter, histogram, label
 from gauntlet.reference.server.metrics.tally import Histogram, Tally, powers
 from support import wait_until
 
-DOCUMENT = Path(__file__).parents[3] / "docs" / "metrics.md"
+DOCUMENT = Path(__file__).parents[3] / "docs" / "node" / "metrics.md"
 FACTS = Path(__file__).parents[4] / "shared" / "facts" / "metrics.tsv"
 
 

@@ -8,7 +8,6 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -77,13 +76,6 @@ def test_help_says_what_each_flag_does(flag: str, capsys: pytest.CaptureFixture[
     assert lines[at["--enable-pprof"] + 2] == "    Ignored with a warning: pprof profiles Go programs."
     groups = [line for line in lines if line.endswith(":") and not line.startswith(" ")]
     assert groups[:4] == ["General:", "Member:", "Clustering:", "Security:"]
-
-
-@pytest.mark.integration
-def test_the_page_about_flags_has_the_same_table() -> None:
-    """If not: python scripts/document_flags.py"""
-    script = Path(__file__).parents[3] / "scripts" / "document_flags.py"
-    subprocess.run([sys.executable, script, "--check"], timeout=60, check=True)
 
 
 @pytest.mark.integration

@@ -81,7 +81,7 @@ def test_every_command_and_option_of_etcdctl_3_4_is_there() -> None:
 
 def test_the_transcript_and_the_commands_that_go_on(server: Callable[..., Server]) -> None:
     member = server().alone()
-    page = (HERE.parents[2] / "docs" / "v2.md").read_text(encoding="utf-8")
+    page = (HERE.parents[2] / "docs" / "node" / "v2.md").read_text(encoding="utf-8")
     steps = re.findall(r"^\$ (.*)gauntlet-etcdctl (.*)\n([^$`]*)", page, re.MULTILINE)
     assert len(steps) > 5
     for mode, command, shown in steps:

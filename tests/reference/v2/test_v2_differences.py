@@ -1,4 +1,4 @@
-"""The table "Differences from etcd 3.4" in docs/v2.md: row by row on the node and on etcd."""
+"""The table "Differences from etcd 3.4" in docs/node/v2.md: row by row on the node and on etcd."""
 
 from __future__ import annotations
 

@@ -15,6 +15,7 @@ from gauntlet.ctl.root import ROOT
 from gauntlet.ctl.runtime import Runtime
 
 _OTHER_VARIABLES = {"ETCDCTL_API", "ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END"}
+_HELP_ALL = Flag("help-all", False, "Show the options of every command too.")
 _SECRET = {"user", "password", "auth-jwt-token"}
 
 
@@ -23,11 +24,11 @@ async def execute(arguments: Sequence[str], console: Console, program: str, runt
     command = ROOT
     try:
         command, rest = find(arguments)
-        line = Line(rest, (*command.inherited, *command.flags, HELP))
-        if line["help"] or command.action is None:
+        line = Line(rest, (*command.inherited, *command.flags, HELP, _HELP_ALL))
+        if line["help"] or line["help-all"] or command.action is None:
             from gauntlet.ctl.usage import help_text
 
-            console.print(help_text(command, program))
+            console.print(help_text(command, program, whole=line["help-all"]))
             return 0
         _read_environment(line, command.inherited, console)
         if line["debug"]:

@@ -50,14 +50,19 @@ def _option(flag: Flag) -> click.Option:
     return click.Option(names, metavar=flag.metavar, help=about, shell_complete=offer)
 
 
-def help_text(command: Command, program: str) -> str:
+def help_text(command: Command, program: str, *, whole: bool = False) -> str:
+    """`whole`: with the options that every command takes."""
     name = " ".join((program, *command.path))
-    context = click.Context(
-        described(command), info_name=name, help_option_names=["-h", "--help"], max_content_width=100
-    )
-    left_out = any(flag in ROOT.flags for flag in command.inherited)
-    more = f"\n\n`{program} options` lists the options that every command takes." if left_out else ""
-    return context.get_help() + more
+    shown = described(command)
+    if command is ROOT:
+        shown.params, shown.help = shown.params[:1], shown.short_help
+        shown.epilog = f"\b\n{program} put greeting hello\n{program} get --prefix greet -w json"
+    names = [] if command is ROOT else ["-h", "--help"]
+    text = click.Context(shown, info_name=name, help_option_names=names, max_content_width=100).get_help()
+    if not any(flag in ROOT.flags for flag in (*command.inherited, *command.flags)):
+        return text
+    more = options_text() if whole else f"`{program} options` lists the options that every command takes."
+    return f"{text}\n\n{more}"
 
 
 def options_text() -> str:
@@ -65,6 +70,7 @@ def options_text() -> str:
         click.Command(PROGRAM, params=list(map(_option, ROOT.flags))), max_content_width=100
     )
     formatter = context.make_formatter()
+    formatter.write_text(" ".join(ROOT.about.partition("\n")[2].split()))
     context.command.format_options(context, formatter)
     return formatter.getvalue().rstrip()
 

@@ -1,5 +1,4 @@
-"""The flags of etcd 3.7.4's proxies, in the form of the member's table. `--help` and docs/proxies.md are made
-from them."""
+"""The flags of etcd 3.7.4's proxies, in the form of the member's table. `--help` is made from them."""
 
 from __future__ import annotations
 

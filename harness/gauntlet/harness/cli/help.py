@@ -122,6 +122,9 @@ class Group(click.Group):
     def get_short_help_str(self, limit: int = 0) -> str:
         return _first_paragraph(self.help)
 
+    def get_params(self, ctx: click.Context) -> list[click.Parameter]:
+        return [*super().get_params(ctx), _HELP_ALL]
+
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:

@@ -28,7 +28,7 @@ _HELP = {
             "What to test: reference, simulated, simulated:etcd:VERSION, etcd:VERSION, etcd:/path/to/etcd "
             "(a binary or a checkout), etcd:VERSION,VERSION,... "
             "(one for each member), docker:IMAGE, command:PROGRAM ... {port} ... {data}, proxy:TARGET or "
-            "endpoints:HOST:PORT,... (docs/targets.md)",
+            "endpoints:HOST:PORT,... (docs/reference/targets.md)",
         ),
         "mutant": ("--mutant NAME", f"Give Gauntlet's own node a bug to be found: {', '.join(MUTANTS)}."),
         "nodes": ("--nodes N", "Members of the cluster."),
@@ -103,10 +103,13 @@ _HELP = {
     },
     FAULTS: {
         "faults": ("--faults NAMES", "Faults and groups from `gauntlet faults`, with commas."),
-        "phases": ("--plan FILE", "A TOML file with the faults, instead of --faults; see docs/faults.md."),
+        "phases": (
+            "--plan FILE",
+            "A TOML file with the faults, instead of --faults; see docs/reference/faults.md.",
+        ),
         "episodes": (
             "--episode EPISODE",
-            "A stimulus, actions and an audit, instead of load and faults; see docs/episodes.md.",
+            "A stimulus, actions and an audit, instead of load and faults; see docs/search/episodes.md.",
         ),
         "left_out": (
             "--left-out NAMES",
@@ -177,11 +180,6 @@ def plan_options(*names: str, defaults: Plan | None = DEFAULT, **overrides: Any)
         return function
 
     return decorate
-
-
-def fields_except(*names: str) -> list[str]:
-    """For commands that take no application."""
-    return [name for name in FIELDS if name not in (*names, *_HELP[APPLICATION], "fault_scale")]
 
 
 def make_plan(**values: Any) -> Plan:

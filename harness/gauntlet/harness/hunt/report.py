@@ -205,7 +205,7 @@ def _promised(about: Explanation) -> str:
     text, quote = check.guarantee(about.get("guarantee", ""))
     if quote:
         return f"""{text.removesuffix(".")}; in etcd's words, "{quote}" ({ETCD_GUARANTEES})"""
-    return f"{text} ({check.name if check.module else 'docs/guarantees.md'})"
+    return f"{text} ({check.name if check.module else 'docs/reference/guarantees.md'})"
 
 
 def _cluster(plan: Plan, versions: Mapping[str, str]) -> str:

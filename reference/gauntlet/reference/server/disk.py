@@ -16,7 +16,7 @@ Rules (their sources: etcd 3.7, storage/wal and etcdserver/api/snap; fsync: Rebe
    name and renamed. At no instant is the log without its newest synced record.
 7. A write that was torn is cut off (a copy of the file is kept as `*.broken`); after any other damage the
    member does not start: the log is the only copy of what was acknowledged since the last snapshot.
-   formats/wal.py says how the two are told apart, docs/recovery.md what an operator can do.
+   formats/wal.py says how the two are told apart, docs/node/recovery.md what an operator can do.
 8. Released segments are removed without a sync, so a power loss may bring back any of them. What precedes a
    gap is therefore no part of the log, as long as a snapshot reaches what follows it.
 9. `read` changes nothing. Repairs wait for `resume`, when nothing can refuse the start any more.
@@ -41,7 +41,7 @@ from gauntlet.reference.server.metrics.tally import DiskTally
 
 log = logging.getLogger(__name__)
 
-WAY_OUT = "(replace the member, or restore from its database: see docs/recovery.md)"
+WAY_OUT = "(replace the member, or restore from its database: see docs/node/recovery.md)"
 
 
 class DataDirError(Exception):

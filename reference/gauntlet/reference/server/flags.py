@@ -1,6 +1,6 @@
 """etcd's flags: names, kinds, defaults and environment variables, and what each does here.
 
-The table below is the only one: `--help` and the tables of docs/flags.md are made of it.
+The table below is the only one: `--help` is made of it.
 
 A diagnostic or tuning flag that the node lacks is accepted with a warning. No security flag is among them.
 """

@@ -2,5 +2,5 @@
 
     pytest --pyargs gauntlet.workloads.suites --gauntlet-target etcd:/path/to/etcd --gauntlet-suite standard
 
-Runs are kept in gauntlet-runs, with a page that links their reports. docs/ci.md tells more.
+Runs are kept in gauntlet-runs, with a page that links their reports. docs/reference/suites.md tells more.
 """

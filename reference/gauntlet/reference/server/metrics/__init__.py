@@ -1,1 +1,1 @@
-"""What the member counts, and how Prometheus reads it. The names are etcd's; docs/metrics.md lists them."""
+"""What the member counts, and how Prometheus reads it. The names are etcd's; see docs/node/metrics.md."""

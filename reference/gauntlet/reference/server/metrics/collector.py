@@ -1,6 +1,6 @@
 """Reads the member when Prometheus asks: node, state machine, peers and the tally, under etcd's names.
 
-What etcd counts and a Python node cannot say honestly is not here; docs/metrics.md names it with the reason.
+What etcd counts and a Python node cannot say honestly is not here; docs/node/metrics.md says why.
 """
 
 from __future__ import annotations
