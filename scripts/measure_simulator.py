@@ -27,7 +27,7 @@ from gauntlet.harness.plan import MUTANTS, SIMULATED, Plan
 from gauntlet.harness.records.rundir import read_lines
 from gauntlet.workloads.registry import BUILT_IN
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "tests" / "mutants"))
+sys.path[:0] = [str(Path(__file__).resolve().parent.parent / each) for each in ("tests/mutants", "tests")]
 RULES = import_module("one_rule").NAMES
 TESTS = import_module("test_mutants")
 WORKLOADS = [each.name() for each in BUILT_IN]

@@ -27,6 +27,8 @@ def unknown(
     near += [each for each in spelled if len(name) > 4 and each.startswith(name.lower())]
     if near:
         return f"unknown {what} {name!r}: did you mean {spelled[near[0]]}?"
+    if meant and (other := get_close_matches(name, meant, n=1, cutoff=0.85)):
+        return f"unknown {what} {name!r}: did you mean {meant[other[0]]}?"
     there_are = f"`{listed_by}` lists them" if listed_by else f"there are: {', '.join(known)}"
     return f"unknown {what} {name!r}; {there_are}"
 

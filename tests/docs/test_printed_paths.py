@@ -1,6 +1,8 @@
-"""A page that Gauntlet names, or that a release named, can be found."""
+"""A page that Gauntlet names, or that a release named, can be found. So can the commands of its figures."""
 
 import re
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -23,3 +25,12 @@ def test_the_source_names_pages_where_they_are():
     }
     assert len(named) > 10
     assert [page for page in named if not (TOP / page).read_text().startswith("# ")] == []
+
+
+@pytest.mark.nightly
+def test_the_scripts_of_the_figures_start():
+    pages = "".join((TOP / "docs" / "evidence" / name).read_text() for name in ("speed.md", "detection.md"))
+    scripts = sorted(set(re.findall(r"`python ((?:scripts|benchmarks)/\w+\.py)", pages)))
+    assert len(scripts) > 5
+    for script in scripts:
+        subprocess.run([sys.executable, TOP / script, "--help"], check=True, timeout=60, capture_output=True)

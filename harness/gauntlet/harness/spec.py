@@ -189,6 +189,7 @@ class TargetSpec:
             )
         forms = ["reference", "simulated", f"etcd:{rest or 'VERSION'}", "etcd:/path/to/etcd"]
         forms += ["command:PROGRAM ... {port} ... {data}", "docker:IMAGE", "proxy:TARGET"]
+        forms += ["simulated:etcd:RELEASE"] * (not rest)
         return unknown("target", self.members, [*forms, f"endpoints:{rest or 'HOST:PORT,...'}"])
 
 

@@ -59,6 +59,8 @@ def test_the_examples_parse_and_help_all_has_every_option(name, capsys):
         ("run --durration 5", "did you mean --duration?"),
         ("run --colour", "`gauntlet run --help-all` lists them"),
         ("run --faults partition", "did you mean isolate?"),
+        ("run --faults partiton", "did you mean isolate?"),
+        ("run --target nothing", "simulated:etcd:RELEASE"),
         ("run -w list-append", "did you mean append?"),
         ("run --target 3.7.4", "did you mean etcd:3.7.4?"),
         ("run --target etcd-v3.7.4", "did you mean etcd:v3.7.4?"),

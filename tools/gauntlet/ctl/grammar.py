@@ -166,7 +166,7 @@ class Line:
             elif word.startswith("--"):
                 name, equals, value = word.partition("=")
                 if name not in self._known:
-                    raise UsageError(f"unknown flag: {name}")
+                    raise UsageError(f"unknown flag: {name}" + "; use -w json" * (name == "--json"))
                 self._set(self._known[name], value if equals else None, rest, name)
             elif word.startswith("-") and word != "-":
                 self._set_short(word[1:], rest)

@@ -7,6 +7,7 @@ credentials.py finds certificates.
 
 from __future__ import annotations
 
+import asyncio
 import os
 import ssl
 from dataclasses import replace
@@ -16,6 +17,7 @@ from gauntlet.harness.targets.base import (
     COMMANDS,
     NETWORK,
     PACKETS,
+    NotServing,
     Target,
     TargetError,
     TargetOptions,
@@ -39,6 +41,19 @@ _LOGIN = "/etcdserverpb.Auth/Authenticate"
 
 class RemoteMember(Foreign):
     """A member that we can only talk to."""
+
+
+async def _why_silent(address: str) -> str:
+    host, _, port = address.rpartition(":")
+    try:
+        async with asyncio.timeout(3):
+            _, writer = await asyncio.open_connection(host.strip("[]"), int(port))
+    except ConnectionRefusedError:
+        return f"{address} refuses connections"
+    except OSError as error:
+        return f"{address} cannot be reached ({error.strerror or 'timed out'})"
+    writer.close()
+    return f"{address} accepts connections, so check its TLS settings and its quorum"
 
 
 class EndpointsTarget(Target):
@@ -118,7 +133,11 @@ class EndpointsTarget(Target):
                 member.endpoint = member.direct
         else:
             await self._interpose()
-        await self.wait_healthy(self.options.start_timeout)
+        try:
+            await self.wait_healthy(self.options.start_timeout)
+        except NotServing as error:
+            cause = await _why_silent(self._remote[error.member].direct)
+            raise NotServing(f"{error}: {cause}", error.detail, error.member) from None
         for member in self._remote.values():
             member.version = self.versions[member.name] = await member.ask_version()
             self.whole = self.whole and await member.offers_all()
