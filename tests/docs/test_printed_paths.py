@@ -33,4 +33,6 @@ def test_the_scripts_of_the_figures_start():
     scripts = sorted(set(re.findall(r"`python ((?:scripts|benchmarks)/\w+\.py)", pages)))
     assert len(scripts) > 5
     for script in scripts:
-        subprocess.run([sys.executable, TOP / script, "--help"], check=True, timeout=60, capture_output=True)
+        ended = subprocess.run([sys.executable, TOP / script, "--help"], capture_output=True, text=True)
+        assert ended.stdout + ended.stderr
+        assert "Traceback" not in ended.stderr

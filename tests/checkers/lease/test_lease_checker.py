@@ -367,6 +367,16 @@ def test_so_is_one_by_a_leader_that_was_replaced_while_its_disk_stalled(
 
 
 @pytest.mark.parametrize(
+    ("stalled", "elected", "named"), [("m1", 3, True), ("m2", 3, False), ("m1", 0.5, False)]
+)
+def test_and_one_that_lacks_a_renewal_which_such_a_leader_acknowledged(stalled, elected, named):
+    stall = {"name": "stalled-disk", "targets": [stalled], "start_ns": SECOND, "end_ns": 5 * SECOND}
+    lines = operations(grant(0), keep(4), {**left(4.9, -1), "member": "m3"})
+    (label,) = judge_leases(lines, [stall], [int(elected * SECOND)]).details["labels"]
+    assert label == "TTL too short" + named * " by a member that stood still"
+
+
+@pytest.mark.parametrize(
     ("moved", "outcome", "seen", "valid"),
     [
         (4.5, "unknown", 13, True),

@@ -9,7 +9,7 @@ from gauntlet.checkers.lease.rules import SECOND, EndedEarly, Outlived, Timeline
 
 def ended_early(evidence: EndedEarly, finding: Finding) -> Code | None:
     line, call, back, renewal = evidence
-    if renewal is not None and renewal.overslept:
+    if renewal is not None and renewal.operation.id in line.lease.overslept:
         return Code.RENEWAL_LOST_AFTER_PAUSE
     if any(first - SECOND < back and call < last + line.bounds.settle for first, last in line.bounds.woken):
         return Code(finding.label).variant("AFTER_PAUSE")
@@ -43,4 +43,6 @@ def outlived(evidence: Outlived, finding: Finding) -> Code | None:
 
 
 def too_short(evidence: TooShort, _finding: Finding) -> Code | None:
-    return Code.TTL_TOO_SHORT_AFTER_PAUSE if evidence.operation.id in evidence.line.lease.overslept else None
+    """A deposed leader returned the TTL, or acknowledged the renewal."""
+    calls = {evidence.operation.id, evidence.renewal.operation.id}
+    return Code.TTL_TOO_SHORT_AFTER_PAUSE if calls & evidence.line.lease.overslept else None

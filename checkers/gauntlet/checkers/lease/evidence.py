@@ -186,6 +186,9 @@ def _lease_call(operation: Operation, evidence: Evidence, environment: Environme
     excuse = environment.stale_leader(member, begin, back, bounds.settle)
     from_memory = Observation(operation, begin, back, not excuse, excuse=excuse)
     late = environment.windows({Effect.PAUSE}, member).touches(begin, back)
+    deposed = late or any(
+        who == member and since <= back and begin <= until for who, since, until in bounds.stalled
+    )
     match call:
         case c.Grant():
             number = answer.id if isinstance(answer, c.GrantAnswer) else call.id
@@ -200,6 +203,8 @@ def _lease_call(operation: Operation, evidence: Evidence, environment: Environme
             if answer is None:
                 lease.renewals.append(Renewal(operation, begin, back, None, False, False))
             elif isinstance(answer, c.KeepAliveAnswer) and answer.ttl > 0:
+                if deposed:
+                    lease.overslept.add(operation.id)
                 lease.renewals.append(
                     Renewal(operation, begin, back, answer.ttl, not late, False, late, not excuse)
                 )
@@ -225,9 +230,7 @@ def _lease_call(operation: Operation, evidence: Evidence, environment: Environme
                 lease.alive.append(from_memory)
                 lease.answers.append(operation)
                 lease.excuses[operation.id] = excuse
-                if late or any(
-                    who == member and since <= back and begin <= until for who, since, until in bounds.stalled
-                ):
+                if deposed:
                     lease.overslept.add(operation.id)
             elif answer.ttl < 0:
                 lease.gone.append(from_memory)

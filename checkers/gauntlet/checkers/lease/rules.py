@@ -225,10 +225,11 @@ class Outlived(NamedTuple):
 
 
 class TooShort(NamedTuple):
-    """Evidence: that response leaves a lease less time than its renewals give it."""
+    """Evidence: that response leaves a lease less time than that renewal gave it."""
 
     line: Timeline
     operation: Operation
+    renewal: Renewal
 
 
 def credible(line: Timeline, tally: Tally) -> Timeline:
@@ -480,7 +481,7 @@ def _answer(line: Timeline, operation: Operation, tally: Tally) -> None:
         least = (line.earliest_end(kept) - back) // SECOND
         if answer.ttl < least:
             text = f"{about} leaves it less than {least} s, which {words(kept.operation)} gave it."
-            short = TooShort(line, operation)
+            short = TooShort(line, operation, kept)
             tally.accuse("ttl", Code.TTL_TOO_SHORT, text, kept.operation, operation, evidence=short)
     for key in answer.keys or () if ours else ():
         if key not in line.lease.keys:

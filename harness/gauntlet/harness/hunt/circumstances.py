@@ -134,8 +134,9 @@ def _steps(run: RunDirectory, damage: Damage, lines: Sequence[Line]) -> list[str
     for line in lines:
         if "request" not in line or "rpc" not in line:
             continue
-        if "stream" in line and str(line["stream"]) in streams:
-            steps.append((line["at_ns"], line["rpc"], _request(line)))
+        if "stream" in line:
+            if str(line["stream"]) in streams or line["id"] in named:
+                steps.append((line["at_ns"], "" if line["id"] in named else line["rpc"], _request(line)))
         elif line["id"] in named:
             steps.append((line["call_ns"], "", f"{_request(line)}  # {_outcome(line)}"))
         elif line.get("outcome") in ("ok", "unknown") and _changes(line):
