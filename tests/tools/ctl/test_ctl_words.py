@@ -92,7 +92,8 @@ def test_every_command_has_help() -> None:
         result = ran(f"{name} -h")
         assert result == ran(f"help {name}")
         assert result.out.startswith(f"Usage: gauntlet-etcdctl {name}")
-        assert all(f"--{flag.name}" in result.out for flag in command.flags)
+        listed = result.out if name else ran("--help-all").out
+        assert all(f"--{flag.name}" in listed for flag in command.flags)
     assert "--discovery-srv-name" in ran("options").out
 
 
