@@ -36,3 +36,14 @@ def test_the_scripts_of_the_figures_start():
         ended = subprocess.run([sys.executable, TOP / script, "--help"], capture_output=True, text=True)
         assert ended.stdout + ended.stderr
         assert "Traceback" not in ended.stderr
+
+
+@pytest.mark.nightly
+def test_the_manuals_commands_on_our_tests_select_some():
+    pages = "".join(path.read_text() for path in (*TOP.glob("*.md"), *TOP.glob("docs/**/*.md")))
+    commands = set(re.findall(r"\bpytest ([^`#\n]*\btests/[^`#\n]*)", pages))
+    assert len(commands) > 2
+    for words in map(str.split, commands):
+        command = [sys.executable, "-m", "pytest", "--collect-only", "-q", *words]
+        ended = subprocess.run(command, cwd=TOP, capture_output=True, text=True)
+        assert ended.returncode == 0, f"{words}: {ended.stdout}{ended.stderr}"

@@ -66,7 +66,7 @@ def pytest_configure(config):
         "smoke: in the tier unit, although it starts processes",
         "integration: in the tier of processes, clusters and other programs",
         "nightly: in the tier of all that takes long",
-        "alone: measures time, so tox runs it with no other test beside it",
+        "alone: measures time or has fixed ports, so tox runs it with no other test beside it",
         "needs(*programs): skipped without these; see tests/support/needs.py",
     ):
         config.addinivalue_line("markers", line)

@@ -12,7 +12,8 @@ from typing import Any
 
 import pytest
 
-pytestmark = [pytest.mark.nightly, pytest.mark.xdist_group("fixed ports")]
+# Upstream's members have fixed ports, which another test may be given, and seconds to start in.
+pytestmark = [pytest.mark.nightly, pytest.mark.alone, pytest.mark.xdist_group("fixed ports")]
 
 # What etcd 3.7.1 passes: test[:subtests passed[:subtests that skip themselves]].
 PASSES = """

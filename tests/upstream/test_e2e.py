@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-pytestmark = [pytest.mark.nightly, pytest.mark.xdist_group("fixed ports")]
+# Upstream's members have fixed ports, which another test may be given, and seconds to start in.
+pytestmark = [pytest.mark.nightly, pytest.mark.alone, pytest.mark.xdist_group("fixed ports")]
 
 NAMES = [
     "TestBootstrapDefragFlag",
