@@ -37,14 +37,16 @@ def read(store, view, key, end, *rest, correct=Store.read):
     if b"lists_of" in key:
         order = {entry: kv.key.upper() for entry, kv in zip(result.entries, result.kvs)}
         result.entries = sorted(order, key=order.get)
-    elif b"objects_with" in key and not (end or result.count):
-        matches = next(test for family, test in MATCHES.items() if family.encode() in key)
-        stored = (kv.key for kv in correct(store, view, b"c", b"d", 0, 0, False).kvs)
-        key = next((each for each in stored if matches(each.decode(), key.decode())), key)
-        result = correct(store, view, key, end, *rest)
     return result
 
-Store.read = read
+def entry(store, key, correct=Store.entry):
+    if b"objects_with" in key and not correct(store, key):
+        matches = next(test for family, test in MATCHES.items() if family.encode() in key)
+        stored = (kv.key for kv in store.range(b"c", b"d").kvs)
+        key = next((each for each in stored if matches(each.decode(), key.decode())), key)
+    return correct(store, key)
+
+Store.read, Store.entry = read, entry
 main()
 """
 
