@@ -29,6 +29,9 @@ os.environ["GAUNTLET_MIRROR"] = "off"
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
+# A fork that collects a gRPC channel of an earlier test waits for ever for a thread that it does not have.
+os.register_at_fork(after_in_child=gc.freeze)
+
 
 def pytest_collection_finish() -> None:
     """Else every full collection of garbage goes through all tests and modules."""
