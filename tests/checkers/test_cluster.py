@@ -391,3 +391,10 @@ def test_a_leader_that_was_replaced_has_to_step_down(
     assert found.details["guarantees"]["leaders"]["state"] == state
     for finding in found.details["findings"]:
         assert "m1 said 30 times that it leads, in term 2" in finding["text"]
+
+
+@pytest.mark.parametrize(("compactions", "judged"), [((3,), 0), ((3, 5), 0), ((3, 3), 1), ((3, 5, 3, 3), 2)])
+def test_only_a_hash_that_is_compared_counts(compactions: tuple[int, ...], judged: int) -> None:
+    found = by_name("cluster")(run_of(*(hashed(at, 7, each) for at, each in enumerate(compactions))))
+    said = found.details["guarantees"]["hashes"]
+    assert (said["state"], said["judged"]) == ("valid" if judged else "not exercised", judged)

@@ -51,11 +51,13 @@ class Maintenance(Workload):
 
     @step(4)
     async def compare(self) -> None:
-        """Their terms, leaders and hashes have to fit together."""
+        """Their terms, leaders and hashes have to fit together. Two are asked for the same hash: under
+        load the revision moves on before another call could ask for it."""
         etcd = await self.a_member()
         await self.asked(etcd)
         common = max(1, self.revision // ROUND * ROUND)
-        await etcd.call("Maintenance/HashKV", pb.HashKVRequest(revision=common))
+        for each in (etcd, self.clients[self.clients.index(etcd) - 1]):
+            await each.call("Maintenance/HashKV", pb.HashKVRequest(revision=common))
 
     @step(1)
     async def compact(self) -> None:

@@ -38,7 +38,8 @@ def judge_hashes(run: Run, tally: Tally) -> None:
             or response.get("header", {}).get("revision", 0)
         )
         place = revision, response.get("compact_revision", 0)
-        tally.saw("hashes")
+        if place in found:  # one hash alone shows nothing
+            tally.saw("hashes")
         hashed, by = found.setdefault(place, (response.get("hash", 0), operation))
         if hashed != response.get("hash", 0):
             text = (
