@@ -32,6 +32,9 @@ from support import tiers
 
 HERE = Path(__file__).resolve().parent
 EPOCHS = (1.5, 2.5, 4.0)  # seconds
+AUTH_TIMES = (
+    3  # `auth` starts on a new cluster in each epoch, and needs seconds to hand out rights and leases
+)
 LIMIT = 60 * 10**9  # ns of a run within which a mutant shows
 
 # Each mutant with the faults that expose it, and for how many seconds.
@@ -350,7 +353,8 @@ def with_options():
     rules = {name: workload for check in reversed(RULES.values()) for name, workload in check.items()}
     for name, workload in rules.items():
         clients = "26" if workload == "mixed" else "6"
-        yield name, ("-w", workload, "--clients", clients, "--faults", "pause", "--duration", "16")
+        seconds = 16 * (AUTH_TIMES if workload == "auth" else 1)
+        yield name, ("-w", workload, "--clients", clients, "--faults", "pause", "--duration", str(seconds))
 
 
 @pytest.mark.parametrize(
@@ -376,7 +380,8 @@ def test_a_mutant_has_the_same_verdict_with_and_without_epochs(name, options, tm
         subprocess.run(command, capture_output=True, timeout=600, check=False)
         return json.loads((out / "results.json").read_text())["verdict"]
 
+    epochs = [each * (AUTH_TIMES if "auth" in options else 1) for each in EPOCHS]
     verdicts = (
-        [verdict(seed, epoch) for epoch in EPOCHS] for seed in range(1, 9) if verdict(seed, 60) == "invalid"
+        [verdict(seed, epoch) for epoch in epochs] for seed in range(1, 9) if verdict(seed, 60) == "invalid"
     )
     assert ["invalid"] * len(EPOCHS) in verdicts
