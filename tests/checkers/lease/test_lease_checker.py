@@ -193,6 +193,16 @@ def test_a_server_may_raise_a_short_ttl_and_the_answer_be_lost() -> None:
     assert broken(judged([grant(0, 3), lost, left(1, 1, granted=2)])) == ["ttl"]
 
 
+@pytest.mark.parametrize("answered", [True, False])
+def test_only_a_grant_that_was_sent_by_then_explains_a_ttl(answered: bool) -> None:
+    def history(again: float, told: float) -> list[Line]:
+        second = grant(again, 9) if answered else call("Lease/LeaseGrant", again, {"ID": 7, "TTL": 9})
+        return [grant(0), revoke(2), second, left(told, 3, granted=9)]
+
+    assert broken(judged(history(again=3, told=1))) == ["ttl"]
+    assert not broken(judged(history(again=3, told=8.5)))
+
+
 def test_a_lease_may_be_older_than_the_history_and_its_id_be_used_again() -> None:
     again = grant(2) | {"response": answer(9, ID=7, TTL=5)}
     assert not broken(judged([left(0, 8, granted=9, keys=["old"]), revoke(1), again]))

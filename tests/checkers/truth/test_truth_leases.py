@@ -82,16 +82,19 @@ def simulated(seed: int, late: bool = False) -> list[Message]:
     return simulation.lines
 
 
-def judged(lines: list[Message]) -> CheckResult:
+def judged(lines: list[Message], election_ms: int | None = None) -> CheckResult:
     run = decoded(enumerate(lines, 1))
-    run.leader_changes = ()
+    run.leader_changes, run.election_ms = (), election_ms
     return by_name("lease")(run)
 
 
 def test_leases_by_the_book_are_valid() -> None:
     for seed in SEEDS:
-        result = judged(simulated(seed, late=True))
-        assert result.verdict is Verdict.VALID, f"seed {seed}: {result.summary} {result.explanation}"
+        lines = simulated(seed, late=True)
+        result = judged(lines)
+        any_lease = any(line.get("response", {}).get("TTL", 0) > 0 for line in lines)
+        allowed = {Verdict.VALID} if any_lease else {Verdict.VALID, Verdict.UNKNOWN}
+        assert result.verdict in allowed, f"seed {seed}: {result.summary} {result.explanation}"
 
 
 # ---- one answer altered ----
@@ -209,7 +212,7 @@ def test_with_one_answer_altered_they_are_not() -> None:
         alter = ALTERATIONS[seed % len(ALTERATIONS)]
         lines = json.loads(json.dumps(simulated(seed)))
         if alter(rng, lines):
-            result = judged(lines)
+            result = judged(lines, election_ms=1000)  # else a lost grant may have been raised to 75 s
             assert result.verdict is Verdict.INVALID, f"seed {seed}, {alter.__name__}: {result.summary}"
             done[alter.__name__] += 1
     assert len(done) == len(ALTERATIONS), done

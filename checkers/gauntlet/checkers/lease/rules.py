@@ -456,6 +456,7 @@ def _as_granted(line: Timeline, operation: Operation, told: int | None, tally: T
     if any(
         each.ttl == told or (not each.sure and (each.ttl or 0) <= told <= line.bounds.least_ttl)
         for each in line.grants
+        if each.call <= (operation.return_time_ns or NEVER)
     ):
         return True
     grant = next(each for each in line.grants if each.sure)
