@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from gauntlet.checkers.explain.headline import headline
 from gauntlet.checkers.explain.story import in_words
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.registry import judge_one
@@ -120,3 +121,13 @@ def test_where_one_operation_does_not_show_the_contradiction_the_text_does() -> 
     ).explanation
     assert explanation is not None
     assert "m1 at 1.100 s was at revision 7, after m1 at 0.100 s had been at 9." in in_words(explanation)
+
+
+def test_a_contradiction_is_between_operations_that_were_answered() -> None:
+    def told(text: str, outcome: str) -> Line:
+        return {"text": text, "outcome": outcome, "member": "m1"}
+
+    story = [told("enqueue(1)", "ok"), told("enqueue(2)", "ok"), told("dequeue() -> 2", "ok")]
+    story += [told("dequeue() -> unknown", "unknown")] * 2
+    said = headline({"label": "no order", "story": story}, [], [])
+    assert said == "no order: dequeue() -> 2 on m1 contradicts enqueue(2) on m1 and 3 more"

@@ -198,9 +198,10 @@ _RULES: Final[Mapping[str, Sequence[_Rule]]] = {
 
 
 def _plainly(explanation: Explanation) -> str:
-    """The label with the last two of the operations; of records that are no operations, the first
-    sentence of the text."""
-    label, told = explanation.get("label"), explanation["story"]
+    """The label with the last two of the operations, answered ones if it can; of records that are no
+    operations, the first sentence of the text."""
+    label = explanation.get("label")
+    told = sorted(explanation["story"], key=lambda each: each.get("outcome") != "unknown")
     if not told:
         return str(explanation.get("text")).partition(". ")[0].removesuffix(".")
     last = f"{label}: {_briefly(told[-1])}"
