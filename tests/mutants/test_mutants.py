@@ -158,10 +158,12 @@ def gauntlet_run(
     mutant: str, faults: str, seconds: int, seed: int, out: Path
 ) -> tuple[int, dict[str, object]]:
     """Exit code and results."""
+    scale = 2 if faults == "stale-candidate" else 1  # a slow restart of the node would use up the fault
     command = [
         *(sys.executable, "-m", "gauntlet.harness", "run"),
         *("--mutant", mutant, "--faults", faults, "--seed", str(seed), "--out", str(out)),
-        *("--toxiproxy", "embedded", "--duration", str(seconds), "--rate", "250"),
+        *("--toxiproxy", "embedded", "--duration", str(seconds * scale), "--rate", "250"),
+        *("--fault-scale", str(scale)),
     ]
     done = subprocess.run(command, capture_output=True, text=True, timeout=300, check=False)
     print(done.stdout[-4000:], done.stderr[-2000:], sep="\n")
