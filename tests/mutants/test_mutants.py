@@ -32,9 +32,8 @@ from support import tiers
 
 HERE = Path(__file__).resolve().parent
 EPOCHS = (1.5, 2.5, 4.0)  # seconds
-AUTH_TIMES = (
-    3  # `auth` starts on a new cluster in each epoch, and needs seconds to hand out rights and leases
-)
+# `auth` starts on a new cluster in each epoch, and needs some seconds to hand out rights and leases.
+AUTH_TIMES = 3
 LIMIT = 60 * 10**9  # ns of a run within which a mutant shows
 
 # Each mutant with the faults that expose it, and for how many seconds.
