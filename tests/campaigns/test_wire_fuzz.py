@@ -8,8 +8,6 @@ their connections.
 
 Which wait is long depends on the machine, and on what else it does. So the good clients are also measured
 alone, before and after: where they are slower than on two quiet cores, they may wait longer by that factor.
-A kind has under two seconds, so one pause of the machine decides its p99. A kind that was too slow is
-therefore measured once more, for longer.
 """
 
 from __future__ import annotations
@@ -33,11 +31,11 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient, Stream
 from support import tiers
 
-SECONDS = float(os.environ.get("GAUNTLET_FUZZ_SECONDS", tiers.count(60, 600)))
+# In 300 seconds a kind meets about 1,500 good operations, so that no single pause decides its p99.
+SECONDS = float(os.environ.get("GAUNTLET_FUZZ_SECONDS", tiers.count(300, 600)))
 SEED = os.environ.get("GAUNTLET_SEED", "1")
 KINDS = os.environ.get("GAUNTLET_FUZZ_KINDS", "").split()
 CLIENTS = 100
-AGAIN = 20.0  # seconds for each kind that is measured again
 DEADLINE = 20.0  # of one operation, seconds
 PAUSE = 1.0
 # Of the good clients' operations, in seconds: beside one hostile kind, and alone on two quiet cores.
@@ -221,8 +219,7 @@ async def rounds(goods: list[Good], number: int) -> None:
     )
 
 
-async def fuzz(folder: Path, seconds: float, seed: str, kinds: list[str], p99: float) -> list[str]:
-    """The kinds beside which the good clients waited too long."""
+async def fuzz(folder: Path, seconds: float, seed: str, kinds: list[str], p99: float) -> None:
     async with cluster(folder) as nodes:
         node, term = await leading(nodes)
         endpoint = f"127.0.0.1:{node.plain}"
@@ -262,7 +259,7 @@ async def fuzz(folder: Path, seconds: float, seed: str, kinds: list[str], p99: f
         }
         served = await requests_served(node)
         print(f"{served:,} requests")
-        slow = report(shares, alone, beside, gauge, p99)
+        report(shares, alone, beside, gauge, p99)
         assert not lingering, "hostile connections outlived their clients by a minute"
         assert kinds or served >= REQUESTS * seconds / 600
         assert [each.process.returncode for each in nodes] == [None] * len(nodes)
@@ -271,7 +268,6 @@ async def fuzz(folder: Path, seconds: float, seed: str, kinds: list[str], p99: f
         await keeper.close()
     for each in nodes:
         assert b'"level":"error"' not in each.log.read_bytes()
-    return slow
 
 
 async def requests_served(node: Node) -> int:
@@ -283,7 +279,7 @@ async def requests_served(node: Node) -> int:
 
 def report(
     shares: dict[str, Any], alone: list[float], beside: dict[str, list[float]], gauge: Gauge, p99: float
-) -> list[str]:
+) -> None:
     """What the good clients waited `alone`, and `beside` the hostile ones of each phase."""
     for kind, had in shares.items():
         connections, refused, megabytes = had["connections"], had["refused"], had["sent"] / 1e6
@@ -298,16 +294,13 @@ def report(
         )
     print(gauge.verdict())
     allowed = p99 * max(1.0, found["alone"] / P99_ALONE)
-    print(f"p99 may be {1000 * allowed:.1f} ms")
+    slow = [kind for kind in shares if found[kind] >= allowed]
+    assert not slow, f"p99 may be {1000 * allowed:.1f} ms"
     assert found["all together"] < P99_TOGETHER
-    return [kind for kind in shares if found[kind] >= allowed]
 
 
 @pytest.mark.nightly
 @pytest.mark.alone
 def test_good_clients_are_not_disturbed(tmp_path: Path) -> None:
     print(f"seed {SEED}: GAUNTLET_SEED={SEED} GAUNTLET_FUZZ_SECONDS={SECONDS:g} pytest {__file__}")
-    if slow := asyncio.run(fuzz(tmp_path, SECONDS, SEED, KINDS, P99)):
-        tiers.retried(f"beside {', '.join(slow)}")
-        (tmp_path / "again").mkdir()
-        assert not asyncio.run(fuzz(tmp_path / "again", AGAIN * len(slow), SEED, slow, P99))
+    asyncio.run(fuzz(tmp_path, SECONDS, SEED, KINDS, P99))
