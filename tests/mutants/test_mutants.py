@@ -40,7 +40,7 @@ LIMIT = 60 * 10**9  # ns of a run within which a mutant shows
 MUTANTS = {
     "stale-reads": ("isolate", 8),
     "early-acknowledgement": ("kill", 8),
-    "short-log-vote": ("stale-candidate", 12),
+    "short-log-vote": ("stale-candidate", 24),
     "lost-apply": ("none", 4),
     "reused-revisions": ("kill", 8),
 }
@@ -157,12 +157,10 @@ def gauntlet_run(
     mutant: str, faults: str, seconds: int, seed: int, out: Path
 ) -> tuple[int, dict[str, object]]:
     """Exit code and results."""
-    scale = 2 if faults == "stale-candidate" else 1  # a slow restart of the node would use up the fault
     command = [
         *(sys.executable, "-m", "gauntlet.harness", "run"),
         *("--mutant", mutant, "--faults", faults, "--seed", str(seed), "--out", str(out)),
-        *("--toxiproxy", "embedded", "--duration", str(seconds * scale), "--rate", "250"),
-        *("--fault-scale", str(scale)),
+        *("--toxiproxy", "embedded", "--duration", str(seconds), "--rate", "250"),
     ]
     done = subprocess.run(command, capture_output=True, text=True, timeout=300, check=False)
     print(done.stdout[-4000:], done.stderr[-2000:], sep="\n")

@@ -81,6 +81,34 @@ def test_a_write_that_is_refused_as_the_disk_is_mended_is_no_death(
     asyncio.run(main())
 
 
+@pytest.mark.parametrize("delay", [0.0, 3.0, 8.0])
+def test_stale_candidate_lasts_until_the_election_however_slow_the_restart(
+    delay: float, lines: Any, carried_out: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    restart, leaders = SimulatedMember.restart, []
+
+    async def slowly(member: SimulatedMember) -> None:
+        await asyncio.sleep(delay)
+        await restart(member)
+
+    class Observed(known_faults()["stale-candidate"]):
+        async def heal(self) -> None:
+            leaders.append((self.context.leader(), self.members[2]))
+            await super().heal()
+
+    monkeypatch.setattr(SimulatedMember, "restart", slowly)
+    cluster = SimulatedTarget("simulated", TargetOptions(directory=Path(), seed=1), Options(), keep=False)
+    fault = PlannedFault("f1", Observed, 0.0, 4.5, Observed.draw(Random(1), MEMBERS[:3]))
+
+    async def main() -> None:
+        async with cluster as target:
+            await carried_out(FaultPlan((Phase(0.5, (fault,)),)), target, lines)
+
+    asyncio.run(main())
+    [(leader, restarted)] = leaders
+    assert leader == restarted
+
+
 def test_which_faults_excuse_no_deposed_leader_and_no_damage() -> None:
     keeping = {name for name, kind in known_faults().items() if kind.keeps_leader}
     assert keeping == {"stalled-database", "compact", "defragment", "no-space", "switch-auth"}

@@ -494,7 +494,7 @@ class StaleCandidate(LinkFault):
     """A member that missed writes comes back just when the leader is cut off and the others were restarted.
 
     So it stands in the election first, and only raft's rule about logs keeps it from winning: the others have
-    forgotten whom they followed.
+    forgotten whom they followed. However long they take to restart, it lasts until that election is over.
     """
 
     causes = (Harm.PARTITION, Harm.RESTART)
@@ -517,7 +517,7 @@ class StaleCandidate(LinkFault):
     async def start(self) -> None:
         await Fault.start(self)
         self.context.need_all_members()
-        _, stale, *others = self.members
+        leader, stale, *others = self.members
         await self.target.links.block(self._lag, self.around([stale]))
         await asyncio.sleep(self.params["lag_seconds"])
         await self.begin()
@@ -527,6 +527,9 @@ class StaleCandidate(LinkFault):
             await self.target.members[name].kill()
             await self._bring_back(name)
         await self.target.links.release(self._lag)
+        with suppress(Refused):
+            await self._leader(within=ELECTED, other_than=leader)
+            await asyncio.sleep(TWO_LEADERS)
 
     def effects(self) -> Iterable[Effect]:
         return [(link, None) for link in self.around(self.members[:1])]
