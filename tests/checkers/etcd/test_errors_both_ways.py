@@ -280,6 +280,24 @@ def test_only_the_collisions_that_etcd_overlooks_are_its_bugs(branch, bugs):
     assert (result.known_bugs.keys(), result.verdict) == (bugs, "valid" if bugs else "invalid")
 
 
+@pytest.mark.parametrize("known", [True, False])
+def test_a_txn_that_etcd_overlooks_may_lose_its_response(known):
+    again = kv("a", "3", 4, 4, 1)
+    branch = [
+        {"request_delete_range": {"key": "a", "range_end": "\0"}},
+        {"request_put": {"key": "a", "value": "3"}},
+    ]
+    lines = [
+        call("KV/Txn", 4, {"success": branch}),
+        call("KV/Range", 6, {"key": "a"}, answer(4, kvs=[again], count=1)),
+    ]
+    run = run_after_two_puts(lines, watched=False)
+    run.known = recognise(affecting(["3.7.4"] if known else []))
+    result = by_name("etcd")(run)
+    expected = ({"etcd#22395"}, "valid") if known else (set(), "invalid")
+    assert (result.known_bugs.keys(), result.verdict) == expected
+
+
 @pytest.mark.parametrize("then", [{"key": "a"}, {"key": "\0", "range_end": "\0"}])
 def test_the_first_write_timed_out(then):
     lines = call("KV/Put", 1, {"key": "a"}), call("KV/DeleteRange", 2, then, answer(3, deleted=1))

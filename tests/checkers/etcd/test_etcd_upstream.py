@@ -7,6 +7,7 @@ import random
 import subprocess
 import time
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -111,6 +112,17 @@ def test_real_etcd_is_judged_valid(seed: int, etcd: str) -> None:
     assert sum(operation.is_ok for operation in operations) > 400
     result = judged(operations)
     assert result.verdict is Verdict.VALID, f"seed {seed}: {result.summary} {result.explanation}"
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_losing_responses_makes_no_history_invalid(seed: int, etcd: str) -> None:
+    """Scattered ones, and all of a stretch, as when the machine stalls."""
+    operations, rng = asyncio.run(record(etcd, calm((600, 600)), seed, 100)), random.Random(seed)
+    stretches = [range(first, first + 100) for first in range(0, 300, 25)]
+    for lost in (*stretches, *(rng.sample(range(400), 40) for _ in range(8))):
+        unknown = {at: replace(operations[at], outcome=Outcome.UNKNOWN, response=None) for at in lost}
+        result = judged([unknown.get(at, operation) for at, operation in enumerate(operations)])
+        assert result.verdict is not Verdict.INVALID, f"seed {seed}, lost {lost}: {result.explanation}"
 
 
 @pytest.mark.parametrize("seed", range(30))

@@ -356,7 +356,7 @@ class Audit:
                 for error in self.known.model.request_errors(c.call_of(write))
             )
             if applied := next(invalid, None):
-                self._missing(applied[0], Due(applied[1]))
+                self._missing(applied[0], Due(applied[1], by_keys=not self.known.is_exact(revision)))
             else:
                 suspects = needed_elsewhere + list(filter(_failed, in_time)) if needed_elsewhere else able
                 self._unexplained(revision, changes, suspects, f"revision {revision}")

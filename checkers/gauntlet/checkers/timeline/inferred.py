@@ -27,6 +27,7 @@ from itertools import chain
 from operator import attrgetter, itemgetter
 from typing import Any, Final
 
+from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.requests import as_answered, concerned, is_recipe, puts, written_by
 from gauntlet.checkers.guarantees import Finding
@@ -50,6 +51,7 @@ _until = attrgetter("until")
 
 _OF_PATHS: Final = (c.COMPACTED, c.FUTURE_REVISION, c.KEY_NOT_FOUND, c.LEASE_NOT_FOUND)
 _OTHERS: Final = Write(c.Txn(), 0, NEVER, frozenset())  # any write of another client
+_CHANGED_TWICE: Final = Difference(Code.TXN_CHANGED_KEY_TWICE, Code.TXN_CHANGED_KEY_TWICE, "", "")
 
 
 @dataclass(eq=False, slots=True)
@@ -147,7 +149,7 @@ class Inference:
         for kv in every:
             if kv.lease:
                 leased[kv.lease].add(kv.key)
-        self.writes = list(_unsure(calls, dict.fromkeys(kv.key for kv in every), shown))
+        self.writes = list(_unsure(calls, dict.fromkeys(kv.key for kv in every), shown, self._overlooked))
         self.keys: frozenset[bytes] = frozenset().union(
             *(write.keys for write in self.writes), *leased.values()
         )
@@ -193,6 +195,11 @@ class Inference:
         self._used: set[Write] = set()
         self._choices: list[_Choice] = []
         self._plan: deque[tuple[Write, Candidates | None]] = deque()
+
+    def _overlooked(self, operation: Operation) -> bool:
+        """Is it a txn that changes a key twice, which a known bug lets through?"""
+        due = c.DUPLICATE_KEY in self._model.request_errors(c.call_of(operation))
+        return due and self._excused(_CHANGED_TWICE, operation)
 
     def _window(self, operation: Operation) -> range:
         """The revisions at which an error can have arisen."""
@@ -385,7 +392,8 @@ class Inference:
     def _would(self, write: Write) -> Sequence[Change]:
         """What the write does at the next revision."""
         self._steps -= 1
-        changes = self.store.changes_of(self._model, write.call, self.store.last)
+        despite = c.DUPLICATE_KEY if write.overlooked else None
+        changes = self.store.changes_of(self._model, write.call, self.store.last, despite)
         return [change for change in changes if change.key in self._segments]
 
     def _candidates(self, gap: int) -> Candidates:
@@ -557,7 +565,12 @@ def _logged(operation: Operation) -> bool:
     return isinstance(answer, (c.PutAnswer, c.DeleteAnswer, c.TxnAnswer)) and answer.revision is None
 
 
-def _unsure(calls: Sequence[Operation], names: Mapping[bytes, None], shown: Shown) -> Iterator[Write]:
+def _unsure(
+    calls: Sequence[Operation],
+    names: Mapping[bytes, None],
+    shown: Shown,
+    overlooked: Callable[[Operation], bool],
+) -> Iterator[Write]:
     """The writes that no answer puts at a revision for certain, in the order of their calls."""
     for operation in calls:
         call: Any = operation.call
@@ -573,4 +586,4 @@ def _unsure(calls: Sequence[Operation], names: Mapping[bytes, None], shown: Show
             first = last = at
         else:
             continue
-        yield Write(call, first, last, frozenset(written_by(call, names)), logged)
+        yield Write(call, first, last, frozenset(written_by(call, names)), logged, overlooked(operation))

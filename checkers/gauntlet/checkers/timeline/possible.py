@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from itertools import product
 from typing import Any, Final
 
 from gauntlet.checkers.etcd import calls as c
@@ -28,13 +29,14 @@ Done = tuple[int, Operation | Sequence[Change]]
 @dataclass(eq=False, slots=True)
 class Write:
     """It may have taken a revision from `first` to `last`, and touches these keys. `logged`: it happened, by
-    the log of a server."""
+    the log of a server. `overlooked`: it changes a key twice, and is served because of a known bug."""
 
     call: Any
     first: int
     last: int
     keys: frozenset[bytes]
     logged: Operation | None = None
+    overlooked: bool = False
 
     def may_take(self, revision: int) -> bool:
         return self.first <= revision <= self.last
@@ -85,12 +87,13 @@ class Possible:
         for write in self.writes:
             if not write.may_take(gap):
                 continue
-            if any(within(self.key, *span) for span in deletes(write.call)):
+            if deleted := any(within(self.key, *span) for span in deletes(write.call)):
                 yield None
-            for put in puts(write.call):
+            befores = (state, None) if deleted and write.overlooked else (state,)
+            for put, before in product(puts(write.call), befores):
                 if put.key == self.key:
-                    new = written(state, put, gap)
-                    create = 0 if state is None and unseen[1] else new.create_revision
+                    new = written(before, put, gap)
+                    create = 0 if before is None and unseen[1] else new.create_revision
                     new = new._replace(create_revision=create, lease=None)
                     yield new._replace(value=None, mod_revision=0) if unseen[0] else new
 

@@ -55,10 +55,13 @@ class Store:
         """The state at that revision in which no lease is missing and nothing is compacted."""
         return State(self, revision, _NO_COMPACTION, _EVERY_LEASE)
 
-    def changes_of(self, model: Model, call: c.Call, revision: int) -> Sequence[Change]:
+    def changes_of(
+        self, model: Model, call: c.Call, revision: int, despite: c.Refused | None = None
+    ) -> Sequence[Change]:
         """What the call changes if it comes right after that revision."""
         state = self.at(revision)
-        return () if next(model.errors(state, call), None) else model.apply(state, call).changes
+        refused = any(error != despite for error in model.errors(state, call))
+        return () if refused else model.apply(state, call).changes
 
     def attached(self, lease: int, revision: int) -> list[bytes]:
         pairs = self._held(self._ever_attached.get(lease, ()), revision)
