@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import Any, NoReturn
 
 from gauntlet.api.memory import return_free_memory, reuse_free_memory
+from gauntlet.api.wire import turns
 from gauntlet.reference.backend import KEY
 from gauntlet.reference.formats.version import NewerFormatError
 from gauntlet.reference.membership import ClusterConfigError
@@ -34,12 +35,14 @@ from gauntlet.reference.server.tls import Contexts, provisional_certificates
 EXIT_FAILED = 1
 REFUSALS = (UsageError, ClusterConfigError, DiscoveryError, DataDirError, DiskFailedError, NewerFormatError)
 BUSY = 50  # proposals that wait
+SWITCH_INTERVAL = turns.SLICE * turns.BRIEF * 2 / 3  # seconds
 
 
 def live(config: Config, log: Logger) -> int:
     """Runs a member until it is told to stop; returns the exit status."""
-    # The disk thread hands its results over more often than Python's default of 5 ms would let it.
-    sys.setswitchinterval(0.0005)
+    # The disk thread asks for the GIL only after waiting this long, and each poll of the loop starts that
+    # wait anew. If a busy loop's shortest turn were shorter than the wait, the thread would starve.
+    sys.setswitchinterval(SWITCH_INTERVAL)
     reuse_free_memory()
     try:
         # Not uvloop: it always opens an io_uring, and then the fault `power` cannot tell what was synced.
