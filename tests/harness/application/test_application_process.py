@@ -162,3 +162,26 @@ def test_connections_belong_to_the_copy_whose_descendant_holds_them(started):
                             )
 
     asyncio.run(scenario())
+
+
+def test_the_last_connection_of_a_stopped_writer_is_not_the_only_copys(started):
+    async def scenario():
+        accepted = asyncio.Queue()
+        async with await asyncio.start_server(
+            lambda _, each: accepted.put_nowait(each), "127.0.0.1"
+        ) as server:
+            ours = server.sockets[0].getsockname()
+            dial = "sleep 60 </dev/tcp/{}/{}".format(*ours)
+            async with started("sleep", "60") as idle, started("bash", "-c", dial, name="writer") as writer:
+                with (
+                    contextlib.closing(await accepted.get()) as connection,
+                    contextlib.closing(Dialers([idle], [writer])) as dialers,
+                ):
+                    await writer.stop()
+                    peer = connection.get_extra_info("peername")
+                    assert await dialers.name(peer, ours) == "writer"
+                    assert await dialers.name(("127.0.0.2", peer[1]), ours) == idle.name
+                    writer.now = lambda: writer.exits[-1].at_ns + 2 * 10**9
+                    assert await dialers.name(peer, ours) == idle.name
+
+    asyncio.run(scenario())

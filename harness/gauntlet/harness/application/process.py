@@ -20,6 +20,7 @@ from gauntlet.harness.tools.python import python_command
 
 GRACE_SECONDS: Final = 5.0  # between SIGTERM and SIGKILL
 _KILL_SECONDS: Final = 10.0  # only a process of another user survives that long
+_JUST_NS: Final = 10**9
 ENDPOINTS: Final = "ETCDCTL_ENDPOINTS"
 COPY: Final = "GAUNTLET_COPY"
 ADDRESSES, HOST, PORT = "GAUNTLET_ETCD_ADDRESSES", "GAUNTLET_ETCD_HOST", "GAUNTLET_ETCD_PORT"
@@ -79,6 +80,13 @@ class Copy:
     def exited(self) -> bool:
         """Has it ended by itself?"""
         return not self.running and any(each.ending is Ending.EXITED for each in self.exits)
+
+    @property
+    def leaving(self) -> bool:
+        """Is it being ended, or has it only just ended? Its last connection may not be accepted yet."""
+        if self.running:
+            return self._ending is not Ending.EXITED
+        return bool(self.exits) and self.now() - self.exits[-1].at_ns < _JUST_NS
 
     def pids(self) -> list[int]:
         process = self._supervisor

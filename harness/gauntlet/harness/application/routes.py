@@ -42,11 +42,13 @@ class Dialers:
 
     async def name(self, dialer: Address, ours: Address) -> str:
         only = self._copies[0].name if len(self._copies) == 1 else ""  # it may be in a container
-        helpers = [helper.name for helper in self._helpers if helper.running]
+        helpers = [helper.name for helper in self._helpers if helper.running or helper.leaving]
         if only and not helpers:
             return only
         inode = self._lookup.inode(dialer, ours)
         found = await asyncio.to_thread(self._owner, f"socket:[{inode}]") if inode else ""
+        if not found and dialer[0] == ours[0]:  # from this machine, and closed already
+            found = next((helper.name for helper in self._helpers if helper.leaving), "")
         return found if found in helpers else only or found or f"port{dialer[1]}"
 
     def _owner(self, socket: str) -> str:
