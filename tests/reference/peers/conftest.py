@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 import support
+from gauntlet.api.wire.closing import close_listeners
 from gauntlet.api.wire.http1 import HttpServerProtocol
 from gauntlet.api.wire.http_types import HttpHandler
 from gauntlet.reference.raft.types import Message, Snapshot
@@ -90,7 +91,8 @@ class Listener:
         server, self._server = self._server, None
         if server is None:
             return
-        server.close()
+        await close_listeners([server])
+        await asyncio.sleep(0)  # the last connection reaches its protocol
         for protocol in self._protocols:
             protocol.transport.abort()
         self._protocols.clear()

@@ -1,8 +1,14 @@
-"""Closing a transport that may be closed already."""
+"""Closing asyncio's transports and servers without leaving a socket open."""
 
 from __future__ import annotations
 
-from asyncio import BaseTransport
+from asyncio import BaseTransport, Server, sleep
+from collections.abc import Sequence
+from typing import Protocol
+
+
+class Closable(Protocol):
+    def close(self) -> None: ...
 
 
 def close_once(transport: BaseTransport) -> None:
@@ -10,3 +16,18 @@ def close_once(transport: BaseTransport) -> None:
     Python 3.11.2 (Debian 12), raises AttributeError."""
     if not transport.is_closing():
         transport.close()
+
+
+async def close_listeners(listeners: Sequence[Closable]) -> None:
+    """asyncio leaks a connection if its server is closed in the turn after accepting it. Here such a
+    connection reaches its protocol in the next turn, and the caller has to close it."""
+    servers = [each for each in listeners if isinstance(each, Server)]
+    try:
+        for server in servers:
+            for each in server.sockets:
+                server.get_loop().remove_reader(each)
+        if servers:
+            await sleep(0)
+    finally:
+        for listener in listeners:
+            listener.close()

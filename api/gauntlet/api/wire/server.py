@@ -17,7 +17,7 @@ from ssl import SSLContext
 from typing import Any, cast
 from urllib.parse import urlsplit
 
-from gauntlet.api.wire.closing import close_once
+from gauntlet.api.wire.closing import close_listeners, close_once
 from gauntlet.api.wire.connection import Connection
 from gauntlet.api.wire.deadlines import Deadlines
 from gauntlet.api.wire.either import EitherListener
@@ -144,8 +144,7 @@ class Server:
     async def close(self, grace: float = 0.0) -> None:
         """Stop listening, give open calls `grace` seconds to end, then cut off what is left."""
         self._closing = True
-        for listener in self._listeners:
-            listener.close()
+        await close_listeners(self._listeners)
         self._listeners.clear()
         for path, inode in self._paths:
             try:
@@ -219,6 +218,8 @@ class Server:
     def sniffing(self, sniffer: _Sniffer, begins: bool) -> None:
         if begins:
             self._sniffers[sniffer] = None
+            if self._closing:
+                close_once(sniffer.transport)
         else:
             self._sniffers.pop(sniffer, None)
 
@@ -298,6 +299,8 @@ class _Sniffer(asyncio.Protocol):
         transport = cast(asyncio.Transport, transport)  # other loops have classes of their own
         self.transport = transport
         self._server.sniffing(self, True)
+        if transport.is_closing():
+            return
         tls: Any = transport.get_extra_info("ssl_object")
         chosen = tls.selected_alpn_protocol() if tls is not None else None
         if chosen is not None:

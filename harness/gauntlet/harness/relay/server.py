@@ -21,6 +21,7 @@ from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 from gauntlet.api.errors import Code, RpcError
+from gauntlet.api.wire.closing import close_listeners
 from gauntlet.api.wire.frames import PREFACE
 from gauntlet.harness.application.gate import Gate, Withheld
 from gauntlet.harness.errors import HarnessError
@@ -145,7 +146,7 @@ class Relay:
                 _reset(writer)
 
         def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            if self._closed:  # during its TLS handshake
+            if self._closed:  # since it was accepted
                 _reset(writer)
                 return
             self._connections.add(
@@ -163,8 +164,7 @@ class Relay:
     async def close(self) -> None:
         """Resets the connections, and records their open calls as cancelled."""
         self._closed = True
-        for server in self._servers:
-            server.close()
+        await close_listeners(self._servers)
         await asyncio.sleep(0)  # a task that is cancelled before its start would not close its socket
         await ended(*self._connections)
 

@@ -36,7 +36,7 @@ class Proxy:
         self.connections: set[Connection] = set()
         self._past = {(stream, what): 0 for stream in STREAMS for what in ("received", "sent")}
         self._random = random
-        self._server: asyncio.Server | None = None
+        self._listener: socket.socket | None = None
 
     async def start(self) -> None:
         """AddressError when the address cannot be had."""
@@ -44,17 +44,19 @@ class Proxy:
             return
         listener = await _listen(self.listen)
         loop = asyncio.get_running_loop()
-        self._server = await loop.create_server(self._accept, sock=listener, backlog=_BACKLOG)
+        await loop.create_server(self._accept, sock=listener, backlog=_BACKLOG)
         host, port = listener.getsockname()[:2]
         self.listen = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-        self.enabled = True
+        self._listener, self.enabled = listener, True
 
     def stop(self) -> None:
         """No listener and no connection is left."""
         self.enabled = False
-        if self._server is not None:
-            self._server.close()
-            self._server = None
+        if self._listener is not None:
+            # Closing asyncio's server instead would leak a connection that it has just accepted.
+            asyncio.get_running_loop().remove_reader(self._listener)
+            self._listener.close()
+            self._listener = None
         for connection in list(self.connections):
             connection.kill()
 
@@ -113,6 +115,8 @@ class Proxy:
     def _accept(self) -> asyncio.Protocol:
         connection = Connection(_split(self.upstream), self.toxics, self._random, self._forget)
         self.connections.add(connection)
+        if self._listener is None:
+            connection.kill()
         return connection.client_side()
 
     def _forget(self, connection: Connection) -> None:
