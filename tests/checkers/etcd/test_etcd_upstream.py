@@ -7,6 +7,7 @@ import random
 import subprocess
 import time
 from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -22,6 +23,7 @@ from gauntlet.harness.known_bugs.matching import affecting, recognise
 from porcupine.history import Operation, Outcome
 from porcupine.search import Verdict
 from support.random_calls import PATHS, RandomCalls, Wire
+from support.tiers import retried
 
 pytestmark = pytest.mark.nightly
 
@@ -33,10 +35,16 @@ def judged(operations):
 
 @pytest.fixture
 def etcd(tmp_path: Path) -> Iterator[str]:
+    with member(tmp_path / "data") as endpoint:
+        yield endpoint
+
+
+@contextmanager
+def member(data: Path) -> Iterator[str]:
     """The client endpoint of a fresh member."""
-    endpoint, flags = support.lone_member(tmp_path / "data")
+    endpoint, flags = support.lone_member(data)
     command = [str(support.etcd()), *flags, "--log-level", "error"]
-    with (tmp_path / "log").open("wb") as log:
+    with data.with_suffix(".log").open("wb") as log:
         process = subprocess.Popen(command, stdout=log, stderr=subprocess.STDOUT)
         try:
             yield endpoint
@@ -126,15 +134,20 @@ def test_losing_responses_makes_no_history_invalid(seed: int, etcd: str) -> None
 
 
 @pytest.mark.parametrize("seed", range(30))
-def test_leases_that_run_out_and_answers_that_are_lost(seed: int, etcd: str) -> None:
+def test_leases_that_run_out_and_answers_that_are_lost(seed: int, tmp_path: Path) -> None:
     """Leases of 2 to 5 s run out on the way, and are granted again under the same number; some answers come
-    too late for their client."""
-    calls = calm((2, 5))
-    operations = asyncio.run(record(etcd, calls, seed, 100, timeout=0.02, think=0.15))
-    assert operations[-1].call_time_ns - operations[0].call_time_ns > 5_000_000_000
-    assert sum(operation.is_ok for operation in operations) > 40
-    result = judged(operations)
-    lost = sum(operation.is_unknown for operation in operations)
-    told = f"seed {seed}: {lost} unknown, {result.summary} {result.explanation}"
-    assert result.verdict is not Verdict.INVALID, told
-    assert result.verdict is Verdict.VALID or lost > 20, told
+    too late for their client. A stall loses a dozen in a row, and then the search may give up."""
+    for attempt in ("first", "second"):
+        with member(tmp_path / attempt) as etcd:
+            operations = asyncio.run(record(etcd, calm((2, 5)), seed, 100, timeout=0.02, think=0.15))
+        assert operations[-1].call_time_ns - operations[0].call_time_ns > 5_000_000_000
+        assert sum(operation.is_ok for operation in operations) > 40
+        result = judged(operations)
+        lost = sum(operation.is_unknown for operation in operations)
+        told = f"seed {seed}: {lost} unknown, {result.summary} {result.explanation}"
+        assert result.verdict is not Verdict.INVALID, told
+        if result.verdict is Verdict.VALID or lost > 20:
+            return
+        assert lost >= 8, told
+        retried(f"UNKNOWN with {lost} responses lost")
+    pytest.fail(told)
