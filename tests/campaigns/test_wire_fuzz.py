@@ -8,6 +8,7 @@ their connections.
 
 Which wait is long depends on the machine, and on what else it does. So the good clients are also measured
 alone, before and after: where they are slower than on two quiet cores, they may wait longer by that factor.
+A stall of the whole machine is taken off the waits that it overlaps (support/stalls.py).
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ import support
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient, Stream
 from support import tiers
+from support.stalls import Stalls
 
 # In 300 seconds a kind meets about 1,500 good operations, so that no single pause decides its p99.
 SECONDS = float(os.environ.get("GAUNTLET_FUZZ_SECONDS", tiers.count(300, 600)))
@@ -41,6 +43,7 @@ PAUSE = 1.0
 # Of the good clients' operations, in seconds: beside one hostile kind, and alone on two quiet cores.
 P99, P99_ALONE = float(os.environ.get("GAUNTLET_FUZZ_P99", "0.1")), 0.02
 P99_TOGETHER = 1.0  # beside all kinds at once, which alone take more than two cores have
+STALLED = 0.5  # of a phase; a machine that stalls for longer proves nothing
 REQUESTS = 1_000_000  # in ten minutes
 ALONE = 8  # rounds before the hostile clients, and behind them
 # Bytes. What the greedy kinds ask for at once: two workers each of slow_reader and window_games, 200 and 100
@@ -50,6 +53,8 @@ LEAK = 25 << 20  # bytes between the halves of the last quarter
 COMPACT_EVERY = 5.0
 START = 60.0
 ENOUGH = 10  # measurements of memory that are worth comparing
+
+Waits = list[tuple[float, float]]  # from when, and how long
 
 
 @dataclass
@@ -111,7 +116,7 @@ class Good:
     def __init__(self, endpoint: str, number: int, stop: asyncio.Event) -> None:
         self.client = EtcdClient(endpoint)
         self.prefix = b"good/%03d/" % number
-        self.waits: list[tuple[float, float]] = []  # from when, and how long
+        self.waits: Waits = []
         self.stop = stop
 
     async def run(self, offset: float) -> None:
@@ -219,7 +224,7 @@ async def rounds(goods: list[Good], number: int) -> None:
     )
 
 
-async def fuzz(folder: Path, seconds: float, seed: str, kinds: list[str], p99: float) -> None:
+async def fuzz(folder: Path, seconds: float, seed: str, kinds: list[str], p99: float, stalls: Stalls) -> None:
     async with cluster(folder) as nodes:
         node, term = await leading(nodes)
         endpoint = f"127.0.0.1:{node.plain}"
@@ -252,14 +257,18 @@ async def fuzz(folder: Path, seconds: float, seed: str, kinds: list[str], p99: f
             stop.set()
         alone = []
         for good, *marks in zip(goods, begun, before, after, strict=True):
-            alone += [wait for _, wait in good.waits[marks[0] : marks[1]] + good.waits[marks[2] :]]
+            alone += good.waits[marks[0] : marks[1]] + good.waits[marks[2] :]
         beside = {
-            name: [wait for good in goods for at, wait in good.waits if began <= at + wait and at < ended]
+            name: [
+                (at, wait) for good in goods for at, wait in good.waits if began <= at + wait and at < ended
+            ]
             for name, (began, ended) in phases.items()
         }
         served = await requests_served(node)
         print(f"{served:,} requests")
-        report(shares, alone, beside, gauge, p99)
+        report(shares, alone, beside, gauge, p99, stalls)
+        for name, (began, ended) in phases.items():
+            assert stalls.between(began, ended) < STALLED * (ended - began), f"the machine stalled in {name}"
         assert not lingering, "hostile connections outlived their clients by a minute"
         assert kinds or served >= REQUESTS * seconds / 600
         assert [each.process.returncode for each in nodes] == [None] * len(nodes)
@@ -278,7 +287,7 @@ async def requests_served(node: Node) -> int:
 
 
 def report(
-    shares: dict[str, Any], alone: list[float], beside: dict[str, list[float]], gauge: Gauge, p99: float
+    shares: dict[str, Any], alone: Waits, beside: dict[str, Waits], gauge: Gauge, p99: float, stalls: Stalls
 ) -> None:
     """What the good clients waited `alone`, and `beside` the hostile ones of each phase."""
     for kind, had in shares.items():
@@ -286,11 +295,14 @@ def report(
         print(f"{kind:22} {connections:7,} connections, {refused:7,} cut off, {megabytes:9,.1f} MB")
         assert connections, f"{kind} never had a connection"
     found = {}
-    for name, waits in {"alone": alone, **beside}.items():
-        half, found[name] = (sorted(waits)[int(len(waits) * share)] for share in (0.5, 0.99))
+    for name, timed in {"alone": alone, **beside}.items():
+        waits = sorted(max(0.0, wait - stalls.between(at, at + wait)) for at, wait in timed)
+        half, found[name] = (waits[int(len(waits) * share)] for share in (0.5, 0.99))
+        whole = sorted(wait for _, wait in timed)[int(len(waits) * 0.99)]
         print(
             f"{name:22} {len(waits):7,} good operations: "
-            f"p50 {1000 * half:.1f} ms, p99 {1000 * found[name]:.1f} ms, longest {1000 * max(waits):.1f} ms"
+            f"p50 {1000 * half:.1f} ms, p99 {1000 * found[name]:.1f} ms, longest {1000 * waits[-1]:.1f} ms; "
+            f"p99 with stalls {1000 * whole:.1f} ms"
         )
     print(gauge.verdict())
     allowed = p99 * max(1.0, found["alone"] / P99_ALONE)
@@ -303,4 +315,5 @@ def report(
 @pytest.mark.alone
 def test_good_clients_are_not_disturbed(tmp_path: Path) -> None:
     print(f"seed {SEED}: GAUNTLET_SEED={SEED} GAUNTLET_FUZZ_SECONDS={SECONDS:g} pytest {__file__}")
-    asyncio.run(fuzz(tmp_path, SECONDS, SEED, KINDS, P99))
+    with Stalls(tmp_path) as stalls:
+        asyncio.run(fuzz(tmp_path, SECONDS, SEED, KINDS, P99, stalls))
