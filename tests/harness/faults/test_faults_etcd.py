@@ -19,6 +19,13 @@ pytestmark = pytest.mark.nightly
 
 Run = Callable[[Coroutine[Any, Any, None]], None]
 MEMBERS = ["m1", "m2", "m3", "m4", "m5"]
+# A short delay hides in what a busy machine adds, and a small loss can miss the few packets of a second.
+STRONGEST = {
+    "latency": {"latency_ms": 200, "jitter_ms": 0},
+    "client-latency": {"latency_ms": 200, "jitter_ms": 0},
+    "client-bandwidth": {"rate_kb_s": 1},
+    "client-packet-loss": {"percent": 50},
+}
 
 
 @pytest.mark.parametrize(
@@ -50,10 +57,10 @@ def test_every_fault_takes_effect(
         for fault in known_faults().values()
         if fault.kind == kind and fault.refusal(target.capabilities, MEMBERS) is None
     ]
-    phases = [
-        Phase(0.2, (PlannedFault(f"f{number}", fault, 0.0, 1.0, fault.draw(Random(number), MEMBERS)),))
-        for number, fault in enumerate(possible, 1)
-    ]
+    phases = []
+    for number, fault in enumerate(possible, 1):
+        params = fault.draw(Random(number), MEMBERS) | STRONGEST.get(fault.name(), {})
+        phases.append(Phase(0.2, (PlannedFault(f"f{number}", fault, 0.0, 1.0, params),)))
 
     async def main() -> None:
         async with target:
@@ -61,7 +68,8 @@ def test_every_fault_takes_effect(
 
     run(main())
     assert [record["name"] for record in lines.lines] == [fault.name() for fault in possible]
-    assert [record for record in lines.lines if not record["evidence"]["took_effect"]] == []
+    for record in lines.lines:
+        assert record["evidence"]["took_effect"], f"{record['name']}: {record['evidence']}"
 
 
 @pytest.mark.needs("strace")
