@@ -6,7 +6,7 @@ import asyncio
 
 from gauntlet.api.messages import v3electionpb as pb
 from gauntlet.workloads.client import Client, get, put
-from gauntlet.workloads.recipes import ByRecipe, ByService
+from gauntlet.workloads.recipes import LONG_TTL, ByRecipe, ByService, revoke_abandoned
 from gauntlet.workloads.workload import Workload, beside, step
 
 
@@ -16,15 +16,20 @@ class Election(Workload):
 
     checks = ("election", "lease", "etcd", "watch")
     needs = ("Election/Campaign",)
+    _unreleased = 0  # a long lease whose key may still be in the queue
 
     def an_election(self) -> bytes:
         return self.pick(*self.keys[:2]).encode()
 
     @step(1)
     async def stand(self) -> None:
-        name, ttl = self.pick(*self.keys[:2]), self.pick(2, 5, 60)
+        if self._unreleased:
+            await revoke_abandoned(self.etcd, self._unreleased)
+            self._unreleased = 0
+        name, ttl = self.pick(*self.keys[:2]), self.pick(2, 5, LONG_TTL)
         way = ByRecipe if self.often("by the recipe") else ByService
         mine, guarded = way(self.etcd, name, await self.etcd.grant(ttl)), f"{name}-guarded"
+        self._unreleased = mine.lease if ttl == LONG_TTL else 0
         await mine.campaign(self.fresh())
         for _ in range(self.random.randrange(4)):
             await mine.proclaim(self.fresh())
@@ -32,9 +37,9 @@ class Election(Workload):
             await asyncio.sleep(self.pick(0.0, 0.05, 0.3))
             if self.often("renew"):
                 await self.etcd.renew(mine.lease)
-        # A long lease would keep the others waiting to the end of the run.
-        if ttl == 60 or not self.often("leave it to the lease"):
+        if ttl == LONG_TTL or not self.often("leave it to the lease"):
             await mine.resign()
+            self._unreleased = 0
 
     @step(3)
     async def ask(self) -> None:

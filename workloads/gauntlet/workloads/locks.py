@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from gauntlet.workloads.client import get, put
-from gauntlet.workloads.recipes import ByRecipe, ByService
+from gauntlet.workloads.recipes import LONG_TTL, ByRecipe, ByService, revoke_abandoned
 from gauntlet.workloads.workload import Workload, step
 
 
@@ -15,12 +15,17 @@ class Lock(Workload):
 
     checks = ("lock", "lease", "etcd", "watch")
     needs = ("Lock/Lock",)
+    _unreleased = 0  # a long lease whose key may still be in the queue
 
     @step(1)
     async def work(self) -> None:
-        name, ttl = self.pick(*self.keys[:2]), self.pick(2, 5, 60)
+        if self._unreleased:
+            await revoke_abandoned(self.etcd, self._unreleased)
+            self._unreleased = 0
+        name, ttl = self.pick(*self.keys[:2]), self.pick(2, 5, LONG_TTL)
         way = ByRecipe if self.often("by the recipe") else ByService
         mine = way(self.etcd, name, await self.etcd.grant(ttl))
+        self._unreleased = mine.lease if ttl == LONG_TTL else 0
         try:
             if not await mine.lock():
                 return
@@ -36,9 +41,9 @@ class Lock(Workload):
                     await asyncio.sleep(self.pick(0.0, 0.01, 0.3))
                 if self.often("renew"):
                     await self.etcd.renew(mine.lease)
-            # A long lease would keep the others waiting to the end of the run.
-            if ttl == 60 or not self.often("leave it to the lease"):
+            if ttl == LONG_TTL or not self.often("leave it to the lease"):
                 await mine.unlock()
+                self._unreleased = 0
         finally:
             if self.one_in(2):
                 await self.etcd.revoke(mine.lease)

@@ -16,13 +16,25 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
-from gauntlet.api.errors import RpcError
+from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import v3electionpb, v3lockpb
-from gauntlet.workloads.client import Client, compare, delete, get, put
+from gauntlet.workloads.client import Avoided, Client, compare, delete, get, put
 
 PATIENCE: Final = 10.0  # seconds that a contender waits for its turn
+LONG_TTL: Final = 60  # seconds; a key with such a lease keeps the others waiting to the end of most runs
 RECIPE: Final = "recipe"
+
+
+async def revoke_abandoned(etcd: Client, lease: int) -> None:
+    """Takes out of the queue what a failed step may have left there. Fails only if a retry could help."""
+    try:
+        await etcd.revoke(lease)
+    except Avoided:
+        pass
+    except RpcError as error:
+        if error.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED):
+            raise
 
 
 @dataclass(slots=True)
