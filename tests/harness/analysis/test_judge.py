@@ -13,6 +13,7 @@ from typing import Any
 from unittest.mock import AsyncMock
 
 import pytest
+from gauntlet.api import errors
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.checkers import CheckResult, Run
 from gauntlet.checkers.codes import Code
@@ -286,6 +287,33 @@ def test_a_hash_that_still_changes_is_waited_for(changes: int, equal: bool) -> N
         assert found.equal is equal
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("behind", [0, 2])
+@pytest.mark.parametrize(("value", "equal"), [(b"same", None), (b"other", False)])
+def test_members_that_compacted_elsewhere_are_compared_by_keys(behind, value, equal):
+    """Equal keys say nothing of the revisions before, so they never make the members equal."""
+
+    def member(revision, compacted, value):
+        header = pb.ResponseHeader(revision=revision)
+
+        async def hash_kv(at, timeout):
+            if at > revision:
+                raise errors.FUTURE_REV
+            at = at or revision
+            return pb.HashKVResponse(header=header, hash=at, hash_revision=at, compact_revision=compacted)
+
+        async def get(key, end, revision, timeout):
+            return pb.RangeResponse(kvs=[{"key": key, "value": value, "mod_revision": revision}])
+
+        return AsyncMock(
+            status=AsyncMock(return_value=pb.StatusResponse(header=header)), hash_kv=hash_kv, get=get
+        )
+
+    members = {"m1": member(9, 5, b"same"), "m2": member(9 - behind, 3, value), "m3": member(9, 5, b"same")}
+    found = asyncio.run(compare_hashes(members, 0.0, instead=(b"a", b"b")))
+    assert found.equal is equal
+    assert found.revision == (9 if equal is None else 9 - behind)
 
 
 def test_members_that_nobody_looked_at_are_unknown(write_run: WriteRun, operation: Operation) -> None:

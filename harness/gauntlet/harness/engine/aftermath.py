@@ -78,13 +78,15 @@ async def compare_hashes(
 
     Members that were told to compact do so in their own time, and one that was down has entries to catch up
     with, so a first disagreement says nothing. Members that never reach the same revision are compared at
-    the last one that all have; that can show only that they differ. The seconds begin again while the answers
-    for one revision change: etcd's hash of a store without keys does until its compaction is over.
+    the last one that all have, and by the keys of `instead` if they never reach the same compaction: a member
+    that has fewer revisions refuses one. Both can show only that they differ. The seconds begin again while
+    the answers for one revision change: etcd's hash of a store without keys does until its compaction is
+    over.
     """
     loop = asyncio.get_running_loop()
     deadline, latest = loop.time() + seconds, loop.time() + PATIENCE * seconds
 
-    async def at(revision: int) -> Hashes:
+    async def at(revision: int, keys: tuple[bytes, bytes] | None = keys) -> Hashes:
         answers = await asyncio.gather(*(_hash(client, revision, keys) for client in clients.values()))
         members = dict(zip(clients, answers, strict=True))
         return Hashes(revision, members, _equal(members))
@@ -101,10 +103,14 @@ async def compare_hashes(
             break
         await asyncio.sleep(_ASK_AGAIN)
     common = min(filter(None, reached), default=newest)
-    if found.equal is None and common < newest and (earlier := await at(common)).equal is False:
-        return earlier
+    shared = await at(common) if found.equal is None and common < newest else found
+    if shared.equal is False:
+        return shared
     if instead and not keys and (denied or (found.equal is None and others_compact and not differed)):
         return await compare_hashes(clients, seconds, instead)
+    compactions = {each["compact_revision"] for each in shared.members.values() if "hash" in each}
+    if instead and common and len(compactions) > 1 and (by_keys := await at(common, instead)).equal is False:
+        return by_keys
     return found
 
 
