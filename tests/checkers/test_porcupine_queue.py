@@ -85,14 +85,15 @@ def test_an_element_that_overtook_another_is_named_in_a_crowd() -> None:
 
 
 def test_a_long_run_is_asked_whether_one_unanswered_dequeue_can_have_taken_two() -> None:
-    """The rules of the check `queue` let it excuse any number."""
-    calls = [("enqueue", -1), ("enqueue", -2), ("dequeue",), ("enqueue", -3), ("dequeue",)]
+    """The rules of the check `queue` miss the order of an element that is enqueued twice."""
+    calls = [("enqueue", -1), ("enqueue", -2), ("dequeue",), ("enqueue", -3), ("dequeue",), ("enqueue", -3)]
     end = [Operation(("end", n), call, 7000 + 2 * n, 7001 + 2 * n) for n, call in enumerate(calls)]
     end[2].outcome, end[4].response = Outcome.UNKNOWN, -3
     before = [Operation(n, ("dequeue",), n, n + 50) for n in range(6000)]
     result = check_queues(Run(objects=History([*before, *end])))
     assert result.verdict is Verdict.INVALID
     assert result.explanation is not None
+    assert result.details["labels"] == {"no order": 1}
     assert len(result.explanation["operations"]) == 5
 
 

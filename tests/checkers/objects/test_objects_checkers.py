@@ -282,3 +282,17 @@ def test_enqueues_of_unknown_outcome_leave_nothing_to_search_for() -> None:
     result = by_name("queue")(run)
     assert result.verdict is Verdict.VALID
     assert "order" not in result.details["keys"]["k"]
+
+
+@pytest.mark.parametrize(("unknown", "late", "valid"), [(29, 0, False), (29, 5, False), (30, 0, True)])
+def test_a_queue_that_is_never_empty_shows_its_losses(unknown, late, valid):
+    """Without a search: each dequeue of unknown outcome explains one element, if it was called in time."""
+    lines = [put(1, 10 * number, 10 * number + 9, number) for number in range(31)]
+    lines += [take(2 + number, 400, 409, None, "unknown") for number in range(unknown)]
+    lines += [take(1, 500, 509, 30)]
+    lines += [take(50 + number, 600, 609, None, "unknown") for number in range(late)]
+    result = by_name("queue")(run_of("queue", *lines))
+    assert result.verdict is (Verdict.VALID if valid else Verdict.INVALID)
+    if not valid:
+        assert result.details["labels"] == {"out of order": 1}
+        assert "29 dequeues of unknown outcome cannot have taken all 30" in result.explanation["text"]

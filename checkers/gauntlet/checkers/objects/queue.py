@@ -11,7 +11,8 @@ the four ways in which a queue can be wrong):
 3. Lost: a queue that was found empty (or drained) holds nothing. Elements whose enqueue had returned before
    and that are never dequeued are more than the dequeues of unknown outcome could have taken.
 4. Order: when one enqueue returned before another was called, and the second element's dequeue returned
-   before the first's was called (or the first is never dequeued), the queue was no queue.
+   before the first's was called (or the first is never dequeued), the queue was no queue. Elements that are
+   never dequeued count once they are more than the dequeues of unknown outcome could have taken.
 5. Empty: at every moment of a dequeue that found nothing, some element was certainly in the queue.
 
 An enqueue of unknown outcome is settled first: what was dequeued was enqueued by then, and what never was
@@ -85,6 +86,8 @@ def check_queue(ops: Sequence[Op], fifo: bool = True) -> Report:
     single = [each for each in history.elements.values() if len(each.added) == 1 and len(each.taken) <= 1]
     if fifo:
         _order(report, single, sure)
+        if history.unknown and not history.drains_unknown:
+            _passed_over(report, history, single, lost)
     _empty(report, history, single, sure)
     report.exact = (
         fifo
@@ -257,18 +260,31 @@ def _order(report: Report, single: Sequence[_Element], sure: bool) -> None:
             _overtaken(report, latest, each)
 
 
+def _passed_over(report: Report, history: _History, single: Sequence[_Element], lost: Sequence[Op]) -> None:
+    """Rule 4, told of the first element that overtook more than the dequeues of unknown outcome explain."""
+    ends = [op.end for op in lost]
+    for each in sorted((each for each in single if each.taken), key=_taken_at):
+        before = bisect_left(ends, each.added[0].call)
+        excused = bisect_right(history.unknown, each.taken[0].end)
+        if before > excused:
+            but = f", and {excused} dequeues of unknown outcome cannot have taken all {before} such elements"
+            _overtaken(report, _Element([lost[excused]]), each, but if excused else "")
+            return
+
+
 def _taken_at(each: _Element) -> float:
     return each.taken[0].call if each.taken else NEVER
 
 
-def _overtaken(report: Report, first: _Element, second: _Element) -> None:
+def _overtaken(report: Report, first: _Element, second: _Element, but: str = "") -> None:
     add, later, taken = first.added[0].operation, second.added[0].operation, second.taken[0].operation
     own = first.taken[0].operation if first.taken else None
 
     def text() -> str:
         end = f"{say(own)} was called only after that" if own is not None else "the first was never dequeued"
         return (
-            f"{say(add)} had returned before {say(later)} was called, but {say(taken)} had returned; {end}."
+            f"{say(add)} had returned before {say(later)} was called, but {say(taken)} had returned; "
+            f"{end}{but}."
         )
 
     report.add(Code.OUT_OF_ORDER, text, add, later, taken, *([own] if own is not None else []))
