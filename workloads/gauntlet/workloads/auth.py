@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
+from itertools import product
 from typing import Any, Final
 
 from gauntlet.api.errors import INVALID_AUTH_TOKEN, RpcError
@@ -167,16 +168,17 @@ class Auth(Workload):
 
     @step(1)
     async def change_a_password(self) -> None:
-        """Another member is asked at once, with the password of before and with the new one."""
+        """Another member is asked at once, with the password that last worked and with the new one. Then the
+        one that made the change is, for the other may be down."""
         self.only(root=True)
         old = self.place.shared.get("password", FORGETFUL)
-        new = self.place.shared["password"] = self.pick(*(each for each in ("one", "two") if each != old))
+        new = self.pick(*(each for each in ("one", "two") if each != old))
         change = pb.AuthUserChangePasswordRequest(name=FORGETFUL, password=new)
         await self.administer("UserChangePassword", change)
-        for tried in self.random.sample((old, new), 2):
+        for etcd, tried in product((self.elsewhere, self.etcd), self.random.sample((old, new), 2)):
             with suppress(RpcError):
-                login = pb.AuthenticateRequest(name=FORGETFUL, password=tried)
-                await self.elsewhere.call("Auth/Authenticate", login)
+                await etcd.call("Auth/Authenticate", pb.AuthenticateRequest(name=FORGETFUL, password=tried))
+                self.place.shared["password"] = tried
 
     @step(0.5)
     async def come_and_go(self) -> None:
