@@ -46,6 +46,15 @@ def add_learner(member: Server) -> str:
     return f"{int(added['member']['ID']):x}"
 
 
+def await_raft(member: Server) -> None:
+    """Makes room for a membership change, with a read that goes through the log and takes no v2 index.
+
+    etcd 3.4 responds to a change before Raft counts it as applied. Raft drops the next change if it comes
+    in that gap, and its request times out (etcd-io/etcd#14040).
+    """
+    assert member.get("/", quorum=True).status == 200
+
+
 def test_a_session_reads_as_with_etcdctl_3_4_on_etcd_3_4(server: Callable[..., Server]) -> None:
     sides = {server().alone(): (), server(witness()).alone(): witness("etcdctl")}
     learners = {member: add_learner(member) for member in sides}
@@ -53,6 +62,8 @@ def test_a_session_reads_as_with_etcdctl_3_4_on_etcd_3_4(server: Callable[..., S
 
     def neutral(line: str, member: Server) -> object:
         command = re.sub(r"^(ETCDCTL_\S+ )?", rf"\1{V2} ", line).replace("LEARNER", learners[member])
+        if line.startswith("member"):
+            await_raft(member)
         code, out, err = ctl(command, member.url, sides[member])
         out = re.sub(r'\b[0-9a-f]{12,16}\b|(?<=127.0.0.1):\d\d+|\bm\d\b|[\d:.T-]+Z","ttl":\d+', "*", out)
         # Members stand in the order of their ids.
@@ -128,7 +139,9 @@ def test_migrate_reads_the_snapshot_and_the_log_of_etcd_3_4(
     old.stop(kill=False)
     old.alone()
     # Of these, all that succeed take indexes, which the name of the in-order key shows.
-    assert [old.ask("DELETE", f"/v2/members/{learner}").status for _ in range(2)] == [204, 410]
+    for status in (204, 410):
+        await_raft(old)
+        assert old.ask("DELETE", f"/v2/members/{learner}").status == status
     old.ask("PUT", "/v2/auth/roles/r", {"role": "r"})
     old.put("/gone", dir=True, prevExist=True, ttl=0)
     wait_until(lambda: old.get("/gone").status == 404, "the directory to expire")
