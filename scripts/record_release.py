@@ -6,6 +6,7 @@ interface   interface.json: public names, signatures, flags, fixtures and routes
 programs    programs/: the examples, the Python blocks of the READMEs, and the suite of `gauntlet init`
 node        node/: data directories and snapshots
 files       files/: runs, histories and other saved files
+findings    findings.json: the exit codes and findings of those examples, and of checking those files
 
 The default is all parts. The commit's code runs in this environment, which needs that commit's dependencies.
 """
@@ -51,11 +52,17 @@ def record_programs(checkout: Path, into: Path) -> None:
             shutil.copytree(Path(project, "chaos"), into / "init")
 
 
+def record_findings(checkout: Path, into: Path) -> None:
+    printed = run_python(checkout, TOP / "scripts" / "record_findings.py", into.parent)
+    into.with_suffix(".json").write_text(printed)
+
+
 PARTS = {
     "interface": record_interface,
     "programs": record_programs,
     "node": record_node_files.record,
     "files": record_saved_files.record,
+    "findings": record_findings,
 }
 
 

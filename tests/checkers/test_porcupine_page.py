@@ -60,7 +60,8 @@ class Page(HTMLParser):
 def test_every_operation_the_order_and_the_states_are_on_the_page() -> None:
     result = check(history((3, 17)), Bank())
     text = result.to_html()
-    assert "VALID" in text
+    assert re.search(r"\bVALID\b", text)
+    assert "INVALID" not in text
     bars = Page(text).bars()
     assert [re.findall(r"then: (.*)", bar["title"] or "") for bar in bars] == [
         ["(7, 13)"],

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import runpy
 import tarfile
 from importlib import import_module
 from pathlib import Path
@@ -19,6 +20,8 @@ EXPECTED = {
     for path in sorted(RELEASES.iterdir())
     if path.is_dir()
 }
+FINDINGS = {commit: json.loads((RELEASES / commit / "findings.json").read_text()) for commit in EXPECTED}
+command_finding = runpy.run_path(str(RELEASES.parents[2] / "scripts/record_findings.py"))["command_finding"]
 Capture = pytest.CaptureFixture[str]
 
 
@@ -51,11 +54,17 @@ def write(path: Path, records: list[dict[str, Any]]) -> Path:
 @pytest.mark.parametrize(
     ("commit", "command"), [(commit, each) for commit in EXPECTED for each in EXPECTED[commit]["commands"]]
 )
-def test_a_command_gives_what_it_gave(expected: Any, command: str, capsys: Capture) -> None:
+def test_a_command_gives_what_it_gave(expected: Any, commit: str, command: str, capsys: Capture) -> None:
     then = expected[command]
     assert run(f"{command} --json") == then["exit"]
     output = json.loads(capsys.readouterr().out)
     assert (output["operations"], output["format_version"]) == (then["operations"], 1)
+    found_then, found_now = FINDINGS[commit][command], command_finding(then["exit"], output)
+    assert found_now["verdict"] == found_then["verdict"]
+    if commit != "00ec67c":
+        assert {field: found_now.get(field) for field in found_then} == found_then
+    elif "operations" in found_then:  # 8aec900 changed the labels, and which other operations are shown
+        assert found_then["operations"][-1] in found_now["operations"]
     for field in then["fields"].split():
         assert field in output or field.removeprefix("checks.") in output["checks"][0]
     if then["certificate"]:
@@ -124,3 +133,13 @@ def test_a_counter_takes_jobs(tmp_path: Path) -> None:
 def test_porcupine_keeps_its_names(commit: str) -> None:
     for module, names in EXPECTED[commit]["porcupine"].items():
         assert set(names.split()) <= set(dir(import_module(module))), module
+
+
+@pytest.mark.usefixtures("always_valid")
+@pytest.mark.parametrize("commit", EXPECTED)
+def test_a_checker_that_always_says_valid_fails_these_tests(expected, commit, capsys):
+    invalid = [command for command, then in expected.items() if then["exit"] == 1]
+    assert len(invalid) >= 10
+    for command in invalid:
+        with pytest.raises(AssertionError, match="assert 0 == 1"):
+            test_a_command_gives_what_it_gave(expected, commit, command, capsys)

@@ -32,7 +32,7 @@ def test_verdicts_and_words(tmp_path: Path, capsys: pytest.CaptureFixture[str]) 
     good, bad = write(tmp_path / "good", GOOD), write(tmp_path / "bad", BAD)
     assert command.main([good, "--model", "kv"]) == 0
     said = capsys.readouterr().out
-    assert "VALID" in said
+    assert said.startswith("VALID")
     assert "an order of 2 operations, re-checked by the verifier" in said
     assert "a key-value history of the Go checker porcupine" in said
     assert command.main([bad, "--model", "kv"]) == 1

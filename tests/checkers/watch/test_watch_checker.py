@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import re
 from collections.abc import Callable
 from typing import Any
 
@@ -219,7 +220,7 @@ def test_a_violation_has_its_own_name(guarantee: str, case: str) -> None:
     assert explanation is not None
     assert explanation["label"]
     assert "client 1 on m1" in explanation["text"]
-    assert "line" in explanation["text"]
+    assert re.search(r"\bline \d+", explanation["text"])
 
 
 def test_without_a_history_the_rest_is_said_not_to_be_proven() -> None:

@@ -129,7 +129,7 @@ def test_the_pytest_fixtures_and_a_users_workload(used, out):
     (out / "test_it.py").write_text(SUITE)
     options = ("--gauntlet-target", used.target, "--gauntlet-out", "runs", "--gauntlet-toxiproxy", "embedded")
     text = printed(sys.executable, "-m", "pytest", "-rs", *options)
-    assert "2 passed, 1 skipped" in text
+    assert " 2 passed, 1 skipped" in text
     assert "--gauntlet-disposable" in text
     assert "writes at most 64 MiB" in text
 
