@@ -15,6 +15,7 @@ from gauntlet.harness.toxiproxy.adapter import (
     StateMismatch,
     Toxiproxy,
     ToxiproxyError,
+    ToxiproxyHung,
     ToxiproxyRefused,
     ToxiproxyUnreachable,
 )
@@ -223,6 +224,21 @@ def test_a_server_that_does_not_do_it_is_caught(liar: Toxiproxy) -> None:
     for call in calls:
         with pytest.raises(StateMismatch):
             call()
+
+
+def test_a_request_that_the_server_timed_out_has_hung(
+    liar: Toxiproxy, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def time_out(handler: Liar) -> None:
+        page = b"<html><head><title>Timeout</title></head></html>"
+        handler.send_response(503)
+        handler.send_header("Content-Length", str(len(page)))
+        handler.end_headers()
+        handler.wfile.write(page)
+
+    monkeypatch.setattr(Liar, "do_DELETE", time_out)
+    with pytest.raises(ToxiproxyHung, match="the server timed it out"):
+        liar.delete("p")
 
 
 def test_a_server_is_let_go_while_other_threads_import() -> None:

@@ -3,7 +3,7 @@
 What the library lacks and this adds:
 - a server per instance: the library keeps host and port on one class, so each adapter loads the library's
   modules once more under a private name, and the copies share nothing with each other or with the user's own;
-- time-outs, and 5xx answers taken for the errors they are;
+- time-outs, which say since when the server has hung, and 5xx answers taken for the errors they are;
 - attributes, streams, toxicity and names checked before anything is sent (toxics.py);
 - updates of proxies and toxics;
 - every change read back from the server, StateMismatch when it is not what was asked for.
@@ -20,11 +20,12 @@ import json
 import math
 import re
 import sys
+import time
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from types import ModuleType
 from typing import TYPE_CHECKING, Any
-from urllib.parse import quote
+from urllib.parse import quote, urljoin
 
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.tools.find import OLDEST_TOXIPROXY
@@ -33,6 +34,8 @@ from gauntlet.harness.toxiproxy.toxics import check_attributes, check_stream, ch
 if TYPE_CHECKING:
     import requests
 
+PROMPT_SECONDS = 1.0  # for the response to a request that waits for nothing
+
 
 class ToxiproxyError(HarnessError):
     """Something about the Toxiproxy server went wrong, said in one line."""
@@ -40,6 +43,17 @@ class ToxiproxyError(HarnessError):
 
 class ToxiproxyUnreachable(ToxiproxyError):
     """No answer in time."""
+
+
+class ToxiproxyHung(ToxiproxyUnreachable):
+    """The server took a request and did not finish it in time. It may still do so.
+
+    since: from when its connections may have been stalled, on the clock of `time.monotonic`.
+    """
+
+    def __init__(self, message: str, since: float = 0.0) -> None:
+        super().__init__(message)
+        self.since = since
 
 
 class ToxiproxyTooOld(ToxiproxyError):
@@ -97,7 +111,9 @@ class _TimedRequests:
         import requests
 
         self._failed = requests.RequestException
+        self._timed_out = requests.Timeout
         self._timeout = timeout
+        self._last_response = time.monotonic()
         self._session = requests.Session()
         # A proxy in the environment is for the outside world, never for a server on this machine.
         self._session.trust_env = False
@@ -115,18 +131,35 @@ class _TimedRequests:
         self._session.close()
 
     def _call(self, method: str, url: str, **options: Any) -> requests.Response:
+        sent, unanswered = time.monotonic(), f"no response from toxiproxy to {method} {url}"
         try:
             response = self._session.request(method, url, timeout=self._timeout, **options)
+        except self._timed_out as error:
+            message = f"{unanswered}: nothing came within {self._timeout:g} s"
+            raise ToxiproxyHung(message, self._hung_since(url, sent)) from error
         except self._failed as error:
-            why = _said_by_the_system(error) or f"nothing came within {self._timeout:g} s"
-            raise ToxiproxyUnreachable(f"no response from toxiproxy to {method} {url}: {why}") from error
+            why = _said_by_the_system(error) or "the response broke off"
+            raise ToxiproxyUnreachable(f"{unanswered}: {why}") from error
+        # The real server says this of a request that has taken 25 s, and leaves it running.
+        if response.status_code == 503 and "<title>Timeout</title>" in response.text:
+            raise ToxiproxyHung(f"{unanswered}: the server timed it out", self._hung_since(url, sent))
+        self._last_response = time.monotonic()
         if response.status_code >= 300:
             raise ToxiproxyRefused(response.status_code, _message(response))
         return response
 
+    def _hung_since(self, url: str, sent: float) -> float:
+        """A server that still tells its version is stuck in the request that was `sent` then. One that does
+        not is frozen or starved as a whole, and may have been since its last response."""
+        try:
+            self._session.get(urljoin(url, "/version"), timeout=min(self._timeout, PROMPT_SECONDS))
+        except self._failed:
+            return self._last_response
+        return sent
+
 
 def _said_by_the_system(error: BaseException | None) -> str:
-    """What is behind an error of the library: `Connection refused`. Empty for a time-out."""
+    """What is behind an error of the library: `Connection refused`. Empty if the system said nothing."""
     while error is not None:
         if isinstance(error, OSError) and error.strerror:
             return error.strerror
@@ -254,8 +287,13 @@ class Toxiproxy:
 
     def delete(self, name: str) -> None:
         self._handle(name).destroy()
-        if name in self.proxies():
-            raise StateMismatch(f"proxy {name} is still there after it was deleted")
+        try:
+            self.proxy(name)  # the list of all proxies would wait for any that hangs
+        except ToxiproxyRefused as error:
+            if error.status == 404:
+                return
+            raise
+        raise StateMismatch(f"proxy {name} is still there after it was deleted")
 
     def toxics(self, name: str) -> tuple[ToxicState, ...]:
         return self.proxy(name).toxics
@@ -307,12 +345,15 @@ class Toxiproxy:
         return self._demand_toxic(proxy, wanted)
 
     def remove_toxic(self, proxy: str, name: str) -> None:
-        """The real server takes off safely only the last toxic of a stream, so later ones are taken off
-        first, and put on again.
+        """Removes a toxic. Those that follow it on its stream are removed first, and added again.
 
-        Else it answers nobody about this proxy until they have passed what the toxic still held: minutes,
-        behind a limit of 1 KB/s. And on a connection whose sender has gone it loses count of them, and
-        panics.
+        Otherwise the real server responds to nothing about this proxy until they have passed what the toxic
+        still held, which takes minutes behind a limit of 1 KB/s. And on a connection whose sender has gone
+        it loses count of them, and panics.
+
+        This order does not prevent its deadlock. Removing, adding or updating any toxic hangs the proxy for
+        good if a receiver closes its connection while data for it is waiting. That raises
+        ToxiproxyUnreachable, and only a restart of the server helps.
         """
         toxics = self.proxy(proxy).toxics
         later = list(itertools.dropwhile(lambda each: each.name != name, toxics))

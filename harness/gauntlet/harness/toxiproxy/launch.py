@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import os
 import secrets
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -48,6 +49,7 @@ class ToxiproxyServer:
     log: Path
     child: Child | None = None
     _ports: PortPool | None = field(default=None, repr=False)
+    _command: Sequence[str] = field(default=(), repr=False)
 
     @property
     def url(self) -> str:
@@ -101,8 +103,8 @@ async def start_toxiproxy(spec: str, log: Path, timeout: float = 60.0) -> Toxipr
     else:
         command = python_command("-m", "gauntlet.harness.toxiproxy", "--listen", f"127.0.0.1:{port}")
         kind = "embedded"
-    child = spawn(command, log, env={"LOG_LEVEL": "error", **os.environ})  # else megabytes a minute
-    server = ToxiproxyServer(kind, "127.0.0.1", port, "", log, child, ports)
+    child = _spawn(command, log)
+    server = ToxiproxyServer(kind, "127.0.0.1", port, "", log, child, ports, command)
     try:
         server.version = await _version("127.0.0.1", port, timeout, child, log)
     except BaseException as error:
@@ -111,6 +113,18 @@ async def start_toxiproxy(spec: str, log: Path, timeout: float = 60.0) -> Toxipr
             return await start_toxiproxy("embedded", log, timeout)
         raise
     return server
+
+
+async def restart_toxiproxy(server: ToxiproxyServer, timeout: float = 60.0) -> None:
+    """Kills a server that we started, and starts another on its port, without any proxies; seconds."""
+    assert server.child is not None, "the server is ours"
+    await server.child.stop(grace=0.0)
+    server.child = _spawn(server._command, server.log)
+    await _version(server.host, server.port, timeout, server.child, server.log)
+
+
+def _spawn(command: Sequence[str], log: Path) -> Child:
+    return spawn(command, log, env={"LOG_LEVEL": "error", **os.environ})  # else megabytes a minute
 
 
 async def _version(host: str, port: int, timeout: float, child: Child | None, log: Path) -> str:
