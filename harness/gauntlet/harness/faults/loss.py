@@ -109,9 +109,12 @@ class PacketLoss(Fault):
 
     async def _to_sockets(self, do: Callable[..., T], *arguments: Any) -> T:
         """To its end, so that no filter is put on after the healing."""
+        processes = self.target.links.processes
         try:
-            return await shielded(asyncio.to_thread(do, self.target.links.processes, *arguments))
+            return await shielded(asyncio.to_thread(do, processes, *arguments))
         except OSError as error:
+            if processes != self.target.links.processes:  # a hung Toxiproxy was replaced meanwhile
+                return await self._to_sockets(do, *arguments)
             raise TargetError(f"cannot access the links' sockets: {error}") from error
 
     def words(self) -> str:

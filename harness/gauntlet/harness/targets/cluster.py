@@ -69,7 +69,7 @@ from gauntlet.harness.targets.data import (
 from gauntlet.harness.targets.disk import Disk, can_trace
 from gauntlet.harness.targets.failpoints import PANIC, VARIABLE, Failpoints
 from gauntlet.harness.targets.joining import ATTEMPT_LINES, was_turned_away
-from gauntlet.harness.targets.links import CLIENT, PEER, Links
+from gauntlet.harness.targets.links import CLIENT, PEER, links_through
 from gauntlet.harness.targets.packets import can_lose_packets
 from gauntlet.harness.targets.proc import open_files, process_state
 from gauntlet.harness.targets.programs import (
@@ -557,9 +557,9 @@ class LocalCluster(Target):
             raise ToxiproxySpecError(
                 f"{server.url} is on another machine; it cannot reach members on this one's loopback"
             )
-        unlinked, processes = self.options.unlinked, [os.getpid()]
+        unlinked = self.options.unlinked
         self._switchboard = None if PEER in unlinked else SwitchboardClient(directory / "switchboard.log")
-        links = self._links = Links(server.client(), self._switchboard, server.new_prefix(), tls)
+        links = self._links = links_through(server, self._switchboard, tls, self.options.say)
         reached, shared = dict(clients), dict(peers)
         for name in () if CLIENT in unlinked else names:
             link = await links.create(CLIENT, "client", name, clients[name], f"{_HOST}:{ports.take()}")
@@ -569,10 +569,8 @@ class LocalCluster(Target):
                 await links.create(PEER, dialer, name, peers[name], f"{_HOST}:{ports.take()}")
             listen = {name: (_HOST, ports.take()) for name in names}
             routes = {(link.dialer, link.target): link.listen for link in links.all(PEER)}
-            processes.append(await self._switchboard.start(listen, routes))
+            links.processes.append(await self._switchboard.start(listen, routes))
             shared = {name: f"{host}:{port}" for name, (host, port) in listen.items()}
-        if server.child is not None:
-            links.processes = [*processes, server.child.pid]
         return reached, shared
 
     async def _wait_started(self) -> None:

@@ -40,7 +40,7 @@ from gauntlet.harness.targets.base import (
     TargetOptions,
     TargetSpecError,
 )
-from gauntlet.harness.targets.links import CLIENT, PEER, Links
+from gauntlet.harness.targets.links import CLIENT, PEER, REPLACING, Links
 from gauntlet.harness.targets.programs import MemberPlan, as_spelled, release
 from gauntlet.harness.targets.short_log import short_log
 from gauntlet.harness.tasks import shielded
@@ -238,7 +238,14 @@ class ContainerCluster(Target):
         }
         api = Toxiproxy(_HOST, api_port, _API_SECONDS)
         await self._in_thread(_until_it_answers, api)
-        made = self._links = Links(api, None)
+
+        async def restart() -> None:
+            self.options.say(REPLACING)
+            with _in_a_line(self.name):
+                await self._in_thread(lambda: proxy.restart(timeout=0))
+            await self._in_thread(_until_it_answers, api)
+
+        made = self._links = Links(api, None, restart=restart)
         for name in names:
             inner = f"{name}{_ITSELF}"
             await made.create(CLIENT, "client", name, f"{inner}:{_CLIENT_PORT}", f"0.0.0.0:{links[name]}")

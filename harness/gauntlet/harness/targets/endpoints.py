@@ -8,7 +8,6 @@ credentials.py finds certificates.
 from __future__ import annotations
 
 import asyncio
-import os
 import ssl
 from dataclasses import replace
 from typing import TYPE_CHECKING
@@ -24,7 +23,7 @@ from gauntlet.harness.targets.base import (
     TargetSpecError,
 )
 from gauntlet.harness.targets.foreign import Foreign
-from gauntlet.harness.targets.links import CLIENT, Links
+from gauntlet.harness.targets.links import CLIENT, links_through
 from gauntlet.harness.targets.packets import can_lose_packets
 from gauntlet.harness.tasks import shielded
 from gauntlet.harness.tools.ports import PortPool
@@ -145,9 +144,7 @@ class EndpointsTarget(Target):
     async def _interpose(self) -> None:
         server = await start_toxiproxy(self.options.toxiproxy, self.options.directory / "toxiproxy.log")
         self.toxiproxy = server
-        self._links = Links(server.client(), None, server.new_prefix(), self._tls)
-        if server.child is not None:
-            self._links.processes = [os.getpid(), server.child.pid]
+        self._links = links_through(server, None, self._tls, self.options.say)
         self._ports = PortPool()
         for name, address in zip(self.member_names, self._addresses, strict=True):
             listen = f"127.0.0.1:{self._ports.take()}" if server.is_local else "0.0.0.0:0"

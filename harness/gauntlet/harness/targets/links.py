@@ -7,14 +7,18 @@ m1 says to m2 runs down m2's connections to m1 and up m1's connections to m2.
 Rules:
 1. Effects have holders (fault ids). A link is blocked while anybody blocks it; toxics carry their holder's
    name. Releasing a holder takes away what it holds and nothing else, so overlapping faults compose.
-2. An effect is noted before it is applied, and forgotten after it was undone, so a call that fails halfway is
-   undone by releasing its holder again.
+2. An effect is noted before it is applied, and stays noted unless it was undone, so a call that fails halfway
+   is undone by releasing its holder again.
 3. Bytes are never dropped from the middle of a stream. A muted direction is a `timeout` toxic of 0 ms: it
    swallows everything from some point on, and its removal closes the connection, so nothing ever follows the
    gap and both ends dial anew at once, as after a real partition. (A bandwidth toxic of rate 0 stalls too,
    but the real server needs 5 s to take it off a link whose ends have hung up.)
 4. A change is one job of one thread, from its first request to the answer to its last. So changes come one
    after the other, and each is made whole though its caller is cancelled; what is asked next sees it made.
+5. A server that lets a request time out has hung: the real one can deadlock whenever a toxic changes (see
+   `Toxiproxy.remove_toxic`). It is replaced within that job. The new one gets every link on its port, with
+   what is noted for it, before any link listens. That cuts all connections, so it goes into `replacements`.
+6. A server that we did not start cannot be replaced. Until it responds again, every call fails promptly.
 """
 
 from __future__ import annotations
@@ -22,15 +26,26 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import os
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
+from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.targets.switchboard_client import LinkCount, SwitchboardClient
-from gauntlet.harness.toxiproxy.adapter import ProxyState, Toxiproxy, ToxiproxyError, ToxiproxyRefused
-from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
+from gauntlet.harness.toxiproxy.adapter import (
+    PROMPT_SECONDS,
+    ProxyState,
+    Toxiproxy,
+    ToxiproxyError,
+    ToxiproxyHung,
+    ToxiproxyRefused,
+    ToxiproxyUnreachable,
+)
+from gauntlet.harness.toxiproxy.launch import ToxiproxyServer, restart_toxiproxy
+from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM, InvalidToxic
 from gauntlet.harness.transport import http
 from gauntlet.harness.transport.tls import Tls
 
@@ -38,7 +53,9 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 CLIENT, PEER = "client", "peer"
+REPLACING = "Toxiproxy does not respond; replacing it, which cuts all its connections"
 _ENABLE_SECONDS = 5.0
+_RESTART_SECONDS = 180.0  # more than a restart allows itself; it ends the wait for an event loop that is gone
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,6 +92,17 @@ class _Held:
     toxics: dict[str, Toxic] = field(default_factory=dict)
 
 
+@dataclass(frozen=True, slots=True)
+class Replacement:
+    """A hung server was replaced. From `start` until `end`, on the clock of `time.monotonic`, its `links` may
+    have been stalled, and their connections were cut. `reason` names the request that hung."""
+
+    start: float
+    end: float
+    links: tuple[Link, ...]
+    reason: str
+
+
 def _job(
     method: Callable[Concatenate[Links, P], R],
 ) -> Callable[Concatenate[Links, P], Coroutine[Any, Any, R]]:
@@ -96,18 +124,25 @@ class Links:
         switchboard: SwitchboardClient | None,
         prefix: str = "",
         tls: Tls | None = None,
+        restart: Callable[[], Coroutine[Any, Any, None]] | None = None,
     ) -> None:
-        """tls: what members ask of those who connect to them."""
+        """tls: what members ask of those who connect to them. restart: puts an empty server in the place of
+        the one behind `api`, if that is ours."""
         self.processes: list[int] = []
         """Those that hold the ends of the links' connections, where they are ours."""
         self.lossy: set[Link] = set()
         """Those on which a fault loses packets. A socket takes one filter."""
+        self.replacements: list[Replacement] = []
+        """Each time that a hung Toxiproxy was replaced, which cut the connections of all links."""
         self._api = api
+        self._restart = restart
+        self._failure = ""  # describes a hang that was not repaired
         self._tls = tls
         self._redirected: dict[str, Tls | None] = {}
         self._switchboard = switchboard
         self._prefix = prefix
         self._links: dict[str, Link] = {}
+        self._upstreams: dict[str, str] = {}
         self._held: dict[str, dict[str, _Held]] = {}
         self._thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="toxiproxy")
 
@@ -115,23 +150,25 @@ class Links:
     def create(self, kind: str, dialer: str, target: str, upstream: str, listen: str) -> Link:
         """Makes the proxy. Port 0 lets the server choose."""
         name = self._prefix + (f"{dialer}-{target}" if kind == CLIENT else f"peer-{dialer}-{target}")
-        state = self._api.create(name, upstream, listen)
+        state = self._request(self._api.create, name, upstream, listen)
         host, _, port = state.listen.rpartition(":")
         link = Link(name, kind, dialer, target, (listen.rpartition(":")[0] or host, int(port)))
         self._links[name] = link
+        self._upstreams[name] = upstream
         self._held[name] = {}
         return link
 
     @_job
     def redirect(self, link: Link, upstream: str, tls: Tls | None) -> None:
         """Leads the link to another HOST:PORT, which asks for `tls`. Its connections are closed."""
-        self._api.update(link.name, upstream=upstream)
+        self._request(self._api.update, link.name, upstream=upstream)
+        self._upstreams[link.name] = upstream
         self._redirected[link.name] = tls
 
     @_job
     def move(self, link: Link, port: int) -> None:
         """Makes the link listen on another port. Its connections are closed."""
-        self._api.update(link.name, listen=f"{link.listen[0]}:{port}")
+        self._request(self._api.update, link.name, listen=f"{link.listen[0]}:{port}")
         self._links[link.name] = replace(link, listen=(link.listen[0], port))
 
     async def close(self, delete: bool = False) -> None:
@@ -144,8 +181,10 @@ class Links:
     @_job
     def _close(self, delete: bool) -> None:
         for name in list(self._links) if delete else ():
-            with contextlib.suppress(ToxiproxyError):
-                self._api.delete(name)
+            # Deleting a proxy that hangs would block all others of the server, whoever they belong to.
+            if not self._failure or self._responds(name):
+                with contextlib.suppress(ToxiproxyError):
+                    self._api.delete(name)
         self._links.clear()
         self._api.close()
 
@@ -178,14 +217,7 @@ class Links:
             for toxic in wanted:
                 name = f"{holder}-{toxic.type}-{toxic.stream}"
                 held.toxics[name] = toxic
-                self._api.add_toxic(
-                    link.name,
-                    toxic.type,
-                    name=name,
-                    stream=toxic.stream,
-                    toxicity=toxic.toxicity,
-                    attributes=toxic.attributes,
-                )
+                self._apply(self._add_toxic, link.name, name, toxic)
 
     async def cut(self, holder: str, first: str, second: str) -> None:
         """Nothing passes between two members, either way."""
@@ -200,7 +232,7 @@ class Links:
     def bounce(self, holder: str, links: Iterable[Link]) -> None:
         """Kills the connections of those links that nobody blocks; new ones are welcome at once."""
         for link in links:
-            if not any(held.block for held in self._held[link.name].values()):
+            if not self._is_blocked(link.name):
                 self._block(link.name, holder)
                 self._release(link.name, holder)
 
@@ -212,11 +244,30 @@ class Links:
 
     def _block(self, name: str, holder: str) -> None:
         self._held[name].setdefault(holder, _Held()).block = True
-        self._api.disable(name)
+        self._apply(self._api.disable, name)
+
+    def _is_blocked(self, name: str) -> bool:
+        return any(held.block for held in self._held[name].values())
+
+    def _add_toxic(self, link: str, name: str, toxic: Toxic) -> None:
+        self._api.add_toxic(
+            link,
+            toxic.type,
+            name=name,
+            stream=toxic.stream,
+            toxicity=toxic.toxicity,
+            attributes=toxic.attributes,
+        )
 
     def _release(self, name: str, holder: str) -> None:
-        held = self._held[name][holder]
-        others = any(other.block for who, other in self._held[name].items() if who != holder)
+        held = self._held[name].pop(holder)  # so that a new server does not get it
+        try:
+            self._apply(self._undo, name, held)
+        except BaseException:
+            self._held[name][holder] = held
+            raise
+
+    def _undo(self, name: str, held: _Held) -> None:
         for toxic in list(held.toxics):
             try:
                 self._api.remove_toxic(name, toxic)
@@ -224,9 +275,8 @@ class Links:
                 if error.status != 404:  # it was never put there: the call that added it failed
                     raise
             del held.toxics[toxic]
-        if held.block and not others:
+        if held.block and not self._is_blocked(name):
             self._enable(name)
-        del self._held[name][holder]
 
     def _enable(self, name: str) -> None:
         """Listens again on the same port, which somebody may hold for a moment."""
@@ -240,17 +290,83 @@ class Links:
                     raise
             time.sleep(0.05)
 
+    # A server that hangs.
+
+    def _apply(self, change: Callable[P, object], /, *args: P.args, **kwargs: P.kwargs) -> None:
+        """Makes a change that is noted already. If the server hangs, the new one gets the change from the
+        notes, while it has no connection that could hang it too."""
+        self._require_server()
+        try:
+            change(*args, **kwargs)
+        except ToxiproxyHung as hang:
+            self._replace_server(hang)
+
+    def _request(self, request: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+        """Makes a request that changes no toxic. If the server hangs, the new one is asked."""
+        self._require_server()
+        try:
+            return request(*args, **kwargs)
+        except ToxiproxyHung as hang:
+            self._replace_server(hang)
+        return request(*args, **kwargs)
+
+    def _require_server(self) -> None:
+        """Fails promptly after a hang that was not repaired, unless somebody else's server has recovered."""
+        if self._failure and self._restart is None and self._responds():
+            self._failure = ""
+        if self._failure:
+            raise ToxiproxyUnreachable(self._failure)
+
+    def _responds(self, name: str | None = None) -> bool:
+        """Whether the server promptly describes this proxy, or without a name all of them."""
+        with contextlib.closing(Toxiproxy(self._api.host, self._api.port, PROMPT_SECONDS)) as api:
+            try:
+                if name is None:
+                    api.proxies()
+                else:
+                    api.proxy(name)
+            except ToxiproxyError:
+                return False
+        return True
+
+    def _replace_server(self, hang: ToxiproxyHung) -> None:
+        if self._restart is None:
+            self._failure = (
+                f"{hang}; Gauntlet cannot replace a hung server that it did not start:"
+                " restart that server, or use --toxiproxy auto"
+            )
+            raise ToxiproxyUnreachable(self._failure) from hang
+        try:
+            # A process has to be started on the event loop's thread (tools/spawn.py).
+            asyncio.run_coroutine_threadsafe(self._restart(), self._loop).result(_RESTART_SECONDS)
+            self._restore_links()
+        except (HarnessError, OSError) as error:
+            self._failure = f"{hang}; the server could not be replaced: {error}"
+            raise ToxiproxyUnreachable(self._failure) from error
+        self.replacements.append(Replacement(hang.since, time.monotonic(), tuple(self.all()), str(hang)))
+
+    def _restore_links(self) -> None:
+        for name, link in self._links.items():
+            self._api.create(name, self._upstreams[name], "{}:{}".format(*link.listen), enabled=False)
+            for held in self._held[name].values():
+                for toxic_name, toxic in held.toxics.items():
+                    with contextlib.suppress(InvalidToxic):  # the old server never had it either
+                        self._add_toxic(name, toxic_name, toxic)
+        for name in self._links:
+            if not self._is_blocked(name):
+                self._enable(name)
+
     # What can be known about links.
 
     @_job
     def state(self, link: Link) -> ProxyState:
         """Asks Toxiproxy for the current state of the link's proxy."""
-        return self._api.proxy(link.name)
+        return self._request(self._api.proxy, link.name)
 
     @_job
     def unclean(self) -> list[str]:
         """What is wrong with our links as the server sees them; empty when all of them are plain."""
-        states = self._api.proxies()
+        states = self._request(self._api.proxies)
         problems = []
         for name in self._links:
             state = states.get(name)
@@ -263,7 +379,8 @@ class Links:
         return problems
 
     async def _carry_out(self, job: Callable[[], R]) -> R:
-        return await asyncio.shield(asyncio.get_running_loop().run_in_executor(self._thread, job))
+        self._loop = asyncio.get_running_loop()
+        return await asyncio.shield(self._loop.run_in_executor(self._thread, job))
 
     async def counts(self) -> dict[tuple[str, str], LinkCount]:
         """What went through each member link; empty where there is no switchboard."""
@@ -320,3 +437,26 @@ class Links:
             return False
         finally:
             writer.close()
+
+
+def links_through(
+    server: ToxiproxyServer,
+    switchboard: SwitchboardClient | None,
+    tls: Tls | None,
+    say: Callable[[str], None],
+) -> Links:
+    """Returns links, none yet created, on a server of `start_toxiproxy`. If it is ours, they replace it when
+    it hangs, and `say` that."""
+    if server.child is None:
+        return Links(server.client(), switchboard, server.new_prefix(), tls)
+
+    async def restart() -> None:
+        say(REPLACING)
+        assert server.child is not None
+        links.processes = [pid for pid in links.processes if pid != server.child.pid]
+        await restart_toxiproxy(server)
+        links.processes = [*links.processes, server.child.pid]
+
+    links = Links(server.client(), switchboard, tls=tls, restart=restart)
+    links.processes = [os.getpid(), server.child.pid]
+    return links
