@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, closing
 from pathlib import Path
 from typing import Final
@@ -19,7 +19,7 @@ from gauntlet.harness.application.process import Copy
 from gauntlet.harness.application.supervisor import descendants
 from gauntlet.harness.targets.base import Member
 from gauntlet.harness.targets.dialer import Address, DialerLookup, holder
-from gauntlet.harness.targets.links import CLIENT, Links
+from gauntlet.harness.targets.links import CLIENT, Links, links_through
 from gauntlet.harness.targets.proc import sessions
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.toxiproxy.launch import OURS, start_toxiproxy
@@ -68,14 +68,18 @@ class Dialers:
 
 @asynccontextmanager
 async def own_links(
-    copies: Sequence[Copy], members: Mapping[str, Member], toxiproxy: str, log: Path
+    copies: Sequence[Copy],
+    members: Mapping[str, Member],
+    toxiproxy: str,
+    log: Path,
+    say: Callable[[str], None],
 ) -> AsyncIterator[Links]:
     """In a Toxiproxy of their own: that of the target may be in a container or on another machine."""
     async with AsyncExitStack() as stack:
         ports = stack.enter_context(closing(PortPool(HOST)))
         server = await start_toxiproxy(toxiproxy if toxiproxy in OURS else "auto", log)
         stack.push_async_callback(server.stop)
-        links = Links(server.client(), None, tls=next(iter(members.values())).tls)
+        links = links_through(server, None, next(iter(members.values())).tls, say)
         stack.push_async_callback(links.close)
         for copy in copies:
             for name, member in members.items():

@@ -108,7 +108,7 @@ class Application:
         if any(issubclass(kind, AppCut) for kind in possible(plan, self._run.faults)):
             log = log_of(self._directory.path, "toxiproxy")
             self._links = await stack.enter_async_context(
-                own_links(self._copies, self._members, plan.toxiproxy, log)
+                own_links(self._copies, self._members, plan.toxiproxy, log, self._say)
             )
         self._dialers = stack.enter_context(closing(Dialers(self._copies, [*self._helpers.values()])))
         relay = self._relay = Relay(recorder, new_client, store.told)
