@@ -94,6 +94,8 @@ class FakeMember(Member):
 class NoLinks:
     """Nothing is ever broken here."""
 
+    replacements = ()
+
     async def unclean(self) -> list[str]:
         return []
 

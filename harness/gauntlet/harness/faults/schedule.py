@@ -13,6 +13,7 @@ Rules:
 8. No phase begins while `may_begin` is clear.
 9. A `punctual` schedule begins no fault that cannot end within the plan's duration, once one has taken
    effect. A kind that is `owed` gets its first turn all the same.
+10. The replacement of a hung Toxiproxy is recorded with the faults of its phase (replacements.py).
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults.fault import Fault, FaultContext, Refused
 from gauntlet.harness.faults.legacy import also_with_target
 from gauntlet.harness.faults.plan import FaultPlan, Phase, PlannedFault
+from gauntlet.harness.faults.replacements import Replacements
 from gauntlet.harness.redaction import redact_json
 from gauntlet.harness.targets.base import TargetError
 from gauntlet.harness.tasks import ended, shielded
@@ -80,6 +82,7 @@ class Schedule:
         self._active: dict[str, Fault] = {}
         self._begun: dict[str, int] = {}  # ns, by the ID of an active fault
         self._written = 0  # of the records
+        self._replacements = Replacements(context)
 
     @property
     def active(self) -> list[str]:
@@ -88,6 +91,7 @@ class Schedule:
 
     def unwritten(self, now: int) -> list[dict[str, Any]]:
         """The records that the writer has not got yet, as if the faults in force ended now."""
+        self.records += self._replacements.new_records(now)
         cut = {"applied": True, "took_effect": False, "cut short": True}
         active = (_record(fault, self._begun[fault.id], now, cut) for fault in self._active.values())
         return [*self.records[self._written :], *active]
@@ -168,7 +172,10 @@ class Schedule:
             try:
                 yield inject
             finally:
-                await shielded(self._end(list(running)))
+                try:
+                    await shielded(self._end(list(running)))
+                finally:
+                    self.records += self._replacements.new_records(clock.ns())
             if running:
                 await self._target.wait_healthy(self._recovery)
                 self.recovered_ns = clock.ns()
