@@ -25,12 +25,12 @@ from porcupine.search import Verdict
 def check_faults(run: Run, _tally: Tally, cluster: Cluster) -> CheckResult:
     """Unknown when the schedule broke off, or no fault took effect: this is not the run that was asked
     for."""
-    done = [each for each in cluster.faults if not (each.carried or each.evidence.refused)]
+    done = [each for each in cluster.faults if not (each.carried or each.unplanned or each.evidence.refused)]
     refused = [each for each in cluster.faults if each.evidence.refused and not each.carried]
     in_vain = [
         {"id": each.id, "name": each.name, "evidence": whole.get("evidence", {})}
         for each, whole in zip(cluster.faults, run.faults, strict=True)
-        if not (each.carried or each.evidence.refused or each.evidence.took_effect)
+        if not (each.carried or each.unplanned or each.evidence.refused or each.evidence.took_effect)
     ]
     details = {
         "total": len(done),
@@ -41,6 +41,8 @@ def check_faults(run: Run, _tally: Tally, cluster: Cluster) -> CheckResult:
         "left_out": cluster.left_out,
     }
     details |= earlier.fault_fields(details)
+    if unplanned := Counter(each.name for each in cluster.faults if each.unplanned and not each.carried):
+        details["unplanned"] = dict(unplanned)
     if broke_off := cluster.members.faults_broke_off:
         details["not_serving"] = broke_off if cluster.members.broke_off_unserved else None
         return CheckResult(
@@ -67,6 +69,8 @@ def check_faults(run: Run, _tally: Tally, cluster: Cluster) -> CheckResult:
         if not done:
             return CheckResult("faults", Verdict.UNKNOWN, f"every fault was refused: {named}", details)
         summary += f"; refused: {named}"
+    if unplanned:
+        summary += f"; unplanned: {', '.join(unplanned)}"
     by_reason: dict[str, list[str]] = {}
     for name, why in cluster.left_out.items():
         by_reason.setdefault(why.removeprefix(f"{name} "), []).append(name)

@@ -142,7 +142,7 @@ def attempt(plan: Plan, path: Path, observer: Observer | None = None) -> Outcome
         result.verdict,
         shown,
         tuple(result.reasons),
-        faults=tuple(each.id for each in faults_of(played) if not each.evidence.refused),
+        faults=tuple(each.id for each in faults_of(played) if not (each.evidence.refused or each.unplanned)),
         calls=tuple(sorted(set(rpcs.values()))),
         seconds=told.get("seconds", 0.0),
         digest=told.get("digest", ""),
@@ -159,7 +159,8 @@ def attempt(plan: Plan, path: Path, observer: Observer | None = None) -> Outcome
 def _suspects(run: RunDirectory, explanation: Mapping[str, Any] | None) -> tuple[str, ...]:
     """Those that began before the finding, the latest first."""
     at_ns = (explanation or {}).get("at_ns") or math.inf
-    before = (each for each in faults_of(run) if each.start_ns <= at_ns and not each.evidence.refused)
+    planned = (each for each in faults_of(run) if not each.unplanned)
+    before = (each for each in planned if each.start_ns <= at_ns and not each.evidence.refused)
     return tuple(dict.fromkeys(each.name for each in sorted(before, key=lambda each: -each.start_ns)))
 
 

@@ -45,6 +45,7 @@ class FaultRecord(Struct):
     params: dict[str, Any] = {}
     evidence: Evidence = field(default_factory=Evidence)
     carried: bool = False  # it counts in another epoch
+    unplanned: bool = False  # a hung Toxiproxy was replaced
 
     def __post_init__(self) -> None:
         self.words = self.words or self.name

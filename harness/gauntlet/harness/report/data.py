@@ -298,6 +298,7 @@ def fault_spans(run: RunFiles) -> list[Record]:
             "to": (fault.end_ns or run.end_ns) // 1000,
             "refused": bool(fault.evidence.refused),
             "took_effect": fault.evidence.took_effect,
+            "unplanned": fault.unplanned,
         }
         for fault in run.faults
     ]

@@ -367,7 +367,7 @@ function drawLanes(c, width, top, v, lanes) {
 function hitLanes(x, y, width, v, lanes) {
   const at = timeAt(x, width, v), lane = Math.floor(y / LANE), slack = 3 * (v.to - v.from) / width;
   const fault = happened.find(f => lanes.get(f) === lane && f.from - slack <= at && at <= f.to + slack);
-  return fault && x >= LEFT ? `${fault.words}\n${seconds(fault.from)} to ${seconds(fault.to)}\n${fault.took_effect ? "took effect" : "no effect was seen"}` : "";
+  return fault && x >= LEFT ? `${fault.words}\n${seconds(fault.from)} to ${seconds(fault.to)}\n${fault.unplanned ? "unplanned" : fault.took_effect ? "took effect" : "no effect was seen"}` : "";
 }
 
 // ---- what the members logged ---------------------------------------------------------------------------------------

@@ -65,7 +65,7 @@ def _numbers(run: RunFiles) -> str:
         (f"{len(log.clients.known):,}", "clients in all"),
         (f"{len(log.keys.known):,}", "keys"),
     ]
-    if done := sum(not fault.evidence.refused for fault in run.faults):
+    if done := sum(not (fault.evidence.refused or fault.unplanned) for fault in run.faults):
         shown += [
             (f"{done}", "fault" if done == 1 else "faults"),
             (f"{sum(fault.evidence.took_effect for fault in run.faults)}", "took effect"),

@@ -200,6 +200,8 @@ def _fault(run: RunFiles, fault: FaultRecord, recovery: float | None) -> str:
             back = "did not recover" if each.seconds is None else f"had recovered {each.seconds:.1f} s later"
             how += f" The command {back}."
         state = chip("took effect", "valid") if evidence.took_effect else chip("no effect seen", "unknown")
+        if fault.unplanned:
+            state = chip("unplanned", "unknown")
         if lines := run.logs.window(start - BEFORE_NS, (end or run.end_ns) + AFTER_NS, FAULT_LOG_LINES):
             logged = fold(
                 f"What the members {'and the command ' * bool(run.members.exits)}logged", log_lines(lines)

@@ -128,6 +128,8 @@ def _summary(result: RunResult, plan: Mapping[str, Any]) -> Iterator[tuple[str, 
         )
         if refused := dict.fromkeys(names):
             injected += f"; refused: {', '.join(refused)}"
+        if unplanned := results.faults.get("unplanned"):
+            injected += f"; unplanned: {', '.join(unplanned)}"
         yield "faults", "; ".join([injected, *_service(results)])
         if never:
             yield "never arose", ", ".join(never)
