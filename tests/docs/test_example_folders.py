@@ -38,6 +38,7 @@ def test_every_example_is_listed_and_tested() -> None:
         "lost-events",
         "simulated",
         "sqlite-bank",
+        "toxiproxy-hang",
     }
 
 
@@ -51,6 +52,13 @@ def test_sqlite_bank(tmp_path: Path) -> None:
 @pytest.mark.integration
 def test_simulated(tmp_path: Path) -> None:
     assert " 3 passed in " in shell(copy("simulated", tmp_path), tmp_path)
+
+
+@pytest.mark.integration
+def test_toxiproxy_hang(tmp_path: Path) -> None:
+    commands = copy("toxiproxy-hang", tmp_path)
+    commands = commands.replace("gauntlet tools install toxiproxy", f"echo {need('toxiproxy')}")
+    assert "the client reads:  goes on\nthe client closes: hangs\n" in shell(commands, tmp_path)
 
 
 @pytest.mark.integration
