@@ -18,6 +18,7 @@ from porcupine.parallel import Executor, search_apart
 from porcupine.problem import ALL, Reductions
 from porcupine.search import Budget, Clock, SearchResult, Stats, Verdict
 from porcupine.shrink import Shrinker, Shrunk
+from porcupine.subclasses import as_meant
 from porcupine.tighten import contradiction
 from porcupine.verify import CertificateError, verify
 from porcupine.words import in_words
@@ -115,7 +116,7 @@ def check(
     result = Result(Verdict.VALID, [], kernel=chosen.name, model=model)
     verdict_only = first_failure and not explained
     together = None
-    if not witnesses and not model.has_shortcut:
+    if not witnesses and not as_meant(model).has_shortcut:
         together = chosen.check(history, model, reductions, budget, clock, first_failure, verdict_only)
     if together is not None:
         found_apart, result.unjudged = together
@@ -131,7 +132,7 @@ def check(
             result.unjudged = [key for key in parts if key != contradicted.key]
             parts = {}
     apart = executor is not None and chosen.native is None and len(parts) > 1 and not witnesses
-    apart = apart and not model.has_shortcut
+    apart = apart and not as_meant(model).has_shortcut
     ahead = search_apart(executor, parts, model, reductions, budget, clock) if executor and apart else {}
     for key, operations in parts.items():
         if first_failure and not ahead and result.parts and result.parts[-1].verdict is Verdict.INVALID:
@@ -140,7 +141,7 @@ def check(
         left = _left(budget, result.stats, started, clock) if result.parts else budget
         own = models.get(key) or model.for_part(operations)
         found = ahead.get(key) or _suggested(operations, model, (witnesses or {}).get(key))
-        if found is None and model.has_shortcut:
+        if found is None and as_meant(model).has_shortcut:
             found = _by_shortcut(chosen, operations, model, reductions, left, clock)
             left = _left(budget, result.stats, started, clock)
         if found is None:
@@ -221,7 +222,7 @@ def _by_shortcut(
     found = kernel.search(operations, model.for_part(operations), reductions, brief, clock)
     if found.verdict is not Verdict.UNKNOWN:
         return found
-    shortcut = model.shortcut(operations)
+    shortcut = as_meant(model).shortcut(operations)
     if shortcut is None:
         return None
     if shortcut.order is not None:

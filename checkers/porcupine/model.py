@@ -45,6 +45,7 @@ from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from typing import Any, ClassVar, Final, Generic, NamedTuple, TypeVar
 
 from porcupine.history import Operation
+from porcupine.subclasses import is_users_own
 
 S = TypeVar("S", bound=Hashable)
 
@@ -142,7 +143,7 @@ class Model(Generic[S]):
     @property
     def has_shortcut(self) -> bool:
         """Whether the class has a `shortcut` of its own."""
-        return type(self).shortcut is not Model.shortcut
+        return type(self).shortcut is not Model.shortcut and not is_users_own(self, "shortcut")
 
     def describe(self, operation: Operation) -> str:
         """The operation in words, for people: ``get() -> 7``."""

@@ -28,6 +28,7 @@ from typing import ClassVar, Concatenate, cast
 from gauntlet.checkers.guarantees import Guarantee, Tally
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.verdict import CheckResult
+from porcupine.subclasses import as_meant
 
 GROUP = "gauntlet.checks"  # of entry points
 STRICT = "etcd ensures durability and strict serializability for all KV api calls"
@@ -106,4 +107,4 @@ def of_class(name: str, kind: type[Check]) -> Checker:
             result.explanation["headline"] = result.explanation["text"].removesuffix(".")
         return result
 
-    return Checker(name, kind.about(), {}, body, module=kind.__module__, by_epochs=kind.by_epochs)
+    return Checker(name, kind.about(), {}, body, module=kind.__module__, by_epochs=as_meant(kind).by_epochs)

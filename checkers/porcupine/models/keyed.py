@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 
 from porcupine.history import Operation, with_call
 from porcupine.model import Model, Shortcut
+from porcupine.subclasses import as_meant
 
 
 class On(NamedTuple):
@@ -39,11 +40,11 @@ class Keyed(Model[Any]):
         return self.one.plain(operations)
 
     def shortcut(self, operations: Sequence[Operation]) -> Shortcut | None:
-        return self.one.shortcut(operations)
+        return as_meant(self.one).shortcut(operations)
 
     @property
     def has_shortcut(self) -> bool:
-        return self.one.has_shortcut
+        return as_meant(self.one).has_shortcut
 
     def is_read(self, operation: Operation) -> bool:
         return self.one.is_read(operation)

@@ -16,6 +16,7 @@ from typing import Any
 from porcupine.history import Operation
 from porcupine.model import Model, Rejected, Shortcut
 from porcupine.models import fifo
+from porcupine.subclasses import as_meant
 
 Elements = tuple[Hashable, ...]
 
@@ -38,10 +39,11 @@ class _Container(Model[Elements], ABC):
         """The elements in the order in which they will be taken."""
 
     def step(self, state: Elements, operation: Operation) -> Elements | Rejected:
+        meant = as_meant(self)
         match operation.call:
-            case (name, element) if name == self.puts:
-                return self.with_it(state, element)
-            case (name,) if name == self.takes:
+            case (name, element) if name == meant.puts:
+                return meant.with_it(state, element)
+            case (name,) if name == meant.takes:
                 first = state[0] if state else None
                 if operation.is_unknown or operation.response == first:
                     return state[1:]
@@ -56,14 +58,15 @@ class _Container(Model[Elements], ABC):
         unknown outcome, unless an element stays that it may have taken."""
         gone = {_element(operation) for operation in chunk} - {None}
         staying = [operation for operation in operations if _element(operation) not in gone]
-        put = Counter(_element(each) for each in staying if each.call != (self.takes,))
-        taken = Counter(each.response for each in staying if each.call == (self.takes,) and each.is_ok)
+        take = (as_meant(self).takes,)
+        put = Counter(_element(each) for each in staying if each.call != take)
+        taken = Counter(each.response for each in staying if each.call == take and each.is_ok)
         unaccounted = put - taken
         alone = {each for each in chunk if _element(each) is None and (each.is_ok or not unaccounted)}
         return [(operation, operation) for operation in staying if operation not in alone]
 
     def is_read(self, operation: Operation) -> bool:
-        return operation.call == (self.takes,) and operation.is_ok and operation.response is None
+        return operation.call == (as_meant(self).takes,) and operation.is_ok and operation.response is None
 
 
 class Queue(_Container):

@@ -65,15 +65,15 @@ class Set(Model[Elements]):
         return parts
 
     def for_part(self, operations: Sequence[Operation]) -> Model[Any]:
-        if not self._is_large(operations):
+        if not self.__is_large(operations):
             return self
         seen = (_seen(each) for each in operations if each.is_ok and each.call == ("read",))
         return Counted(self, operations, dict.fromkeys(each for each in seen if isinstance(each, frozenset)))
 
     def plain(self, operations: Sequence[Operation]) -> Model[Any]:
-        return _Replayed() if self._is_large(operations) else self
+        return _Replayed() if self.__is_large(operations) else self
 
-    def _is_large(self, operations: Sequence[Operation]) -> bool:
+    def __is_large(self, operations: Sequence[Operation]) -> bool:
         """A subclass may have other rules."""
         return (
             type(self) is Set

@@ -14,6 +14,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.workloads import client
 from gauntlet.workloads.client import Client
 from gauntlet.workloads.workload import REST, Swarm, Workload, beside, step
+from porcupine.subclasses import as_meant
 
 USERS: Final = ("ann", "ben", "cleo")
 FORGETFUL: Final = "dora"  # does nothing but get new passwords
@@ -37,6 +38,7 @@ class Auth(Workload):
     watched_since = 0  # a watch from there has events at once, so that a wrong one shows
     mixes = False  # on this cluster everybody has to log in
     makes_users = needs_auth = True
+    retrying: Client  # of the user RETRYING; only root has it
 
     @classmethod
     def flags(cls, swarm: Swarm) -> Sequence[str]:
@@ -47,8 +49,8 @@ class Auth(Workload):
         self.is_root = self.place.shared.setdefault("root", self.place.number) == self.place.number
         self.leases: list[int] = self.place.shared.setdefault("leases", [])
         if self.is_root:
-            self.retrying = self.place.connect(self.etcd.member)
-            self.retrying.only = self.etcd.only
+            retrying = as_meant(self).retrying = self.place.connect(self.etcd.member)
+            retrying.only = self.etcd.only
             for role in (*ROLES, RETRYING):
                 await self.make("RoleAdd", pb.AuthRoleAddRequest(name=role))
             for user in (*USERS, FORGETFUL, RETRYING):
@@ -119,14 +121,14 @@ class Auth(Workload):
     async def revoke_and_retry(self) -> None:
         """A member may have cached the right, and the next change of any other may clear that."""
         self.only(root=True)
-        key = self.a_key().encode()
+        key, retrying = self.a_key().encode(), as_meant(self).retrying
 
         async def use() -> None:
-            self.retrying.be(RETRYING, RETRYING)
+            retrying.be(RETRYING, RETRYING)
             with suppress(RpcError):  # this one may only show that a signed token is outdated
-                await self.retrying.range(key)
+                await retrying.range(key)
             with suppress(RpcError):
-                await self.retrying.put(key, self.fresh())
+                await retrying.put(key, self.fresh())
 
         permission = authpb.Permission(permType=authpb.Permission.READWRITE, key=key)
         await self.administer("UserGrantRole", pb.AuthUserGrantRoleRequest(user=RETRYING, role=RETRYING))

@@ -16,20 +16,20 @@ class Election(Workload):
 
     checks = ("election", "lease", "etcd", "watch")
     needs = ("Election/Campaign",)
-    _unreleased = 0  # a long lease whose key may still be in the queue
+    __unreleased = 0  # a long lease whose key may still be in the queue
 
     def an_election(self) -> bytes:
         return self.pick(*self.keys[:2]).encode()
 
     @step(1)
     async def stand(self) -> None:
-        if self._unreleased:
-            await revoke_abandoned(self.etcd, self._unreleased)
-            self._unreleased = 0
+        if self.__unreleased:
+            await revoke_abandoned(self.etcd, self.__unreleased)
+            self.__unreleased = 0
         name, ttl = self.pick(*self.keys[:2]), self.pick(2, 5, LONG_TTL)
         way = ByRecipe if self.often("by the recipe") else ByService
         mine, guarded = way(self.etcd, name, await self.etcd.grant(ttl)), f"{name}-guarded"
-        self._unreleased = mine.lease if ttl == LONG_TTL else 0
+        self.__unreleased = mine.lease if ttl == LONG_TTL else 0
         await mine.campaign(self.fresh())
         for _ in range(self.random.randrange(4)):
             await mine.proclaim(self.fresh())
@@ -39,7 +39,7 @@ class Election(Workload):
                 await self.etcd.renew(mine.lease)
         if ttl == LONG_TTL or not self.often("leave it to the lease"):
             await mine.resign()
-            self._unreleased = 0
+            self.__unreleased = 0
 
     @step(3)
     async def ask(self) -> None:

@@ -8,6 +8,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.workloads.client import Client, compare, delete, get, put
 from gauntlet.workloads.watch_group import watching
 from gauntlet.workloads.workload import Workload, beside, step
+from porcupine.subclasses import as_meant
 
 PAGE = 3  # objects of a list at a time
 FULL_OBJECTS = 30  # written by a run before most are short, which keeps its history small
@@ -20,10 +21,11 @@ class Kubernetes(Workload):
 
     checks = ("etcd", "watch", "lease")
     needs = ("KV/Put", "KV/Range", "Watch/Watch")
+    lease: int  # of the latest object that expires, if objects may share one
 
     async def begin(self) -> None:
         self.known: dict[str, int] = {}  # object -> the revision that this server has of it
-        self.lease = 0  # of the latest object that expires, if objects may share one
+        as_meant(self).lease = 0
         if self.one_in(2):
             self.etcd.require_leader()
 
@@ -32,32 +34,32 @@ class Kubernetes(Workload):
         if written == LARGE_OBJECT and self.place.ours and self.swarm.share("large object", (0.0, 1.0)):
             return b"k8s\0" + self.fresh().encode().ljust(LARGE, b"x")
         full = self.one_in(written / FULL_OBJECTS)
-        return b"k8s\0" + self.fresh_bytes(self.pick(1100, 2200, 4400) if full else 0)
+        return b"k8s\0" + as_meant(self).fresh_bytes(self.pick(1100, 2200, 4400) if full else 0)
 
     async def a_lease(self) -> int:
         """Of an object that expires. Those with a long TTL share it."""
         ttl = self.pick(2, 60)
         lease = await self.etcd.grant(ttl)
-        self.lease = lease if ttl == 60 and "leases-are-ttls" not in self.place.traits else 0
+        as_meant(self).lease = lease if ttl == 60 and "leases-are-ttls" not in self.place.traits else 0
         return lease
 
     @step(0.3)
     async def expire_or_renew(self) -> None:
         """An event expires. A server's own record is written again with a new lease, and outlasts the old."""
         key = f"{self.prefix}/leased-{self.fresh()}"
-        written = [put(key, self.an_object(), lease=await self.etcd.grant(2))]
+        written = [put(key, as_meant(self).an_object(), lease=await self.etcd.grant(2))]
         answer = await self.etcd.txn([compare(key, "mod", "=", 0)], written)
         if answer.succeeded and self.one_in(2):
-            written = [put(key, self.an_object(), lease=await self.etcd.grant(5))]
+            written = [put(key, as_meant(self).an_object(), lease=await self.etcd.grant(5))]
             await self.etcd.txn([compare(key, "mod", "=", answer.header.revision)], written, [get(key)])
 
     @step(3)
     async def create(self) -> None:
         key = self.a_key()
-        lease = await self.a_lease() if self.often("events") else 0
+        lease = await as_meant(self).a_lease() if self.often("events") else 0
         absent = compare(key, "mod", "=", 0)
         failure = [get(key)] if self.one_in(3) else []  # an update of a missing object has one
-        answer = await self.etcd.txn([absent], [put(key, self.an_object(), lease=lease)], failure)
+        answer = await self.etcd.txn([absent], [put(key, as_meant(self).an_object(), lease=lease)], failure)
         if answer.succeeded:
             self.known[key] = answer.header.revision
 
@@ -65,7 +67,8 @@ class Kubernetes(Workload):
     async def update(self) -> None:
         key = self.pick(*self.known)
         unchanged = compare(key, "mod", "=", self.known[key])
-        answer = await self.etcd.txn([unchanged], [put(key, self.an_object(), lease=self.lease)], [get(key)])
+        written = put(key, as_meant(self).an_object(), lease=as_meant(self).lease)
+        answer = await self.etcd.txn([unchanged], [written], [get(key)])
         self.learn(key, answer.succeeded, answer)
 
     @step(2)

@@ -9,6 +9,7 @@ from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.workloads.client import Client
 from gauntlet.workloads.workload import Workload, beside, step, together
+from porcupine.subclasses import as_meant
 
 RENEWED_EVERY = 0.5  # seconds
 
@@ -37,7 +38,7 @@ class Lease(Workload):
     @step(2)
     async def grant(self) -> None:
         """Others may use an id that was chosen while it is being granted."""
-        chosen = self.fresh_lease() if self.often("chosen id") else 0
+        chosen = as_meant(self).fresh_lease() if self.often("chosen id") else 0
         if chosen:
             self.held.append(chosen)
         lease = await self.etcd.grant(self.pick(1, 2, 3, 60), chosen)

@@ -15,17 +15,17 @@ class Lock(Workload):
 
     checks = ("lock", "lease", "etcd", "watch")
     needs = ("Lock/Lock",)
-    _unreleased = 0  # a long lease whose key may still be in the queue
+    __unreleased = 0  # a long lease whose key may still be in the queue
 
     @step(1)
     async def work(self) -> None:
-        if self._unreleased:
-            await revoke_abandoned(self.etcd, self._unreleased)
-            self._unreleased = 0
+        if self.__unreleased:
+            await revoke_abandoned(self.etcd, self.__unreleased)
+            self.__unreleased = 0
         name, ttl = self.pick(*self.keys[:2]), self.pick(2, 5, LONG_TTL)
         way = ByRecipe if self.often("by the recipe") else ByService
         mine = way(self.etcd, name, await self.etcd.grant(ttl))
-        self._unreleased = mine.lease if ttl == LONG_TTL else 0
+        self.__unreleased = mine.lease if ttl == LONG_TTL else 0
         try:
             if not await mine.lock():
                 return
@@ -43,7 +43,7 @@ class Lock(Workload):
                     await self.etcd.renew(mine.lease)
             if ttl == LONG_TTL or not self.often("leave it to the lease"):
                 await mine.unlock()
-                self._unreleased = 0
+                self.__unreleased = 0
         finally:
             if self.one_in(2):
                 await self.etcd.revoke(mine.lease)

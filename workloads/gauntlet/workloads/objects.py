@@ -65,7 +65,7 @@ class Queue(Workload):
         self.lengths: dict[str, int] = self.place.shared.setdefault("lengths", {})
 
     @property
-    def _queues(self) -> tuple[str, ...]:
+    def __queues(self) -> tuple[str, ...]:
         """All who take from a queue aim at one element, and each lost response can explain a loss."""
         return self.keys[: max(2, self.settings.clients // TAKERS)]
 
@@ -73,14 +73,14 @@ class Queue(Workload):
     async def enqueue(self) -> None:
         """Not into one that is long: those who take get in each other's way, and would never see its end."""
         most = self.swarm.share("longest queue", (1, 10, 100))
-        key = self.pick(*(each for each in self._queues if self.lengths.get(each, 0) < most))
+        key = self.pick(*(each for each in self.__queues if self.lengths.get(each, 0) < most))
         value = self.fresh()
         async with self.etcd.operation("queue", key, "enqueue", value):
             await self.etcd.put(f"{key}/{value}", value)
 
     @step(1)
     async def dequeue(self) -> None:
-        key = self.pick(*self._queues)
+        key = self.pick(*self.__queues)
         async with self.etcd.operation("queue", key, "dequeue") as taken:
             oldest = {"sort_target": pb.RangeRequest.CREATE, "sort_order": pb.RangeRequest.ASCEND, "limit": 1}
             answer = await self.etcd.range(f"{key}/", f"{key}0", **oldest)

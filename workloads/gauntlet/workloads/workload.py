@@ -202,8 +202,8 @@ class Workload:
         """This client's source of random choices, derived from the run's seed."""
         self.swarm: Swarm = place.shared.setdefault("swarm", Swarm(settings.seed))
         self._written = 0
-        self._has_begun = False
-        self._one_step_at_a_time = asyncio.Lock()
+        self._gauntlet_has_begun = False
+        self._gauntlet_step_lock = asyncio.Lock()
         self._elsewhere: Client | None = None
         self._everywhere: list[Client] = []
         self._steps = _marked(type(self), "weight")
@@ -228,9 +228,10 @@ class Workload:
             return "it has no method that is marked with @step(WEIGHT)"
         if isinstance(cast(object, cls.checks), str):
             return f'checks is a text; write ("{cls.checks}",)'
-        if not isinstance(cast(object, cls.needs), (tuple, list)):
+        needs = declared_needs(cls)
+        if not isinstance(cast(object, needs), (tuple, list)):
             return 'needs must be a tuple of RPCs, as in ("KV/Put",)'
-        for rpc in (rpc for rpc in cls.needs if str(rpc) not in PATHS):
+        for rpc in (rpc for rpc in needs if str(rpc) not in PATHS):
             return f"needs has {rpc!r}, which is no RPC such as KV/Put"
         if not inspect.isroutine(cls.name):
             return "name must be a class method; without it, the name is that of the class"
@@ -340,7 +341,7 @@ class Workload:
                 with setting_up():
                     begun = await _attempt(_if_possible, self.begin)
                 if begun:
-                    self._has_begun = True
+                    self._gauntlet_has_begun = True
                     around += (
                         asyncio.create_task(self._beside(method), name=f"{self.name()} {method.__name__}")
                         for method in _marked(type(self), "beside")
@@ -361,7 +362,7 @@ class Workload:
         for _ in range(NOTHING):
             (method,) = self.random.choices(self._steps, self._weights)
             try:
-                async with self._one_step_at_a_time:
+                async with self._gauntlet_step_lock:
                     await _attempt(method, self)
                 return
             except (NothingToDo, Avoided):
@@ -381,19 +382,27 @@ def steps_of(kind: type[Workload]) -> dict[str, Step]:
     return {f"{kind.name()}.{method.__name__}": method for method in _marked(kind, "weight")}
 
 
+def declared_needs(kind: type[Workload]) -> tuple[str, ...]:
+    """Returns the `needs` of the class. A value that mentions no service of etcd is its user's own."""
+    needs: object = kind.needs
+    listed = needs if isinstance(needs, tuple | list | set | frozenset) else [needs]
+    services = tuple(rpc.partition("/")[0] + "/" for rpc in PATHS)
+    return kind.needs if any(isinstance(rpc, str) and rpc.startswith(services) for rpc in listed) else ()
+
+
 def has_begun(workload: Workload) -> bool:
-    return workload._has_begun
+    return workload._gauntlet_has_begun
 
 
 async def take_step(workload: Workload, method: Step | None = None) -> bool:
     """This step or a drawn one, after the one that the client is taking. False if it has nothing to do."""
-    if not workload._has_begun:
+    if not workload._gauntlet_has_begun:
         return False
     if method is None:
         await workload._step()
         return True
     try:
-        async with workload._one_step_at_a_time:
+        async with workload._gauntlet_step_lock:
             await _attempt(method, workload)
     except (NothingToDo, Avoided):
         return False

@@ -24,7 +24,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from random import Random
-from typing import TYPE_CHECKING, Any, ClassVar, Final
+from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeVar
 
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.targets.base import (
@@ -71,12 +71,20 @@ _MEANS: Final = {
     TRACED: "strace, and permission to trace the members",
 }
 
+T = TypeVar("T")
 Causes = tuple[Effect, ...] | None
 Params = Mapping[str, Any]  # JSON values only; drawn by the plan, recorded as they are
 
 
 class Refused(Exception):
     """The fault cannot be done here, and why, in one line."""
+
+
+def as_meant(fault: T) -> T:
+    """Returns the view of a fault or its class that `porcupine.subclasses` describes."""
+    from porcupine import subclasses  # loads the whole checker, which help and Tab must not wait for
+
+    return subclasses.as_meant(fault)
 
 
 def _nobody() -> str | None:
@@ -171,6 +179,14 @@ class Fault(ABC):
     changes: ClassVar[str] = ""
     """`members` or `users`, if it has to be the only one who changes those while it lasts."""
 
+    spans: dict[str, tuple[float, float | None]]
+    """Where it hits members in turn: from when each had its `causes`, until it served again or (None) the
+    end. In the event loop's time."""
+    measured: dict[str, float]
+    """Numbers for the checks, by name."""
+    files: list[str]
+    """The names of the files that it has damaged."""
+
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
         self.id = id
         self.params = params
@@ -184,15 +200,10 @@ class Fault(ABC):
         """The links that it hits, as `m1>m2` or `client>m1`."""
         self.paused: list[str] = []
         """The members that it has made stand still. They may not know what happened meanwhile."""
-        self.spans: dict[str, tuple[float, float | None]] = {}
-        """Where it hits members in turn: from when each had its `causes`, until it served again or (None) the
-        end. In the event loop's time."""
-        self.measured: dict[str, float] = {}
-        """Numbers for the checks, by name."""
-        self.files: list[str] = []
-        """The names of the files that it has damaged."""
         self.proof: list[str] = []
         """Observations that show its effect, for the report."""
+        meant = as_meant(self)
+        meant.spans, meant.measured, meant.files = {}, {}, []
 
     @classmethod
     def name(cls) -> str:
@@ -241,9 +252,11 @@ class Fault(ABC):
 
     def declared(self) -> Causes:
         """Its `causes`. A user's subclass of a built-in fault may do more than that one."""
+        from porcupine.subclasses import is_users_own  # late, as in `as_meant`
+
         declaring = next(kind for kind in type(self).__mro__ if "causes" in vars(kind))
         ours = [kind.__module__.startswith(f"{__package__}.") for kind in (declaring, type(self))]
-        return None if ours == [True, False] else self.causes
+        return None if ours == [True, False] or is_users_own(self, "causes") else as_meant(self).causes
 
     @property
     def who(self) -> str:

@@ -15,7 +15,7 @@ from typing import Any, Final
 from gauntlet.api.errors import RpcError
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.administrator import Administrator
-from gauntlet.harness.faults.fault import MEMBERS, Fault, FaultContext, Params, Refused
+from gauntlet.harness.faults.fault import MEMBERS, Fault, FaultContext, Params, Refused, as_meant
 from gauntlet.harness.faults.membership import Replacement
 from gauntlet.harness.faults.process import Kill, ProcessFault, until_it_serves
 from gauntlet.harness.targets.base import (
@@ -139,8 +139,8 @@ class Damaging(Replacing):
 
     seconds = (2.0, 4.0)
     _done = ""
-    _decided: bool | None = None  # did it serve or end in time? None: nobody has waited for that
-    _log: object = None  # as the member found it
+    __decided: bool | None = None  # did it serve or end in time? None: nobody has waited for that
+    __log: object = None  # as the member found it
 
     @abstractmethod
     async def damage(self, member: Member) -> str:
@@ -150,18 +150,19 @@ class Damaging(Replacing):
         member = self.target.members[name]
         await member.kill()
         self._done = await self.damage(member)
-        self.files += filter(None, [member.damaged_file])
+        as_meant(self).files.extend(filter(None, [member.damaged_file]))
         self.proof.append(self._done or f"{name} has no such file, and was only killed")
-        self._log = member.log_mark()
+        self.__log = member.log_mark()
         await member.restart()
 
     async def bring_back(self, name: str) -> None:
         member = self.target.members[name]
-        if self._decided is None:
-            await self._wait(member, HURRIED_SECONDS)
-        outcome = "ended" if member.pid is None else "went on" if self._decided else "did not serve"
+        if self.__decided is None:
+            await self.__wait(member, HURRIED_SECONDS)
+        outcome = "ended" if member.pid is None else "went on" if self.__decided else "did not serve"
         self.proof.append(f"{name} {outcome}")
-        if not self._decided and self.files and self._log is not None and member.log_mark() == self._log:
+        files = as_meant(self).files
+        if not self.__decided and files and self.__log is not None and member.log_mark() == self.__log:
             await member.leave()  # it has not accepted the file, and may yet refuse it
         mended = await member.mend_disk()
         if member.pid is None and (mended or len(self.target.members) < 3):
@@ -177,16 +178,16 @@ class Damaging(Replacing):
         member = self.target.members[self.members[0]]
         others = [each for each in self.target.members.values() if each is not member]
         for _ in range(PATIENCE):
-            await self._wait(member, DECIDED_SECONDS)
-            if self._decided:
+            await self.__wait(member, DECIDED_SECONDS)
+            if self.__decided:
                 break
             if all([await each.is_healthy() for each in others]):  # so it does not wait for a leader
-                await self._wait(member, HURRIED_SECONDS)
+                await self.__wait(member, HURRIED_SECONDS)
                 break
         return bool(self._done)
 
-    async def _wait(self, member: Member, seconds: float) -> None:
-        self._decided = await until_it_serves(member, seconds) or member.pid is None
+    async def __wait(self, member: Member, seconds: float) -> None:
+        self.__decided = await until_it_serves(member, seconds) or member.pid is None
 
 
 class BitFlip(Damaging):

@@ -22,7 +22,7 @@ from statistics import fmean
 from typing import Any
 
 from gauntlet.harness.faults.catalogue import FaultKind
-from gauntlet.harness.faults.fault import Fault
+from gauntlet.harness.faults.fault import Fault, as_meant
 from gauntlet.harness.faults.legacy import ALIASES, for_cluster_of
 
 _BURSTS = (1, 2, 3, 3, 4)
@@ -173,7 +173,7 @@ class _Drawing:
         end = min(candidate.end, max((each.end for each in phase.faults), default=0.0))
         if not comes or len(phase.faults) >= max(_BURSTS) or end - candidate.start < kind.seconds[0]:
             return phase
-        if any(each.fault.alone for each in phase.faults):
+        if any(as_meant(each.fault).alone for each in phase.faults):
             return phase
         self._count += 1
         return replace(phase, faults=(*phase.faults, replace(candidate, end=end)))
@@ -185,7 +185,7 @@ class _Drawing:
             fault = self._fitting(burst, room)
             if fault is not None:
                 burst.append(fault)
-                if fault.fault.alone:
+                if as_meant(fault.fault).alone:
                     break
         return burst
 
@@ -219,7 +219,7 @@ class _Drawing:
 
     def _fits(self, candidate: PlannedFault, burst: list[PlannedFault]) -> bool:
         """Judged over the whole phase, as if all of it overlapped: never too bold."""
-        if any(each.fault is candidate.fault or candidate.fault.alone for each in burst):
+        if any(each.fault is candidate.fault or as_meant(candidate.fault).alone for each in burst):
             return False
         if candidate.fault.changes and any(each.fault.changes == candidate.fault.changes for each in burst):
             return False

@@ -28,7 +28,7 @@ from typing import Any
 from gauntlet.harness.config import command_from, read_toml, seconds
 from gauntlet.harness.errors import unknown
 from gauntlet.harness.faults.command import Command
-from gauntlet.harness.faults.fault import LEADER, Fault
+from gauntlet.harness.faults.fault import LEADER, Fault, as_meant
 from gauntlet.harness.faults.legacy import for_cluster_of
 from gauntlet.harness.faults.plan import FaultPlan, Phase, PlannedFault
 from gauntlet.harness.faults.registry import FaultSpecError, parse_faults
@@ -61,7 +61,8 @@ def read_plan(path: Path, members: Sequence[str], seed: str, capabilities: Itera
                     if isinstance(table[name], str):
                         table[name] = command_from(path.parent, table[name])
                 faults.append(_fault(f"f{count}", table, members, allowed, random))
-            if len(faults) > 1 and (alone := [each.name for each in faults if each.fault.alone]):
+            alone = [each.name for each in faults if as_meant(each.fault).alone]
+            if len(faults) > 1 and alone:
                 raise FaultSpecError(
                     f"{alone[0]} cannot overlap other faults: give it a [[phase]] of its own"
                 )

@@ -14,7 +14,7 @@ from typing import Any, Final
 from gauntlet.api.errors import RpcError
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.administrator import Administrator, NotYet
-from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused
+from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused, as_meant
 from gauntlet.harness.spec import Version
 from gauntlet.harness.targets.base import PROCESS, PROGRAMS, Member, TargetError
 from gauntlet.harness.targets.programs import FOLLOWS, REFERENCE
@@ -146,14 +146,14 @@ class Restart(ProcessFault):
         """A rolling restart waits for each member."""
         member = self.target.members[name]
         now = asyncio.get_running_loop().time
-        self.spans[name] = (began := now()), None
+        as_meant(self).spans[name] = (began := now()), None
         code = await member.terminate(GRACE)
         self.proof.append(f"{name} ended with {code}")
         self.change(member)
         if self.params["rolling"]:
             await self.bring_back(name)
             if await until_it_serves(member):
-                self.spans[name] = began, now()
+                as_meant(self).spans[name] = began, now()
 
     def change(self, member: Member) -> None:
         """While it is down."""

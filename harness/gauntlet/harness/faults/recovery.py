@@ -79,7 +79,7 @@ class SnapshotRecovery(Fault):
         self.context.down.add(member.name)
         await self._leave()
         if self.params.get("new_leader"):
-            await self._move_the_lead([each.name for each in others])
+            await self.__move_the_lead([each.name for each in others])
         missed = await self._write(others, held + int(self.params["more_entries"]))
         await self._compact(others[0])
         if self.params["others"] == "idle":
@@ -117,7 +117,7 @@ class SnapshotRecovery(Fault):
             around = [link for link in links.all(PEER) if member.name in (link.dialer, link.target)]
             await links.block(self.id, around)
 
-    async def _move_the_lead(self, others: Sequence[str]) -> None:
+    async def __move_the_lead(self, others: Sequence[str]) -> None:
         """A leader that has sent a snapshot keeps its log for 30 s, and so sends no second one."""
         admin, leader = Administrator(self.context), self.context.leader()
         if leader is not None and leader in others:

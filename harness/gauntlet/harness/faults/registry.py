@@ -124,6 +124,7 @@ def _meant(word: str, known: dict[str, type[Fault]]) -> list[type[Fault]]:
 
 def _imported(name: str) -> type[Fault]:
     from porcupine.names import imported  # loads the whole checker, which help and Tab must not wait for
+    from porcupine.subclasses import is_users_own
 
     try:
         found: type[Fault] = imported("fault", name, Fault)
@@ -132,7 +133,8 @@ def _imported(name: str) -> type[Fault]:
     if found.__abstractmethods__:
         raise FaultSpecError(f"the fault {name} must define {', '.join(sorted(found.__abstractmethods__))}")
     causes: object = found.causes
-    if causes is not None and not (isinstance(causes, (tuple, list)) and all(map([*Effect].count, causes))):
+    listed = causes if isinstance(causes, tuple | list | set | frozenset) else [causes]
+    if is_users_own(found, "causes") and any(isinstance(cause, Effect) for cause in listed):
         names = ", ".join(each.name for each in Effect)
         raise FaultSpecError(f"the fault {name}: causes must be a tuple of Effect ({names}), not {causes!r}")
     return found
