@@ -14,6 +14,7 @@ from gauntlet.harness.bench.plan import BenchPlan, BenchPlanError, Usual
 from gauntlet.harness.bench.timed import TIMED
 from gauntlet.harness.errors import unknown
 from gauntlet.workloads.registry import find
+from porcupine.subclasses import as_meant
 
 MOST_UNITS: Final = 100_000
 """Events and the like that may be under way at once: more take longer than anybody measures."""
@@ -80,7 +81,7 @@ def check_loads(plan: BenchPlan) -> None:
 
 def _needs_whole_cluster(load: str) -> bool:
     if ":" in load:
-        return any(kind.needs_whole_cluster() for kind in find(load))
+        return any(as_meant(kind).needs_whole_cluster() for kind in find(load))
     return load in TIMED and TIMED[load].whole_store
 
 

@@ -11,6 +11,7 @@ from gauntlet.checkers.registry import find as find_check
 from gauntlet.harness.plan import Plan
 from gauntlet.workloads.registry import BUILT_IN, checks
 from gauntlet.workloads.workload import Swarm, Workload
+from porcupine.subclasses import as_meant
 
 MOST_STEPS: Final = 2_000_000  # of a run that is checked as a whole for a user's sake: some GB of memory
 _OF_OBJECTS: Final = frozenset({"set", "counter", "queue", "txn"})
@@ -37,10 +38,11 @@ def starts_again(kind: type[Workload], plan: Plan) -> bool:
 def needing_the_whole_run(plan: Plan) -> list[str]:
     """The names of the user's workloads and checks that have not declared that they work by epochs."""
     kinds = plan.workloads()
-    own = (kind for kind in kinds if kind not in BUILT_IN and kind.epoch_seconds == Workload.epoch_seconds)
+    usual = Workload.epoch_seconds
+    own = (kind for kind in kinds if kind not in BUILT_IN and as_meant(kind).epoch_seconds == usual)
     judging = (find_check(name) for name in (*checks(kinds), *plan.checks))
     return [
-        *(kind.name() for kind in own if not kind.by_epochs),
+        *(kind.name() for kind in own if not as_meant(kind).by_epochs),
         *(check.name for check in judging if check.module and not check.by_epochs),
     ]
 
@@ -54,7 +56,8 @@ def count_epochs(plan: Plan, replaceable: bool) -> int:
         return 1
     if not plan.epoch and needing_the_whole_run(plan) and plan.rate * plan.duration <= MOST_STEPS:
         return 1
-    seconds = plan.epoch or min(kind.epoch_seconds for kind in plan.workloads()) * max(1, plan.fault_scale)
+    lengths = (as_meant(kind).epoch_seconds for kind in plan.workloads())
+    seconds = plan.epoch or min(lengths) * max(1, plan.fault_scale)
     return math.ceil(plan.duration / seconds) if plan.epoch or plan.duration > 2 * seconds else 1
 
 

@@ -26,7 +26,7 @@ from gauntlet.workloads.maintenance import Maintenance
 from gauntlet.workloads.probe import Probe
 from gauntlet.workloads.registry import BUILT_IN, MIXED, checks
 from gauntlet.workloads.sizes import Sizes
-from gauntlet.workloads.workload import Place, Settings, Swarm, Workload, has_begun
+from gauntlet.workloads.workload import Place, Settings, Swarm, Workload, declared_needs, has_begun
 
 
 class Load:
@@ -199,7 +199,7 @@ class Load:
 def _needs(kind: type[Workload]) -> tuple[str, ...]:
     """A user's subclass of a built-in workload may take other steps."""
     declaring = next(each for each in kind.__mro__ if "needs" in vars(each))
-    return () if declaring in BUILT_IN and kind not in BUILT_IN else kind.needs
+    return () if declaring in BUILT_IN and kind not in BUILT_IN else declared_needs(kind)
 
 
 def _beside(run: PreparedRun) -> list[type[Workload]]:

@@ -47,6 +47,7 @@ from gauntlet.harness.tools.machine import require_linux
 from gauntlet.workloads.client import PATHS
 from gauntlet.workloads.registry import UnknownWorkload, checks
 from gauntlet.workloads.workload import Swarm, Workload
+from porcupine.subclasses import as_meant
 
 GROWN = 5  # members, where a workload or a fault adds some
 START_SECONDS = 30.0  # until every member serves
@@ -244,7 +245,7 @@ def _check_confinable(plan: Plan, target: Target) -> None:
         return
     beyond = [f"--flag={flag}" for flag in plan.flags if flag.startswith(LEASING)]
     for kind in plan.workloads():
-        if kind.needs_whole_cluster() or (kind.needs_auth and not target.user):
+        if as_meant(kind).needs_whole_cluster() or (kind.needs_auth and not target.user):
             beyond.append(f"--workload {plan.workload}")
     if beyond:
         raise NotPossible(

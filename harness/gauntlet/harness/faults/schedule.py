@@ -25,7 +25,7 @@ from itertools import chain
 from typing import Any, Protocol
 
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.faults.fault import Fault, FaultContext, Refused
+from gauntlet.harness.faults.fault import Fault, FaultContext, Refused, as_meant
 from gauntlet.harness.faults.legacy import also_with_target
 from gauntlet.harness.faults.plan import FaultPlan, Phase, PlannedFault
 from gauntlet.harness.faults.replacements import Replacements
@@ -134,7 +134,7 @@ class Schedule:
         faults = tuple(
             planned
             for planned in phase.faults
-            if quiet + planned.end + planned.fault.overhead <= left or planned.name in owed
+            if quiet + planned.end + as_meant(planned.fault).overhead <= left or planned.name in owed
         )
         return Phase(quiet if faults else 0.0, faults)
 
@@ -257,6 +257,7 @@ def _record(fault: Fault, start: int, end: int, evidence: Mapping[str, Any]) -> 
         """`end` is now."""
         return None if moment is None else end - round((asyncio.get_running_loop().time() - moment) * 1e9)
 
+    meant = as_meant(fault)
     return {
         "id": fault.id,
         "name": fault.name(),
@@ -266,11 +267,11 @@ def _record(fault: Fault, start: int, end: int, evidence: Mapping[str, Any]) -> 
         "start_ns": start,
         "end_ns": start if "refused" in evidence else end,
         "targets": fault.links or fault.members,
-        "measured": fault.measured,
-        "files": fault.files,
+        "measured": meant.measured,
+        "files": meant.files,
         "paused": fault.paused,
-        "effects": None if (declared := fault.declared()) is None else [str(each) for each in declared],
-        "spans": {member: list(map(ns, span)) for member, span in fault.spans.items()},
+        "effects": None if (declared := meant.declared()) is None else [str(each) for each in declared],
+        "spans": {member: list(map(ns, span)) for member, span in meant.spans.items()},
         "only_holds": fault.only_holds,
         "keeps_leader": fault.keeps_leader,
         "noticeable": fault.noticeable,

@@ -27,6 +27,7 @@ from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.schema import Played
 from gauntlet.harness.targets import TargetOptions, create_target
 from msgspec import Struct
+from porcupine.subclasses import as_meant
 
 EPISODES: Final = 10  # of a run
 ALONE: Final = "alone"  # the role of a single member
@@ -141,7 +142,7 @@ class _Drawing:
         self._faults = [
             kind.name() for kind in kinds if not kind.refusal(target.capabilities, target.member_names)
         ]
-        self._crashing = {kind.name() for kind in kinds if Effect.RESTART in (kind.causes or ())}
+        self._crashing = {kind.name() for kind in kinds if Effect.RESTART in (as_meant(kind).causes or ())}
         self._names = [*stimuli.steps(plan, target), *self._faults]
         self._actions = [name for name in ACTIONS if name == MEANWHILE or name in self._faults]
         self._known = {
