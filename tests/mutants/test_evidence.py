@@ -293,7 +293,7 @@ def test_a_long_run_adds_the_counts_of_its_epochs(run):
     assert "By guarantee" in result.report.read_text()
 
 
-@pytest.mark.parametrize("wrong", [Effect.PAUSE, ("paws",), 3, [["pause"]]])
+@pytest.mark.parametrize("wrong", [Effect.PAUSE, (Effect.PAUSE, "paws"), {Effect.PAUSE}])
 def test_wrong_causes_are_refused(run, monkeypatch, wrong):
     monkeypatch.setattr(Declared, "causes", wrong)
     with pytest.raises(HarnessError, match="causes must be a tuple"):
