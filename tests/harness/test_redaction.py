@@ -1,8 +1,11 @@
 """Credentials by their form, and in what a plan shows of itself."""
 
 import base64
+import itertools
 import json
+import random
 import shlex
+import string
 
 import pytest
 from gauntlet.harness.engine.prepare import prepare
@@ -12,7 +15,15 @@ from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.plan import Plan, PlanError
 from gauntlet.harness.records.lines import LineWriter
-from gauntlet.harness.redaction import redact, redact_arguments, redact_logs, remember
+from gauntlet.harness.redaction import (
+    redact,
+    redact_arguments,
+    redact_bytes,
+    redact_json,
+    redact_logs,
+    remember,
+    remember_arguments,
+)
 from gauntlet.harness.transport.credentials import Credentials
 
 SECRET = "s3cr3t,Xy"
@@ -62,6 +73,13 @@ def test_so_is_a_token(token):
         "docker run --user 1000:1000 etcd:3.7@sha256:abc",
         "proxy:grpc@3.7.4:endpoints:http://a:2379,http://b:2379",
         "etcdserver: authentication failed, invalid user ID or password",
+        "app -token-ttl 5 -auth-token simple --no-password host --private-key ~/.ssh/id -u http://a:1",
+        "ssh user@host ssh://Deploy7x@host git+ssh://git@host postgres://app@db docker://etcd@sha256:abc",
+        "cannot get a token: context deadline exceeded; authorization: denied for this user",
+        '{"auth-token":"simple","key":"/a/token","password":null,"secret":{"a":1},"user":"a:b"}',
+        "--- PASS: TestPut (0.01s)",
+        "open /run/secrets/password: permission denied",
+        "docker:example/vault-secret:1.2 -v secret:/mnt endpoints:token:2379",
     ],
 )
 def test_what_only_looks_like_one_stays(text):
@@ -75,6 +93,161 @@ def test_how_a_secret_begins_does_not_matter(secret):
         "A_TOKEN=REDACTED",
         "REDACTED",
     )
+
+
+NAMES = [
+    *(
+        "password",
+        "etcd-password",
+        "providers.etcd.password",
+        "DB_PASSWORD",
+        "dbPassword",
+        "passwd",
+        "db-pass",
+    ),
+    *("token", "auth_token", "X-Api-Key", "apiKey", "client_secret", "secret-access-key", "mysql_pwd"),
+]
+IN_TEXT = [
+    *(
+        "app -NAME VALUE -v",
+        "app --NAME  VALUE",
+        "app -NAME=VALUE -v",
+        "app --NAME 'VALUE'",
+        'a -NAME "VALUE"',
+    ),
+    *("app --NAME \\\n  VALUE", "env NAME=VALUE app", "https://h/?NAME=VALUE&a=1", "Server=h;NAME=VALUE;a=1"),
+    *("{'NAME': 'VALUE', 'a': 1}", "{b'NAME': b'VALUE'}", '{"NAME" : "VALUE"}', r'"{\"NAME\":\"VALUE\"}"'),
+    *("f(NAME='VALUE')", "env['NAME'] = 'VALUE'", "[('NAME', 'VALUE')]", "['app', '-NAME', 'VALUE', '-v']"),
+    *("NAME: VALUE", "a:\n  - NAME: VALUE # mine\n  - b: c", "NAME: 'VALUE'", "a: {NAME: VALUE, b: c}"),
+    *("NAME: |\n  VALUE\nb: c", "- name: NAME\n  value: VALUE\n", '{"name": "NAME", "value": "VALUE"}'),
+    *("12:00 got NAME: VALUE", "{User:a NAME:VALUE}", 'NAME:"VALUE"', "NAME = VALUE\n", "<NAME>VALUE</NAME>"),
+    "é İ \udcff NAME=VALUE",
+]
+WITHOUT_A_NAME = [
+    *(f"{scheme}://VALUE@host:1/a" for scheme in ("nats", "https", "redis", "amqps", "git+https")),
+    *("https://VALUE:x-oauth-basic@host", "https://VALUE:@host", "http://a:VALUE@m1:1,http://a:VALUE@m2:1"),
+    *(
+        "--dsn=app:VALUE@tcp(db)/kine",
+        "sshpass -p VALUE ssh a@b",
+    ),
+    *(
+        "a -user root:VALUE b",
+        "a --etcd.user=root:VALUE",
+        "['curl', '-u', 'root:VALUE']",
+        "sent Bearer VALUE",
+    ),
+    *(
+        header.replace("VALUE", f"{scheme}VALUE")
+        for scheme in ("", "Bearer ", "basic ", "Token ", "ApiKey ", "SSWS ", "AWS4-HMAC-SHA256 ", "custom ")
+        for header in (
+            *("Authorization: VALUE", "curl -H 'Proxy-Authorization: VALUE' h", "HTTP_AUTHORIZATION=VALUE"),
+            *('{"authorization": "VALUE"}', "(('authorization', 'VALUE'),)", "map[Authorization:[VALUE]]"),
+        )
+    ),
+]
+
+
+def generated_secrets(count):
+    draws = random.Random(1)
+    characters = string.ascii_letters + string.digits + "-_.~+"
+    return ["".join(["X7", *draws.choices(characters, k=draws.randint(6, 40)), "q"]) for _ in range(count)]
+
+
+def test_every_name_in_every_spelling():
+    forms = [form.replace("NAME", name) for form, name in itertools.product(IN_TEXT, NAMES)] + WITHOUT_A_NAME
+    wrong = {
+        form: redacted
+        for form, secret in zip(forms, generated_secrets(len(forms)), strict=True)
+        if (redacted := redact(form.replace("VALUE", secret))) != form.replace("VALUE", "REDACTED")
+    }
+    assert not wrong
+
+
+def test_every_name_in_a_list_of_arguments():
+    forms = [["-NAME", "VALUE"], ["--NAME", "VALUE"], ["-NAME=VALUE"], ["NAME=VALUE"], ["--env=NAME=VALUE"]]
+    lists = [[word.replace("NAME", name) for word in form] for form in forms for name in NAMES]
+    lists += [["-user", "a:VALUE"], ["--etcd-user=a:VALUE"], ["sshpass", "-p", "VALUE"]]
+    for words, secret in zip(lists, generated_secrets(len(lists)), strict=True):
+        given = ["app", *(word.replace("VALUE", f"{secret} 'a&b") for word in words), "-v"]
+        expected = ["app", *(word.replace("VALUE", "REDACTED") for word in words), "-v"]
+        assert redact_json(given) == list(redact_arguments(given)) == expected
+
+
+@pytest.mark.parametrize(
+    ("form", "secret"),
+    [
+        ("password: {}\nuser: a", "two words; and & more"),
+        ('{{"password": "{}", "a": "b"}}', r"say \"this\" \\"),
+        ('{{"password": {}}}', "271828"),
+        ("Authorization: Digest {}", 'username="a", nonce="b c", response="d"'),
+        ("Authorization: Token {}", "swordfish"),
+        ('{{"/db/password":"{}', "cut-off"),
+        ("/db/password: {}", "{hunter22"),
+        ("nats://{}@host", "swordfish"),
+        ("Set-Cookie: {}", "id=a1b2; Path=/"),
+    ],
+)
+def test_a_secret_of_any_shape_goes_whole(form, secret):
+    assert redact(form.format(secret)) == form.format("REDACTED")
+
+
+def test_a_field_of_a_record_is_known_by_its_name():
+    kept = {"ttl": "5", "token": "", "revoke-token": "revoke-token needs users", "members": ["m1"]}
+    assert redact_json({"api_token": "a b", **kept}) == {"api_token": "REDACTED", **kept}
+
+
+def test_a_longer_name_is_another_option():
+    for name, end in itertools.product(NAMES, ("-file", "_ttl", ".path", "-stdin")):
+        words = (f"--{name}{end}", "value", f"-{name}{end}=value", f"{name}{end}:", "value")
+        assert redact_arguments(words) == words
+        assert redact(" ".join(words)) == " ".join(words)
+
+
+USABLE = (
+    "gauntlet run --target etcd:/home/WORD/.cache/WORD/etcd --out WORD/run --prefix /WORD/a-WORD"
+    " --flag=--endpoint=WORD://db/WORD?a=1 -- ./WORD.sh WORD_test"
+)
+
+
+@pytest.mark.parametrize(
+    "word",
+    ["postgres", "gauntlet", "etcd", "root", "123456", "2718281", "swordfish", "my-project", "Billing"],
+)
+def test_a_password_that_reads_like_a_name_leaves_paths_and_keys(monkeypatch, word):
+    monkeypatch.setenv("DB_PASSWORD", word)
+    words = tuple(USABLE.replace("WORD", word).split())
+    assert redact_arguments(words) == words
+    assert redact_bytes(line := " ".join(words).encode()) == line
+
+
+@pytest.mark.parametrize(
+    "word", ["INVALID", "unknown", "register", "reference", "client-cut", "restart", "271828"]
+)
+def test_our_own_words_and_numbers_are_removed_from_logs_only(monkeypatch, word):
+    monkeypatch.setenv("DB_PASSWORD", word)
+    assert redact_arguments(["app", word]) == ("app", word)
+    assert redact_json({"effects": [word]}) == {"effects": [word]}
+    assert redact_bytes(f"it is {word}.".encode()) == b"it is " + b"*" * len(word) + b"."
+
+
+def test_the_name_of_the_working_directory_stays_in_paths(monkeypatch, tmp_path):
+    (folder := tmp_path / "app2go").mkdir()
+    monkeypatch.chdir(folder)
+    remember("app2go")
+    assert redact(f"{folder}/run has app2go") == f"{folder}/run has REDACTED"
+
+
+@pytest.mark.parametrize("secret", ["swordfish", "my-little-pony", "hunter22", SECRET])
+@pytest.mark.parametrize("form", ["{}", "it is {}.", "--pin={}", "a -p{}", "u:{}@h", "\x1b[1m{}", r"a\n{}"])
+def test_a_secret_of_the_environment_is_removed_where_it_stands_alone(monkeypatch, secret, form):
+    monkeypatch.setenv("DB_PASSWORD", secret)
+    assert Plan(f"command:store {form.format(secret)}").redacted().target.endswith(form.format("REDACTED"))
+
+
+def test_one_that_looks_like_nothing_else_is_removed_everywhere(monkeypatch):
+    monkeypatch.setenv("DATABASE_URL", "postgres://app:hunter22@db/app")
+    remember_arguments([])
+    assert redact("postgres://db/hunter22/xhunter22x") == "postgres://db/REDACTED/xREDACTEDx"
 
 
 def test_nor_how_a_shell_quotes_it():

@@ -1,11 +1,22 @@
 """Takes credentials out of text that Gauntlet prints or saves.
 
-A credential is known by its form, or because this process was given it:
+A secret is known by its form:
 
-    the password of a URL, and of --user NAME:PASSWORD
-    the value of a variable, an option or a JSON field whose name ends in password, secret, token or the like
-    a private key in PEM, a bearer token, a JWT, a simple token of etcd
-    whatever `remember` was told, also where it stands alone
+    the value of a variable, an option or a field whose name ends in password, secret, token or the like
+    the password or token of a URL, and the password of --user NAME:PASSWORD
+    an Authorization or Cookie header, a private key in PEM, a JWT, a simple token of etcd
+
+A secret that this process was given is remembered, and then found without a form too. Where it is removed
+depends on whether the same characters could be there by chance:
+
+1. One that looks like nothing else is removed wherever it occurs.
+2. One that reads like a name is removed where it stands alone, and so not from a path, a URL, a key or a
+   longer name.
+3. A number, or a word that Gauntlet itself uses, is removed like that from logs only.
+4. A short secret or a well-known default, such as `postgres`, is not remembered.
+
+Logs are long, and `re` is fast only where a pattern begins with a literal. So a keyword is looked for first,
+and a form is tried only where the keyword is.
 """
 
 from __future__ import annotations
@@ -13,63 +24,189 @@ from __future__ import annotations
 import json
 import os
 import re
+import sys
 import threading
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from functools import cache
+from functools import cache, lru_cache
 from pathlib import Path
-from typing import Any, Final
-from urllib.parse import quote, unquote
+from typing import Any, Final, NamedTuple
+from urllib.parse import quote, quote_plus, unquote
+
+Span = tuple[int, int]
 
 REDACTED: Final = "REDACTED"
 SHORTEST: Final = 6  # characters of a secret that is looked for on its own; `root` is a word of any log
 _CHUNK: Final = 1 << 18  # bytes of a log at a time
+_LOOK_BACK: Final = 120  # characters before the end of a keyword that show how it is used
 
-_NAME: Final = (
-    r"(?:pass(?:word|wd|phrase)|secret|token(?<!cluster.token)|(?:[-_]|pg)pass|[-_]pwd"
-    r"|(?:api|secret|access|private)[-_]?key)"
-    r"(?!(?<=auth.token)[= \0](?:simple|jwt)\b)"  # etcd's --auth-token names a kind of token
+# The patterns ignore case, except within (?-i:). In each form, the last group that matched is the secret.
+
+_NAME_ENDS: Final = (
+    r"pass(?:word|wd|phrase|code|(?<!bypass)(?<!compass))\d?",
+    r"secret(?:[-_.]?(?:id|key|key[-_.]?base))?",
+    r"token(?<!cluster.token)",
+    r"api[-_.]?key",
+    r"acc(?:ess|ount)[-_.]?key",
+    r"private[-_.]?key",
+    r"key(?:(?<=master.key)|(?<=signing.key)|(?<=encryption.key))",
+    r"pw(?<=[-_.;\"']pw)d?",
+    r"auth(?:(?<=basic.auth)|(?<=masterauth)|(?<=rediscli_auth))",
 )
-_USER: Final = r"(?:--(?:dest-)?user(?:name)?[= ]|(?<!\S)-u ?|ETCDCTL_USER=)"
-# In a shell's text, where $NAME is a reference unless it stands in single quotes.
-_VALUE: Final = r"""(?:'([^'\n]*)'|\\?"(?!\$)([^"\n]*?)\\?"|(?!\$)((?:\\ |[^\s'"&;\\])+))"""
-_HARMLESS: Final = r"(?i)|true|false|yes|no|on|off|(en|dis)abled|\d{1,3}|\{\w+\}"  # switches, counts, fields
-_FORMS: Final = (  # in each, the last group that matched is the secret
-    r"""://[^\s:/@'"]*:(?!\d+[/,])([^\s'"]+)@""",
-    r"endpoints:(?:https?://)?+[^\s:@]*:(\S+)@",
-    rf"(?i){_NAME}={_VALUE}",
-    rf"(?i)--[\w-]*?{_NAME} +(?!--){_VALUE}",
-    rf"""(?i){_NAME}(?:\\?":| =) ?\\?"([^"\\\n]*)""",
-    rf"(?i)(?:password|-token|api-key): +{_VALUE}",
-    rf"""{_USER}(?!\d+:\d)(?:'[^'\n:]+:([^'\n]*)|"[^"\n:]+:(?!\$)([^"\n]*)|[\w.@-]+:{_VALUE})""",
-    r"(?i)authorization: *(?:bearer |basic )?([\w.~+/=-]{8,})",
-    r"-----BEGIN [A-Z ]*PRIVATE KEY-----(?:\s|\\n)*((?s:.)*?)(?:\s|\\n)*(?:-----END|\Z)",
-    r"(eyJ[\w-]+\.eyJ[\w-]+\.[\w-]+)",
-    r"\b([A-Za-z]{16}\.\d+)\b",
+_NAME: Final = rf"(?:{'|'.join(_NAME_ENDS)})"
+_AUTH_KIND: Final = r"(?<=auth.token)\W+(?:simple|jwt)\b"  # follows etcd's --auth-token, and is no token
+_SWITCH: Final = r"(?:no|ask|prompt|skip|show|hide|print|use|with|without)-"  # --no-password takes no value
+_OPTION: Final = rf"(?<![\w.-])--?(?!-|{_SWITCH})[\w.-]*"
+_FIELD: Final = r"(?<![/\w.-])[\w.-]*"  # a whole name that is not the end of a path
+_YAML_KEY: Final = r"(?m:^)[ \t-]*(?!(?-i:PASS)\b)[\w.-]+"  # `--- PASS: TestPut` is a line of Go's tests
+_NO_PLAIN_NOUN: Final = r"(?<!(?<![\w.-])pass)"  # not `second pass: 12ms`
+_QUOTE: Final = r"""\\?["']"""  # which is escaped inside a JSON string
+_QUOTED: Final = r"""b?(?:'((?:[^'\\\n]|\\.)*)'|"((?:[^"\\\n]|\\.)*)"|\\"(.*?)(?<!\\)\\")"""
+_CHARACTER: Final = r"""(?:\\[^nt"'\n]|[^\s'"&;\\])"""  # of a value without quotes
+_REFERENCE: Final = r"""\\?"?\$[\w{(]"""  # $NAME, outside single quotes
+_STRING: Final = rf"(?:{_QUOTED}|{_QUOTE}({_CHARACTER}+))"  # whose end may have been cut off
+_VALUE: Final = rf"(?!{_REFERENCE})(?:{_STRING}|({_CHARACTER}+))"
+# A value without quotes in a mapping, less the punctuation that follows it.
+_ITEM: Final = rf"""(?!{_REFERENCE}|b?{_QUOTE}|\{{\w+\}})({_CHARACTER}+?)[,)}}\]]*+(?!{_CHARACTER})"""
+_PLAIN_WORD: Final = r"(?-i:[a-z]{1,14})(?![\w+/=~@$%!#*-]|\.\w)"
+_PROSE: Final = r"(?-i:[a-z]{1,14}(?:,? [a-z]|:))"  # as in `invalid token: it has expired`
+
+# How a name gets its value. Each row is the text up to the end of the name, and the text after it.
+_ASSIGNMENTS: Final = (
+    ("", rf"={_VALUE}"),  # DB_PASSWORD=x, -password=x
+    (_OPTION, rf"[ \t]+(?:\\\n[ \t]*)?(?!--|= ){_VALUE}"),  # --db.password x
+    (rf"{_OPTION}|\(b?['\"][\w.-]*", rf"{_QUOTE},\s*(?!{_QUOTE}--){_QUOTED}"),  # ['--password', 'x']
+    ("", rf"(?:{_QUOTE}\]?)?[ \t]*(?::|=|:=|=>)[ \t]*\[?{_STRING}"),  # {'password': 'x'}
+    (_FIELD, rf"{_QUOTE} ?: ?(?![\[{{]){_ITEM}"),  # {"password": 271828}
+    ("", rf"(?:{_QUOTE},)?\s+(?:{_QUOTE})?value(?:{_QUOTE})?: *{_VALUE}"),  # name: DB_PASSWORD, value: x
+    ("", r"[ \t]+=[ \t]*(?!\$)([^\s'\"(\[]+)[ \t\r]*(?m:$)"),  # password = x
+    (r"<[\w.-]*", r">([^<\n]+)</"),  # <password>x</password>
+    (_YAML_KEY, r": +[|>][-+]?\r?\n([ \t]++)(\S.*(?:\n\1.*)*)"),  # password: |, and the block below it
+    (_YAML_KEY, r":[ \t]++(?![$'\"|>{\[#])(.{,999}?\S)(?: +#|[ \t\r]*(?m:$))"),  # password: x y
+    (rf"{_FIELD}(?:password|passwd|passphrase|[-_][a-z]+)", rf":[ \t]+{_ITEM}"),  # {a: 1, password: x}
+    (_NO_PLAIN_NOUN, rf":[ \t]+(?!{_PROSE}){_ITEM}"),  # got token: x
+    # Go's {User:a Password:x}, but neither an image with its tag nor a host with its port.
+    (rf"(?<![^\s{{,'\"])[\w.-]+{_NO_PLAIN_NOUN}", rf":(?![/:]|\d{{1,5}}\b){_ITEM}"),
+)
+# The NAME: of NAME:PASSWORD, which is not Docker's UID:GID.
+_ACCOUNT: Final = r"(?!(?:\d+|\$\w+):\d)[^\s:'\"]+:(?!//)"
+_LOGIN: Final = rf"""(?:'{_ACCOUNT}([^'\n]*)|"{_ACCOUNT}(?!\$)([^"\n]*)|{_ACCOUNT}{_VALUE})"""
+_USER: Final = rf"(?:{_OPTION}user(?:name)?|(?<![^\s\0'\"])(?-i:-u)|etcdctl_user)"
+_HEADER: Final = rf"(?:{_QUOTE}\]?)?(?: ?[:=] ?|, (?=b?{_QUOTE}))\[?(?:b?{_QUOTE})?"  # up to its value
+_PARAMETER: Final = r"""\w+=(?:\\?"[^"\n]*"|[^\s,"'\\]+)"""
+_CREDENTIAL: Final = r"""(?!\$)[^\s'"\\,\]}]"""
+_SCHEME: Final = r"(?:bearer|basic|token|(?-i:(?:[A-Z][a-z]{2,})+|[A-Z]{2,8}\d?)(?:-\w+)*)"
+_AUTHORIZATION: Final = (
+    rf"[\w-]+ +((?:{_PARAMETER}, ?)+{_PARAMETER})",  # Digest username="a", response="x"
+    rf"{_SCHEME} +(?:{_QUOTED}|{_ITEM})",
+    rf"[a-z]{{1,12}} +(?!{_PLAIN_WORD}){_ITEM}",  # a scheme in lower case, unless a sentence goes on
+    rf"(?![a-z]+ \$)({_CREDENTIAL}{{8,}})",  # no scheme
+)
+# The forms, in rows as above, by the keyword that is looked for in the text in lower case.
+_AFTER_KEYWORDS: Final = {
+    **dict.fromkeys((rf"{end}\b(?!{_AUTH_KIND})" for end in _NAME_ENDS), _ASSIGNMENTS),
+    r"user(?:name)?\b": ((_USER, rf"(?:[= ]|{_QUOTE}, ?){_LOGIN}"),),
+    r"-u(?<![^\s'\"]-u)": ((_USER, rf"(?:{_QUOTE},)? ?{_LOGIN}"),),
+    "sshpass -p": (("", rf" ?{_VALUE}"),),
+    "authorization": tuple(("", _HEADER + value) for value in _AUTHORIZATION),
+    "bearer ": (("", rf"(?!{_PLAIN_WORD})([\w.~+/=-]{{8,}})"),),
+    "cookie": (("", rf"""{_HEADER}([\w.-]+=[^\r\n'"\\]+)"""),),
+}
+
+# In these URLs, what stands before the @ without a password is the name of a user.
+_HAS_USERS: Final = r"(?<=ssh://)|(?<=ftp://)|(?<=scp://)|(?<=rsync://)"
+_USER_NAME: Final = r"(?<!nats://)(?<!redis://)(?<!rediss://)(?-i:[a-z][a-z_.-]{0,15}\d{0,2})@"
+# Each row is a text without which the form cannot occur, and the form.
+_OTHER_FORMS: Final = (
+    ("@", r"""://[^\s:/@'"]*+:(?!\d+[/,]|x-oauth-basic@)((?:(?!://)[^\s'"])+)@"""),  # ://user:x@host
+    ("@", rf"""://(?!{_HAS_USERS}|{_USER_NAME})([^\s:/@'",]++)(?::|:x-oauth-basic)?@(?!sha256:)"""),
+    ("endpoints:", r"endpoints:(?:https?://)?+[^\s:@]*:(\S+)@"),
+    ("@tcp(", r"""(?<![^\s='"])[\w.-]+:(?!//)([^\s'"]+)@tcp\("""),  # a data source of Go's MySQL driver
+    (
+        "PRIVATE KEY",
+        r"-----BEGIN [A-Z ]*PRIVATE KEY[A-Z ]*-----(?:\s|\\n)*((?s:.)*?)(?:\s|\\n)*(?:-----END|\Z)",
+    ),
+    (".eyJ", r"(eyJ[\w-]+\.eyJ[\w-]+\.[\w-]+)"),
+    (".", r"\.(?<=[A-Za-z]{16}\.)(?<=\b(?=([A-Za-z]{16}\.\d+)\b).{17})"),  # a simple token, from its dot
+)
+# Arguments that are a secret or end in one. A NUL separates them from the two arguments before.
+_ARGUMENTS: Final = (
+    rf"{_OPTION}{_NAME}(?!{_AUTH_KIND})\0(?!--)",
+    rf"\0[\w:.=-]*?{_NAME}(?!{_AUTH_KIND})=",
+    rf"(?:{_USER}\0|\0{_USER}=){_ACCOUNT}",
+    r"sshpass\0-p\0",
+)
+_HARMLESS: Final = (
+    r"|true|false|yes|no|on|off|(?:en|dis)abled|null|none|<?nil>?|\d{1,3}"  # switches and counts
+    r"|\{\w+\}|[|>=][-+]?|[\[{]"  # a field to be filled in, or the start of something else
+    r"|(?-i:(?:[~.]|\.\.|/[a-z0-9_.-]+)(?:/[a-z0-9_.-]+)+)"  # the path of a file that has the secret
 )
 
-_known: frozenset[str] = frozenset()
+_DEFAULTS: Final = (
+    *("123456", "12345678", "changeit", "changeme", "example", "gauntlet", "grafana", "mariadb"),
+    *("minioadmin", "mongodb", "password", "postgres", "postgresql", "rabbitmq", "secret"),
+)
+_WORD: Final = r"(?-i:[A-Z]?[a-z]{1,12}|[A-Z]{1,12}|\d{1,10})"
+_READS_LIKE_A_NAME: Final = rf"{_WORD}(?:[-_.]{_WORD}){{0,2}}"
+# What stands alone may also follow an escape, a colour code, or the -p that some clients join a password to.
+_BEGINS_ALONE: Final = r"(?<![\w/])(?<!\w[-.])|(?<=\\[nt])|(?<=%[0-9A-F]{2})|(?<=\dm)|(?<=(?<!\S)-p)"
+_ENDS_ALONE: Final = r"(?![\w/]|[-.]\w|://)"
+
+
+class _Secret(NamedTuple):
+    text: str
+    only_alone: bool
+    only_in_logs: bool
+
+
+_known: frozenset[_Secret] = frozenset()
 _adding = threading.Lock()
 
 
 @cache
-def _forms() -> list[re.Pattern[str]]:
-    return list(map(re.compile, _FORMS))
+def _pattern(source: str, flags: re.RegexFlag = re.IGNORECASE) -> re.Pattern[str]:
+    """Compiles a pattern when it is first needed, because every command imports this module."""
+    return re.compile(source, flags)
 
 
-def _by_form(text: str) -> Iterator[tuple[int, int]]:
-    for form in _forms():
-        for found in form.finditer(text):
-            if found.lastindex and not re.fullmatch(_HARMLESS, found[found.lastindex]):
-                yield found.span(found.lastindex)
+def _matches(text: str) -> Iterator[re.Match[str]]:
+    lower_case = text.encode("ascii", "replace").decode().lower()  # of the same length
+    for keyword, forms in _AFTER_KEYWORDS.items():
+        end = 0
+        while name := _pattern(keyword, re.NOFLAG).search(lower_case, end):
+            end = name.end()
+            for before, after in forms:
+                found = _pattern(after).match(text, end)
+                if found and _pattern(rf"(?:{before})\Z").search(text, max(0, end - _LOOK_BACK), end):
+                    yield found
+                    end = found.end()
+                    break
+    for sign, form in _OTHER_FORMS:
+        if sign in text:
+            yield from _pattern(form).finditer(text)
 
 
-def _pieces(text: str) -> Iterator[tuple[str, str]]:
-    """The text as pairs of what stays, and the secret that follows it; the last has none."""
-    spans = list(_by_form(text))
+def _by_form(text: str) -> Iterator[Span]:
+    for found in _matches(text):
+        if found.lastindex and not _pattern(_HARMLESS).fullmatch(found[found.lastindex]):
+            yield found.span(found.lastindex)
+
+
+def _remembered(text: str, is_log: bool) -> Iterator[Span]:
     for secret in _known:
-        if secret in text:
-            spans += (found.span() for found in re.finditer(re.escape(secret), text))
+        if secret.text in text and (is_log or not secret.only_in_logs):
+            for found in re.finditer(re.escape(secret.text), text):
+                if not secret.only_alone or _stands_alone(text, *found.span()):
+                    yield found.span()
+
+
+def _stands_alone(text: str, start: int, end: int) -> bool:
+    return bool(_pattern(_BEGINS_ALONE).match(text, start) and _pattern(_ENDS_ALONE).match(text, end))
+
+
+def _pieces(text: str, is_log: bool = False) -> Iterator[tuple[str, str]]:
+    """The text as pairs of what stays, and the secret that follows it; the last has none."""
+    spans = [*_by_form(text), *_remembered(text, is_log)]
     done = 0
     for start, end in sorted(spans, key=lambda span: (span[0], -span[1])):
         if end > done:
@@ -79,16 +216,48 @@ def _pieces(text: str) -> Iterator[tuple[str, str]]:
 
 
 def remember(*secrets: str) -> None:
-    """From now on these are redacted wherever they stand, also as JSON and URLs spell them."""
+    """From now on these are redacted without a form too, also as JSON and URLs spell them."""
     global _known
     spellings = {
-        spelling
+        _classified(spelling)
         for secret in secrets
-        if len(secret) >= SHORTEST and secret != REDACTED
-        for spelling in (secret, json.dumps(secret)[1:-1], quote(secret, errors="replace"), unquote(secret))
+        for spelling in _spellings(secret)
+        if len(secret) >= SHORTEST and secret != REDACTED and secret.lower() not in _DEFAULTS
     }
     with _adding:
         _known |= spellings
+
+
+def _spellings(secret: str) -> set[str]:
+    in_urls = quote(secret, errors="replace"), quote_plus(secret, errors="replace"), unquote(secret)
+    return {secret, json.dumps(secret)[1:-1], *in_urls}
+
+
+def _classified(secret: str) -> _Secret:
+    if _pattern(_READS_LIKE_A_NAME).fullmatch(secret):
+        return _Secret(secret, only_alone=True, only_in_logs=secret.isdigit() or _is_our_word(secret))
+    return _Secret(secret, only_alone=_names_a_directory_in_use(secret), only_in_logs=False)
+
+
+@cache
+def _is_our_word(word: str) -> bool:
+    """Says whether Gauntlet's source has the word, as it has every verdict, option, fault and field name."""
+    wanted = word.lower().encode()
+    whole_word = re.compile(rb"\b%b\b" % re.escape(wanted))
+    for folder in sys.modules["gauntlet"].__path__:
+        for path in Path(folder).rglob("*.py"):
+            source = path.read_bytes().lower()
+            if wanted in source and whole_word.search(source):
+                return True
+    return False
+
+
+def _names_a_directory_in_use(secret: str) -> bool:
+    """Says whether it is part of the path of the working directory, of the user's home or of Python."""
+    paths = [os.path.expanduser("~"), sys.prefix]
+    with suppress(OSError):
+        paths.append(os.getcwd())
+    return any(secret in Path(path).parts for path in paths)
 
 
 def remember_token(token: str) -> None:
@@ -98,47 +267,70 @@ def remember_token(token: str) -> None:
 
 
 def remember_arguments(words: Sequence[str]) -> None:
-    """The secrets among the arguments or variables of a program, which may print them in any form."""
-    for before, word in zip(("", *words), words, strict=False):
-        remember(_whole_value(before, word), *(word[start:end] for start, end in _by_form(word)))
+    """Remembers the secrets among a program's arguments or variables, which it may print in any form, and
+    those of the environment, which the arguments may repeat."""
+    inherited = (secret for name, value in os.environ.items() for secret in _secrets_of_variable(name, value))
+    within = (word[start:end] for word in words for start, end in _by_form(word))
+    remember(*inherited, *filter(None, _whole_values(words)), *within)
 
 
-def remember_environment() -> None:
-    """The secrets among the variables that programs inherit."""
-    remember(*(_whole_value("", f"{name}={value}") for name, value in os.environ.items()))
+@cache
+def _secrets_of_variable(name: str, value: str) -> tuple[str, ...]:
+    if whole := _whole_value("", f"{name}={value}"):
+        return (whole,)
+    is_url = "://" in value and "@" in value
+    return tuple(value[start:end] for start, end in _by_form(value)) if is_url else ()
 
 
+def _whole_values(words: Sequence[str]) -> list[str]:
+    return [
+        _whole_value("\0".join(words[max(0, place - 2) : place]), word) for place, word in enumerate(words)
+    ]
+
+
+@lru_cache(maxsize=1024)
 def _whole_value(before: str, word: str) -> str:
     """Where an argument is a secret or ends in one, that may hold spaces and quotes."""
-    found = re.fullmatch(
-        rf"(?s)(?:(?i:--[\w-]*{_NAME}\0(?!--)|[^\0]*\0[\w:.-]*{_NAME}=)"
-        r"|(?:(?:-u|--user)\0|[^\0]*\0(?:--user|ETCDCTL_USER)=)(?!\d+:\d)[^:]+:)(.+)",
-        f"{before}\0{word}",
-    )
-    return found[1] if found and not re.fullmatch(_HARMLESS, found[1]) else ""
+    for form in _ARGUMENTS:
+        for found in _pattern(rf"{form}([^\0]+)\Z").finditer(f"{before}\0{word}"):
+            if not _pattern(_HARMLESS).fullmatch(found[1]):
+                return found[1]
+    return ""
 
 
 def redact(text: str) -> str:
-    return "".join(kept + REDACTED * bool(secret) for kept, secret in _pieces(text))
+    return "".join(kept + REDACTED if secret else kept for kept, secret in _pieces(text))
 
 
 def redact_arguments(words: Sequence[str]) -> tuple[str, ...]:
     """Of a command line, or a list of NAME=VALUE."""
     remember_arguments(words)
-    values = map(_whole_value, ("", *words), words)
-    return tuple(
-        redact(word.removesuffix(value)) + REDACTED * bool(value)
-        for word, value in zip(words, values, strict=True)
-    )
+    return tuple(map(_redacted_argument, words, _whole_values(words)))
+
+
+def _redacted_argument(word: str, secret: str) -> str:
+    return redact(word.removesuffix(secret)) + REDACTED if secret else redact(word)
 
 
 def redact_json(value: Any) -> Any:
-    """Every string in it."""
+    """Returns the value with every string redacted. A string is also read as the value of its field, and a
+    list of strings as a command line."""
     if isinstance(value, dict):
-        return {name: redact_json(item) for name, item in value.items()}
+        return {
+            name: REDACTED if _is_secret(name, item) else redact_json(item) for name, item in value.items()
+        }
     if isinstance(value, list | tuple):
+        if all(isinstance(item, str) for item in value):
+            return list(map(_redacted_argument, value, _whole_values(value)))
         return list(map(redact_json, value))
     return redact(value) if isinstance(value, str) else value
+
+
+def _is_secret(field: object, value: object) -> bool:
+    """A value that begins with the name of its field is a sentence, such as why a fault is refused."""
+    if not isinstance(value, str) or value.startswith(f"{field} "):
+        return False
+    return bool(value) and _whole_value("", f"{field}={value}") == value
 
 
 def redact_logs(paths: Iterable[Path]) -> None:
@@ -156,5 +348,5 @@ def redact_bytes(data: bytes) -> bytes:
     return b"".join(
         kept.encode(errors="surrogateescape")
         + re.sub(rb"[^\n]", b"*", secret.encode(errors="surrogateescape"))
-        for kept, secret in _pieces(data.decode(errors="surrogateescape"))
+        for kept, secret in _pieces(data.decode(errors="surrogateescape"), is_log=True)
     )

@@ -148,6 +148,28 @@ def test_a_store_whose_command_has_a_password(own):
     own.run("gauntlet bench --show b.json --baseline b.json", 0)
 
 
+def test_other_spellings_go_and_the_repeat_command_survives_unrelated_passwords(tmp_path):
+    unrelated = {
+        "A_PASSWORD": "postgres",
+        "B_PASSWORD": "gauntlet",
+        "C_TOKEN": "register",
+        "D_PASS": "271828",
+    }
+    project = Project(tmp_path / "project", {**unrelated, "E_SECRET": "swordfish"}, ["swordfish"])
+    options = "--nodes 1 --auth --faults none --seed 271828"
+    spellings = f"-etcd.password {OF_A_COMMAND} nats://{OF_A_STORE}@host 'Authorization: Token {PASSWORD}'"
+    command = f"""sh -c 'echo "$@" $2 $E_SECRET; gauntlet ctl put a 1' sh {spellings} swordfish"""
+    project.run(f"gauntlet run {options} --out postgres/gauntlet -- {command}")
+    assert "postgres/gauntlet" in project.terminal.read_text()
+    assert "-etcd.password ****" in (project.folder / "postgres/gauntlet/application/app1.log").read_text()
+
+    project.run(f"gauntlet simulate {options} {LOAD} --env DB=postgres://db/gauntlet --out first")
+    repeat = re.findall(r"repeat with +(.*)", project.terminal.read_text())[-1]
+    assert "REDACTED" not in repeat
+    project.run(repeat)
+    project.assert_no_secret()
+
+
 @pytest.fixture
 def external(tmp_path):
     """A project with its `target`: a cluster that wants a certificate and a password."""

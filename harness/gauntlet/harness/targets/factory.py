@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pkgutil import resolve_name
 
-from gauntlet.harness.redaction import remember_arguments, remember_environment
+from gauntlet.harness.redaction import remember_arguments
 from gauntlet.harness.spec import Kind, TargetSpec
 from gauntlet.harness.targets.base import Target, TargetOptions, TargetSpecError
 from gauntlet.harness.targets.cluster import LocalCluster
@@ -24,7 +24,6 @@ def create_target(spec: str, options: TargetOptions) -> Target:
         for env in (options.env, *options.member_env.values())
         for name, value in env.items()
     )
-    remember_environment()
     remember_arguments([spec, *options.flags, *variables])
     if parsed.mistake:
         raise TargetSpecError(parsed.mistake)
