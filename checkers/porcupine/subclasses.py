@@ -119,7 +119,7 @@ def _fits(value: Any, declared: Any) -> bool:
     if origin is ClassVar or origin is UnionType:
         return any(_fits(value, part) for part in parts)
     if origin is dict:
-        return isinstance(value, Mapping) and all(_fits(item, tuple[parts]) for item in value.items())
+        return isinstance(value, Mapping) and all(all(map(_fits, item, parts)) for item in value.items())
     if origin is list:
         return isinstance(value, list) and all(_fits(item, parts[0]) for item in value)
     if origin is tuple:

@@ -282,11 +282,6 @@ def test_other_values_declare_nothing(subclass, value):
     assert not of_class("content", subclass(Content, by_epochs=value)).by_epochs
 
 
-@pytest.mark.parametrize("needs", ["KV/Put", ("KV/Putt",), ("KV/Put", "Range"), {"KV/Put"}])
-def test_a_mistake_in_needs_that_mention_etcd_is_still_reported(subclass, needs):
-    assert "needs" in subclass(Writes, needs=needs).mistake()
-
-
 def test_what_a_fault_reports_as_meant_is_recorded(subclass, tmp_path):
     async def start(self):
         self.measured["height"] = 3

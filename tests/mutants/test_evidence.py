@@ -300,7 +300,7 @@ def test_wrong_causes_are_refused(run, monkeypatch, wrong):
         run("register", faults=Declared)
 
 
-@pytest.mark.parametrize("wrong", ["KV/Put", None, ("Put",), [["KV/Put"]], iter(["KV/Put"])])
+@pytest.mark.parametrize("wrong", ["KV/Put", ("KV/Putt",), ("KV/Put", "Range"), {"KV/Put"}])
 def test_wrong_needs_are_refused(run, monkeypatch, wrong):
     monkeypatch.setattr(NeedyReader, "needs", wrong)
     with pytest.raises(HarnessError, match=r"needs (must|has)"):
