@@ -45,7 +45,7 @@ from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from typing import Any, ClassVar, Final, Generic, NamedTuple, TypeVar
 
 from porcupine.history import Operation
-from porcupine.subclasses import is_users_own
+from porcupine.subclasses import AddedProperty, is_users_own
 
 S = TypeVar("S", bound=Hashable)
 
@@ -140,7 +140,7 @@ class Model(Generic[S]):
         """For a model with an algorithm of its own. It is asked when a brief search has not decided."""
         return None
 
-    @property
+    @AddedProperty
     def has_shortcut(self) -> bool:
         """Whether the class has a `shortcut` of its own."""
         return type(self).shortcut is not Model.shortcut and not is_users_own(self, "shortcut")

@@ -10,7 +10,7 @@ Rules:
    user's own. The view leaves it untouched, and gives what our nearest base class has.
 2. A user's method stands in for ours if it is `async` where ours is, takes the arguments of the call, and
    returns the type that ours does.
-3. A user's property stands in only for a property of ours.
+3. A user's property stands in only for an `AddedProperty` of ours.
 4. Where we keep the name on the instance, whatever the user's class has under it is the user's own.
 
 A private name needs no view if it begins with two underscores or with `_gauntlet`.
@@ -23,7 +23,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from enum import EnumType
 from functools import cache, cached_property, lru_cache, partial
 from types import UnionType
-from typing import Any, ClassVar, Final, TypeVar, cast, get_args, get_origin, get_type_hints
+from typing import Any, ClassVar, Final, Generic, TypeVar, cast, get_args, get_origin, get_type_hints
 
 T = TypeVar("T")
 
@@ -31,6 +31,16 @@ _PACKAGES: Final = ("gauntlet.", "porcupine.")
 _KEPT: Final = "_gauntlet_{}"  # where an instance has our value, in case the user takes the name
 
 _signature = lru_cache(inspect.signature)
+
+
+class AddedProperty(Generic[T]):
+    """A property whose name an instance may take for a value of its own, which `property` would refuse."""
+
+    def __init__(self, getter: Callable[[Any], T]) -> None:
+        self.getter, self.__doc__ = getter, getter.__doc__
+
+    def __get__(self, instance: object, _kind: type) -> T:
+        return cast(T, self) if instance is None else self.getter(instance)
 
 
 def as_meant(owner: T) -> T:
@@ -50,7 +60,7 @@ def is_users_own(owner: object, name: str) -> bool:
         if ours is None:
             return True
         if isinstance(vars(defining)[name], property | cached_property):
-            return not isinstance(vars(ours)[name], property) or not _has_declared_type(owner, name)
+            return not isinstance(vars(ours)[name], AddedProperty) or not _has_declared_type(owner, name)
     return not _has_declared_type(owner, name)
 
 
@@ -102,8 +112,8 @@ def _declared_type(kind: type, name: str) -> Any:
             return get_type_hints(base)[name]
         if name in vars(base):
             value = getattr(base, name)
-            if isinstance(value, property):
-                return _return_type(value.fget)
+            if isinstance(value, AddedProperty):
+                return _return_type(value.getter)
             return Callable if callable(value) else type(value)
     raise TypeError(f"{kind.__name__}.{name} needs an annotation in its class")
 

@@ -38,7 +38,7 @@ from porcupine.subclasses import as_meant
 HERE = Path(__file__).resolve().parent
 MEMBERS = ["m1", "m2", "m3"]
 OWN = ("oom", "deploy")
-FORMS = ["class attribute", "instance attribute", "method", "async method", "property"]
+FORMS = ["class attribute", "set before init", "set after init", "method", "async method", "property"]
 
 
 def our_bases(kind):
@@ -119,6 +119,11 @@ def subclass(monkeypatch):
     return subclass
 
 
+def set_all(instance, names):
+    for name in names:
+        setattr(instance, name, OWN)
+
+
 @pytest.fixture(params=FORMS)
 def colliding(request, subclass):
     """Makes a subclass that has every added name in one form. `verify` asserts that they are intact."""
@@ -137,12 +142,14 @@ def colliding(request, subclass):
         names = added_names()[our_bases(base)[0]]
 
         def __init__(self, *arguments):
-            if form == "instance attribute":
-                vars(self).update(dict.fromkeys(names, OWN))
+            if form == "set before init":
+                set_all(self, names)
             base.__init__(self, *arguments)
+            if form == "set after init":
+                set_all(self, names)
             instances.append((self, names))
 
-        attributes = {} if form == "instance attribute" else dict.fromkeys(names, value)
+        attributes = {} if form.startswith("set") else dict.fromkeys(names, value)
         return subclass(base, __init__=__init__, **attributes)
 
     def verify():
@@ -213,7 +220,7 @@ def test_a_run_is_valid_and_the_users_attributes_stay(colliding, tmp_path):
     ]
 
 
-@pytest.mark.parametrize("colliding", ["instance attribute"], indirect=True)
+@pytest.mark.parametrize("colliding", ["set after init"], indirect=True)
 def test_so_is_a_run_that_needs_a_cluster_of_its_own(colliding, tmp_path):
     run(tmp_path, workload=colliding(Auth), faults=colliding(Idle))
     colliding.verify()
@@ -299,4 +306,5 @@ def test_a_method_of_the_same_kind_replaces_ours(subclass):
     assert as_meant(workload).needs_whole_cluster()
     model = subclass(Queue, shortcut=lambda self, operations: Shortcut(operations))()
     assert as_meant(model).has_shortcut
+    assert not as_meant(subclass(Queue, has_shortcut=property(lambda self: False))()).has_shortcut
     assert as_meant(model).shortcut([]) == Shortcut([])

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 from porcupine.history import Operation, with_call
 from porcupine.model import Model, Shortcut
-from porcupine.subclasses import as_meant
+from porcupine.subclasses import AddedProperty, as_meant
 
 
 class On(NamedTuple):
@@ -42,7 +42,7 @@ class Keyed(Model[Any]):
     def shortcut(self, operations: Sequence[Operation]) -> Shortcut | None:
         return as_meant(self.one).shortcut(operations)
 
-    @property
+    @AddedProperty
     def has_shortcut(self) -> bool:
         return as_meant(self.one).has_shortcut
 
