@@ -3,12 +3,16 @@
 The mark takes every field of a plan (plan.py). What it says counts, then the command line (--gauntlet-target
 and the others of `OPTIONS`), then the ini options of the same names, then the project's `store` (project.py).
 --gauntlet-override-marks puts the command line first. The summary names every setting that did not apply.
+
+A permission (confinement/terms.py) is the exception: it holds only for the target that was named beside it.
 """
 
 from __future__ import annotations
 
-from argparse import ArgumentTypeError
-from collections.abc import Callable, Mapping
+import os
+import shlex
+from argparse import ArgumentParser, ArgumentTypeError
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -63,7 +67,6 @@ SWITCHES = {
     "fail_unseen": "fail a test that never reads a verdict that is not valid, or whose rerun replaces one",
     "override_marks": "options on the command line take precedence over the mark gauntlet",
 }
-OF_THE_TARGET = ("disposable", "credentials")  # what a mark grants for its own target, and for no other
 
 
 def option_name(name: str) -> str:
@@ -108,45 +111,132 @@ def passed_over_by(
     return list(dict.fromkeys(notes))
 
 
-def merged(config: pytest.Config, marked: dict[str, Any]) -> tuple[dict[str, Any], list[str]]:
-    """The values for a test with these marks, and a sentence for each setting that does not apply to it."""
-    typed, defaults = command_line(config), configured(config)
-    if not setting(config, "override_marks"):
-        given = over(defaults, marked)
-        ignored = [
-            f"a mark overrides {option_name(name)}; --gauntlet-override-marks reverses that"
-            for name, value in typed.items()
-            if given.get(name) != value
-        ]
-        elsewhere = "target" in defaults and given["target"] != defaults["target"]
-        if elsewhere and defaults["disposable"] and "disposable" not in marked:
-            given["disposable"] = False
-            ignored.append("--gauntlet-disposable does not carry over to the target of a mark")
-        return given, ignored
-    own_target = marked.get("target", _own_target(config))
-    redirected = typed.get("target", own_target) != own_target
-    dropped = [name for name in OF_THE_TARGET if redirected and marked.get(name) and name not in typed]
-    kept = {name: value for name, value in marked.items() if name not in dropped}
-    return over(over(defaults, kept), typed), [
-        f"{name} of a mark does not carry over to --gauntlet-target {typed['target']}" for name in dropped
+def merged(config: pytest.Config, marks: Sequence[Mapping[str, Any]]) -> tuple[dict[str, Any], list[str]]:
+    """The values for a test with these marks, and a sentence for each setting that does not apply to it.
+    The closest mark comes last."""
+    from gauntlet.harness.confinement.terms import withheld
+
+    overrides = setting(config, "override_marks")
+    typed_target, own_target = config.getoption("gauntlet_target"), _own_target(config)
+    marked_targets = [mark["target"] for mark in marks if "target" in mark]
+    if overrides:
+        of_the_marks = marked_targets[-1] if marked_targets else own_target or "reference"
+        target = typed_target or of_the_marks
+    else:
+        target = marked_targets[-1] if marked_targets else typed_target or own_target or "reference"
+        of_the_marks = target
+
+    defaults, ignored = _configured_for(config, target, typed_target or own_target)
+    typed = _typed(config, defaults)
+    marked: dict[str, Any] = {}
+    dropped: list[str] = []
+    for mark in marks:
+        names = withheld(mark, mark.get("target", marked.get("target", of_the_marks)), target)
+        marked = over(marked, {name: value for name, value in mark.items() if name not in names})
+        dropped += names
+    given = over(defaults, marked)
+    if overrides:
+        given = over(given, typed)
+    ignored += [_not_carried_over(f"{name} of a mark", target) for name in dropped if not given.get(name)]
+    ignored += [
+        f"a mark overrides {option_name(name)}; --gauntlet-override-marks reverses that"
+        for name, value in typed.items()
+        if given.get(name) != value
     ]
+    return given, ignored
+
+
+def for_conformance(config: pytest.Config) -> tuple[dict[str, Any], list[str]]:
+    """The values for the conformance cases, and a sentence for each setting that does not apply to them.
+    Their target is --gauntlet-target, the environment's GAUNTLET_TARGET, the project's `store` or the node."""
+    from gauntlet.harness import project
+    from gauntlet.harness.config import read_config
+
+    named = config.getoption("gauntlet_target", None) or os.environ.get("GAUNTLET_TARGET")
+    table = project.check_table(read_config(config.invocation_params.dir))
+    target, notes = named or project.store_of(table) or "reference", []
+    if not named:
+        notes += project.passed_over(table.path, table.values.keys() & {"target"}, project.USE_STORE)
+        notes += project.other_pytest_targets(target)
+    if not hasattr(config.option, "gauntlet_target"):  # the plugin is turned off
+        return {"target": target}, notes
+    given, ignored = _configured_for(config, target, named or _own_target(config))
+    return given | {"target": target}, notes + ignored
 
 
 def command_line(config: pytest.Config) -> dict[str, Any]:
-    given = configured(config)
+    return _typed(config, configured(config))
+
+
+def _typed(config: pytest.Config, given: Mapping[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in given.items() if config.getoption(f"gauntlet_{name}") is not None}
-
-
-def is_redirected(config: pytest.Config) -> bool:
-    """Does only the ini file say disposable, and of another target than that of the command line?"""
-    own = _own_target(config)
-    inherited = config.getini("gauntlet_disposable") and not config.getoption("gauntlet_disposable")
-    return bool(inherited and own and config.getoption("gauntlet_target") not in (None, own))
 
 
 def configured(config: pytest.Config) -> dict[str, Any]:
     """What the command line and the ini options say, by the names of a plan's values."""
-    given: dict[str, Any] = {"disposable": bool(setting(config, "disposable")) and not is_redirected(config)}
+    return merged(config, [])[0]
+
+
+def _configured_for(
+    config: pytest.Config, target: str, default_target: str | None
+) -> tuple[dict[str, Any], list[str]]:
+    """Returns the settings without the permissions that are not for `target`, and a sentence for each of
+    those. A permission without a target beside it is for `default_target`."""
+    from gauntlet.harness.confinement.terms import PERMISSIONS, withheld
+
+    given, ignored = _all_settings(config), []
+    for name in PERMISSIONS:
+        if name in given and withheld({name: True}, _target_beside(config, name) or default_target, target):
+            del given[name]
+            source = option_name(name) if config.getoption(f"gauntlet_{name}") else f"gauntlet_{name}"
+            ignored.append(_not_carried_over(source, target))
+    return given, ignored
+
+
+def _not_carried_over(permission: str, target: str) -> str:
+    from gauntlet.harness.redaction import redact
+
+    return f"{permission} does not carry over to another target, {redact(target)}"
+
+
+def _target_beside(config: pytest.Config, name: str) -> str | None:
+    """Returns the target that is named in the place where this switch is turned on.
+
+    pytest joins the file's `addopts`, PYTEST_ADDOPTS and the arguments into one command line, and lets `-o`
+    replace single settings of the file. So the target that it ends up with may be from another place.
+    """
+    option, addopts = option_name(name), config.getini("addopts")
+    if not config.getoption(f"gauntlet_{name}"):
+        if any(text.startswith(f"gauntlet_{name}=") for text in config.getoption("override_ini") or ()):
+            return _own_target(config)
+        return _target_of_the_file(config) or _target_among(addopts) or _own_target(config)
+    if option in config.invocation_params.args:
+        return None
+    if option in (from_environment := shlex.split(os.environ.get("PYTEST_ADDOPTS", ""))):
+        return _target_among(from_environment)
+    if option in addopts:
+        return _target_among(addopts) or _target_of_the_file(config)
+    return None
+
+
+def _target_among(arguments: Sequence[str]) -> str | None:
+    parser = ArgumentParser(add_help=False, allow_abbrev=False)
+    parser.add_argument(option_name("target"), dest="target")
+    target: str | None = parser.parse_known_args(arguments)[0].target
+    return target
+
+
+def _target_of_the_file(config: pytest.Config) -> str | None:
+    """Returns what `_own_target` would if no `-o` replaced it."""
+    from gauntlet.harness.project import pytest_settings, store_of, target_from
+
+    if config.inipath and (target := pytest_settings(config.inipath).get("gauntlet_target")):
+        return target_from(config.inipath.parent, str(target))
+    return store_of(project_table(config))
+
+
+def _all_settings(config: pytest.Config) -> dict[str, Any]:
+    given: dict[str, Any] = {}
     for name in OPTIONS.keys() - {"suite", "out"}:
         if (value := setting(config, name)) is not None:
             try:
@@ -161,9 +251,8 @@ def configured(config: pytest.Config) -> dict[str, Any]:
         given["profile"] = profile
     if "known" in given:
         given["known"] = given["known"].replace(",", " ").split()
-    return given | {
-        name: True for name in ("allow_missing_faults", "allow_used_prefix") if setting(config, name)
-    }
+    switches = ("disposable", "allow_missing_faults", "allow_used_prefix")
+    return given | {name: True for name in switches if setting(config, name)}
 
 
 def _own_target(config: pytest.Config) -> str | None:

@@ -36,7 +36,7 @@ hook wrappers of the old style.
 from __future__ import annotations
 
 import re
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Generator, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -47,11 +47,10 @@ from gauntlet.harness.pytest_options import (
     SWITCHES,
     command_line,
     configured,
-    is_redirected,
+    for_conformance,
     may_name_a_store,
     merged,
     option_name,
-    over,
     passed_over_by,
     project_table,
     setting,
@@ -109,15 +108,24 @@ def pytest_configure(config: pytest.Config) -> None:
     )
 
 
-def pytest_report_header(config: pytest.Config) -> str | None:
+def pytest_report_header(config: pytest.Config) -> list[str]:
     """What will be done to an external cluster. Each run says it too, but pytest captures that."""
-    if not (setting(config, "target") or may_name_a_store(config)):
-        return None
+    conformance = [path for path in config.args if "gauntlet.harness.conformance" in path.replace("/", ".")]
+    only_conformance = conformance and conformance == config.args
+    lines = []
+    if conformance:
+        lines.append(_announcement(lambda: for_conformance(config)[0]))
+    if not only_conformance and (setting(config, "target") or may_name_a_store(config)):
+        lines.append(_announcement(lambda: configured(config)))
+    return [line for line in dict.fromkeys(lines) if line]
+
+
+def _announcement(values: Callable[[], dict[str, Any]]) -> str | None:
     from gauntlet.harness.errors import HarnessError
     from gauntlet.harness.plan import Plan
 
     try:
-        plan = Plan().changed(configured(config))
+        plan = Plan().changed(values())
     except HarnessError:  # the first test that needs it says so
         return None
     plan = plan.redacted()
@@ -423,14 +431,10 @@ def _settings(request: pytest.FixtureRequest, keep_data: bool = True) -> Setting
     """keep_data: until we know what became of the test."""
     from gauntlet.harness.testing import Settings
 
-    marked: dict[str, Any] = {}
-    for mark in reversed(list(request.node.iter_markers("gauntlet"))):  # the closest one comes last
-        marked = over(marked, mark.kwargs)
-    given, vars(request.node)[_IGNORED] = merged(request.config, marked)
-    named = "target" in marked or request.config.getoption("gauntlet_target")
+    marks = [mark.kwargs for mark in request.node.iter_markers("gauntlet")]
+    given, vars(request.node)[_IGNORED] = merged(request.config, marks[::-1])
+    named = any("target" in mark for mark in marks) or request.config.getoption("gauntlet_target")
     vars(request.node)[_IGNORED] += passed_over_by(request, given.get("target"), named=bool(named))
-    if is_redirected(request.config):
-        vars(request.node)[_IGNORED].append("gauntlet_disposable does not carry over to --gauntlet-target")
     return Settings.of({"keep_data": keep_data, **given})
 
 

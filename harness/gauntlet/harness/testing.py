@@ -26,10 +26,11 @@ from types import TracebackType
 from typing import Any, Self, TypeVar
 
 from gauntlet.harness.application.process import ENDPOINTS
+from gauntlet.harness.confinement.terms import withheld
 from gauntlet.harness.engine.observer import Observer, Stop
 from gauntlet.harness.engine.prepare import PreparedRun, prepare, standing_target
 from gauntlet.harness.errors import HarnessError, RunFailed
-from gauntlet.harness.plan import DEFAULT_FAULTS, NotPossible, Plan, PlanError, for_applications
+from gauntlet.harness.plan import DEFAULT, DEFAULT_FAULTS, NotPossible, Plan, PlanError, for_applications
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.redaction import redact_logs
 from gauntlet.harness.run import RunResult, conclude, default_directory, discard, record, recording, tidy
@@ -100,7 +101,10 @@ class Settings:
         return cls(Plan(duration=DURATION).changed(plan_values(given)), draws_seed="seed" not in given)
 
     def changed(self, changes: Mapping[str, Any]) -> Plan:
-        """The plan of one run."""
+        """The plan of one run. Permissions for an external cluster do not carry over to another target."""
+        if self.plan.foreign and isinstance(target := changes.get("target"), str):
+            names = withheld(self.plan.to_json(), self.plan.target, target)
+            changes = {**{name: getattr(DEFAULT, name) for name in names}, **changes}
         seed = {"seed": secrets.randbelow(2**31)} if self.draws_seed else {}
         if changes.get("application") and not changes.keys() & {
             "faults",

@@ -46,7 +46,7 @@ from gauntlet.harness.bench.timed import TIMED
 from gauntlet.harness.confinement.claim import Claim
 from gauntlet.harness.confinement.guard import Guard, put_cost
 from gauntlet.harness.confinement.room import affordable
-from gauntlet.harness.confinement.terms import MIB, in_mib, new_run_prefix
+from gauntlet.harness.confinement.terms import MIB, disposable_warning, in_mib, new_run_prefix
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.versions import commit, versions
 from gauntlet.harness.redaction import redact_json
@@ -220,6 +220,8 @@ class _Visit:
                     self.caveats.append(
                         f"{spec} is a running cluster: it has its own size, whatever the tables say."
                     )
+                    if plan.disposable:
+                        self._say(disposable_warning(spec, f"{self._load} as fast as it responds"))
                 await (self._confined if plan.terms.confine(spec) else self._all_cells)(target, only)
                 for member in target.members.values() if target.spec.kind in _KILLED else ():
                     if member.running:

@@ -9,11 +9,12 @@ from typing import Any, Final, TypeVar
 import click
 from click.core import ParameterSource
 from gauntlet.harness.cli.help import option
-from gauntlet.harness.cli.terminal.layout import folded, width_of
+from gauntlet.harness.cli.terminal.layout import folded, say, width_of
 from gauntlet.harness.cli.values import Duration, joined
 from gauntlet.harness.config import Config, command_from, path_from, read_config
+from gauntlet.harness.confinement.terms import withheld
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.plan import OF_A_COMMAND, OF_THE_RELAY, Plan, option_of
+from gauntlet.harness.plan import DEFAULT, OF_A_COMMAND, OF_THE_RELAY, Plan, option_of
 from gauntlet.harness.project import (
     FAIL_UNSEEN,
     ONLY_RUNS,
@@ -175,6 +176,18 @@ def note_other_targets(target: str, typed: bool) -> None:
 
 def _text(value: object) -> str:
     return ",".join(map(str, value)) if isinstance(value, list) else str(value)
+
+
+def without_others_permissions(values: dict[str, Any]) -> dict[str, Any]:
+    """Returns the fields of a plan without the permissions that the file gives for another target."""
+    own_target = (click.get_current_context().default_map or {}).get("target")
+    from_file = {name: value for name, value in values.items() if is_from_file(name)}
+    names = withheld(from_file, own_target, values["target"])
+    keys = [option_of(name).removeprefix("--") for name in names]
+    for key in keys:
+        say(f"{key} in {config().path} does not carry over to another --target")
+    pass_over(keys, "it is for the file's own target")
+    return values | {name: getattr(DEFAULT, name) for name in names}
 
 
 def without_excluded(values: dict[str, Any]) -> dict[str, Any]:

@@ -24,7 +24,7 @@ from gauntlet.harness.confinement.marker import LOOK_SECONDS, Marker
 from gauntlet.harness.confinement.neighbours import look_at_prefix
 from gauntlet.harness.confinement.room import Room
 from gauntlet.harness.confinement.session import Session
-from gauntlet.harness.confinement.terms import MIB, chosen_prefix, in_mib, probe_key
+from gauntlet.harness.confinement.terms import MIB, chosen_prefix, disposable_warning, in_mib, probe_key
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.schema import Account
 from gauntlet.harness.targets.base import Target, TargetError
@@ -181,5 +181,5 @@ async def claimed(plan: Plan, target: Target, say: Callable[[str], None]) -> Asy
             yield claim
         return
     if plan.foreign:
-        say(f"disposable cluster: {load}; any of its data may be destroyed")
+        say(disposable_warning(plan.target, load))
     yield None

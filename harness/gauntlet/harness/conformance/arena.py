@@ -29,7 +29,7 @@ from gauntlet.api.errors import AUTH_NOT_ENABLED, LEASE_NOT_FOUND, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.claim import Claim
-from gauntlet.harness.confinement.terms import Terms, new_run_prefix, probe_key
+from gauntlet.harness.confinement.terms import Terms, disposable_warning, new_run_prefix, probe_key
 from gauntlet.harness.conformance.case import Needs
 from gauntlet.harness.conformance.talk import Place
 from gauntlet.harness.spec import Kind, TargetSpec, Version
@@ -226,6 +226,8 @@ class Arena:
         )
         if not self.ours:
             options = replace(options, start_timeout=_THERE, prefix=self.root or self._terms.prefix)
+            if not self.confined:
+                print(disposable_warning(self.spec, "conformance cases"), file=sys.stderr, flush=True)
         target = create_target(self.spec, options)
         try:
             await target.start()

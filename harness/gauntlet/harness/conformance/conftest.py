@@ -6,21 +6,18 @@ The target: --gauntlet-target, or the environment's GAUNTLET_TARGET, or the proj
 from __future__ import annotations
 
 import asyncio
-import os
 import secrets
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from gauntlet.harness.config import read_config
 from gauntlet.harness.confinement.terms import Terms
 from gauntlet.harness.conformance.arena import Arena
 from gauntlet.harness.conformance.case import Case
 from gauntlet.harness.conformance.runner import Result, as_profiled, run_case
 from gauntlet.harness.plan import Plan, describe_target
 from gauntlet.harness.profile import Profile, read_profile
-from gauntlet.harness.project import USE_STORE, check_table, other_pytest_targets, passed_over, store_of
-from gauntlet.harness.pytest_options import configured
+from gauntlet.harness.pytest_options import for_conformance
 from gauntlet.harness.tasks import run_until_interrupted
 
 
@@ -75,25 +72,17 @@ def conformance_bench(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Bench]:
     option = request.config.getoption
-    spec = option("--gauntlet-target", None) or os.environ.get("GAUNTLET_TARGET")
-    table, notes = check_table(read_config(request.config.invocation_params.dir)), []
-    if not spec:
-        spec = store_of(table) or "reference"
-        notes = passed_over(table.path, table.values.keys() & {"target"}, USE_STORE)
-        notes += other_pytest_targets(spec)
+    values, notes = for_conformance(request.config)
     toxiproxy = option("--gauntlet-toxiproxy", None) or "auto"
     seed = option("--gauntlet-seed", None)
     folder = tmp_path_factory.mktemp("conformance")
-    plan = Plan().changed(
-        configured(request.config) if hasattr(request.config.option, "gauntlet_target") else {}
-    )
-    terms = plan.terms
+    plan = Plan().changed(values)
     bench = Bench(
-        str(spec),
+        plan.target,
         folder,
         str(toxiproxy),
         secrets.randbelow(2**31) if seed is None else int(seed),
-        terms,
+        plan.terms,
         read_profile(plan.profile),
     )
     try:

@@ -14,7 +14,7 @@ from typing import Any
 from gauntlet.harness.confinement import cleanup
 from gauntlet.harness.confinement.claim import announcement
 from gauntlet.harness.confinement.room import affordable
-from gauntlet.harness.confinement.terms import MIB
+from gauntlet.harness.confinement.terms import MIB, disposable_warning
 from gauntlet.harness.engine.observer import Stop, Stopped
 from gauntlet.harness.engine.prepare import prepare
 from gauntlet.harness.errors import HarnessError, counted
@@ -244,7 +244,7 @@ def _set_terms(search: Search, asked: Mapping[str, Any], budget: float, say: Say
         command = cleanup.command(plan.target, plan.prefix, plan.credentials)
         say(announcement(load, plan.prefix, budget * MIB, command))
     elif plan.foreign:
-        say(f"disposable cluster: {load}; any of its data may be destroyed")
+        say(disposable_warning(plan.target, load))
 
 
 def counts(findings: Findings) -> str:

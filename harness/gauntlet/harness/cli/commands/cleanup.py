@@ -8,6 +8,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from gauntlet.harness.cli import settings
 from gauntlet.harness.cli.commands.run import no_config
 from gauntlet.harness.cli.help import command
 from gauntlet.harness.cli.options import cluster, plan_options, result_as_json
@@ -39,7 +40,8 @@ def cleanup(target: str, prefix: str, credentials: str, as_json: bool) -> int:
         raise HarnessError(f"cleanup is for --target endpoints:HOST:PORT,..., not for {target}")
     if mistake := Terms(prefix).mistake:
         raise HarnessError(mistake)
-    cluster = EndpointsTarget(spec.members, TargetOptions(Path(), credentials=credentials))
+    permitted = settings.without_others_permissions({"target": target, "credentials": credentials})
+    cluster = EndpointsTarget(spec.members, TargetOptions(Path(), credentials=permitted["credentials"]))
     cluster.attach()
     try:
         run_until_interrupted(_remove(cluster, prefix, as_json))

@@ -18,9 +18,11 @@ from gauntlet.harness.cli.options import TERMS, plan_options, seed_option
 from gauntlet.harness.cli.terminal.as_json import print_json
 from gauntlet.harness.cli.terminal.layout import say
 from gauntlet.harness.cli.values import a_file, at_least_one
-from gauntlet.harness.confinement.terms import Terms
+from gauntlet.harness.confinement.terms import Terms, withheld
 from gauntlet.harness.errors import HarnessError, printable, unknown
+from gauntlet.harness.plan import option_of
 from gauntlet.harness.redaction import redact
+from gauntlet.harness.spec import TargetSpec
 from gauntlet.harness.tools.interrupt import answered_by, interrupted
 
 if TYPE_CHECKING:
@@ -128,7 +130,7 @@ def conformance(
         against=against,
         seed=seed,
         toxiproxy=toxiproxy,
-        terms=Terms(**terms),
+        terms=_terms(terms, target, against),
         jobs=jobs or JOBS,
         tell=tell,
     )
@@ -149,6 +151,18 @@ def conformance(
     else:
         print(*map(printable, as_text(outcome, settings.notes()).split("\n")), sep="\n")
     return 0 if outcome.ok else 1
+
+
+def _terms(given: dict[str, Any], target: str, against: str | None) -> Terms:
+    """A permission that is typed beside an external --against does not reach the project's external store."""
+    both_external = against and TargetSpec.parse(against).external and TargetSpec.parse(target).external
+    names = withheld(given, against, target) if both_external and settings.is_from_file("target") else []
+    for name in names:
+        settings.notes().append(
+            f"passed over {option_of(name)}: it does not carry over from --against to the project's store;"
+            " name that with --target"
+        )
+    return Terms(**{name: value for name, value in given.items() if name not in names})
 
 
 def _chosen(profile: Profile, areas: Sequence[str], globs: Sequence[str]) -> list[Case]:

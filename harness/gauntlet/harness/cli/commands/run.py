@@ -21,7 +21,7 @@ from gauntlet.harness.cli.options import (
     seed_option,
     verbose,
 )
-from gauntlet.harness.cli.terminal.layout import folded, near, say, width_of
+from gauntlet.harness.cli.terminal.layout import folded, near, width_of
 from gauntlet.harness.cli.values import a_file
 from gauntlet.harness.engine.blame import in_a_line
 from gauntlet.harness.errors import HarnessError
@@ -93,12 +93,7 @@ def run(**values: Any) -> int:
 def run_with(
     out: Path | None, ui: bool, ui_listen: str | None, verbose: bool, as_json: bool, **values: Any
 ) -> int:
-    own = (click.get_current_context().default_map or {}).get("target", values["target"])
-    if values["disposable"] and settings.is_from_file("disposable") and own != values["target"]:
-        say(f"disposable in {settings.config().path} does not carry over to another --target")
-        settings.pass_over(["disposable"], "it is for the file's own target")
-        values["disposable"] = False
-    plan = make_plan(**values)
+    plan = make_plan(**settings.without_others_permissions(values))
     settings.note_other_targets(values["target"], settings.is_typed("target"))
     if not (ui or ui_listen):
         return execute(plan, out, verbose, as_json)
