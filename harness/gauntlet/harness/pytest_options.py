@@ -148,7 +148,7 @@ def merged(config: pytest.Config, marks: Sequence[Mapping[str, Any]]) -> tuple[d
 
 def for_conformance(config: pytest.Config) -> tuple[dict[str, Any], list[str]]:
     """The values for the conformance cases, and a sentence for each setting that does not apply to them.
-    Their target is --gauntlet-target, the environment's GAUNTLET_TARGET, the project's `store` or the node."""
+    Their target is --gauntlet-target, the variable GAUNTLET_TARGET, the project's `store` or the node."""
     from gauntlet.harness import project
     from gauntlet.harness.config import read_config
 

@@ -4,19 +4,16 @@ The tables stop each entry point where it would first connect, so their addresse
 """
 
 import shlex
-import subprocess
-import sys
-from contextlib import nullcontext
+from contextlib import closing, nullcontext
 from pathlib import Path
 
 import pytest
-import support
 from gauntlet.api.errors import RpcError
 from gauntlet.harness import testing
 from gauntlet.harness.bench import compare
 from gauntlet.harness.cli import call
 from gauntlet.harness.cli.commands import run as run_command
-from gauntlet.harness.conformance import arena, runner
+from gauntlet.harness.conformance import arena, cases, runner  # noqa: F401  # pytester would unload the cases
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.hunt import simulate, sitting
 from gauntlet.harness.plan import PlanError
@@ -30,7 +27,7 @@ A, B = "endpoints:a.invalid:1,a.invalid:2", "endpoints:b.invalid:1"
 PART_OF_A, A_AND_B = "endpoints:a.invalid:2", f"{A},b.invalid:1"
 SWITCHES = ["disposable", "allow_used_prefix"]
 OVERRIDE = "--gauntlet-override-marks"
-CONFORMANCE = "--pyargs gauntlet.harness.conformance.test_cases::test_case[kv.compact_keeps_current_values]"
+CONFORMANCE = "--pyargs gauntlet.harness.conformance.test_cases::test_case"
 OPTIONS = ["-p", "no:cacheprovider", "-p", "no:hypothesispytest", "-p", "no:xdist", "--assert=plain"]
 
 
@@ -237,7 +234,10 @@ def test_the_other_fixtures(arrived, pytester, monkeypatch, permission, fixture)
 @pytest.mark.parametrize("permission", SWITCHES)
 @pytest.mark.parametrize(("places", "holds"), [*OF_THE_SESSION, *OF_CONFORMANCE])
 def test_conformance_cases_on_b(arrived, pytester, monkeypatch, permission, places, holds):
-    places = {**places, "args": f"{places.get('args', '')} -c tox.ini {CONFORMANCE}"}
+    places = {
+        **places,
+        "args": f"{places.get('args', '')} -c tox.ini {CONFORMANCE}[kv.put_of_an_empty_value]",
+    }
     printed = run_pytest(pytester, monkeypatch, permission, places)
     assert outcome(arrived, permission) == (B, holds)
     assert ("does not carry over" in printed) is not holds
@@ -252,32 +252,25 @@ def test_changes_of_one_run(tmp_path):
     assert not any(getattr(settings.changed({"target": B}), name) for name in granted)
     assert settings.changed({"target": B, "disposable": True}).disposable
     assert settings.changed({"seed": 2}).disposable
-    with pytest.raises(PlanError, match="target cannot change"):
-        with testing.ClusterUnderTest(testing.Settings.of({"target": "simulated"}), tmp_path) as cluster:
-            cluster.run(target=B)
+    cluster = testing.ClusterUnderTest(testing.Settings.of({"target": "simulated"}), tmp_path)
+    with closing(cluster._runner), pytest.raises(PlanError, match="target cannot change"):
+        cluster.run(target=B)
 
 
 # Real servers.
 
 
 @pytest.mark.integration
-def test_only_the_disposable_cluster_is_compacted(tmp_path, monkeypatch):
+def test_only_the_disposable_cluster_is_compacted(pytester, tmp_path, monkeypatch):
     def conformance(cluster):
         monkeypatch.setenv("GAUNTLET_TARGET", cluster.target)
-        command = [sys.executable, "-m", "pytest", *OPTIONS, *CONFORMANCE.split()]
-        done = subprocess.run(
-            [*command, "-s"],
-            cwd=tmp_path,
-            capture_output=True,
-            text=True,
-            timeout=4 * support.DEADLINE,
-            check=False,
-        )
-        return done.stdout, done.stderr
+        case = f"{CONFORMANCE}[kv.compact_keeps_current_values]"
+        result = pytester.runpytest_inprocess(*OPTIONS, "-s", "-c", "tox.ini", *case.split())
+        assert result.ret == pytest.ExitCode.OK
+        return result.stdout.str(), result.stderr.str()
 
     with Bystander(real_etcd(), tmp_path / "a") as scratch, Bystander(real_etcd(), tmp_path / "b") as shared:
-        settings = f"[pytest]\ngauntlet_target = {scratch.target}\ngauntlet_disposable = true\n"
-        (tmp_path / "pytest.ini").write_text(settings)
+        pytester.makeini(f"[pytest]\ngauntlet_target = {scratch.target}\ngauntlet_disposable = true")
         assert "may be destroyed" not in "".join(conformance(shared))
         shared.assert_unharmed()
         scratch.assert_unharmed()
