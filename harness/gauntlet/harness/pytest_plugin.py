@@ -55,7 +55,7 @@ from gauntlet.harness.pytest_options import (
     project_table,
     setting,
 )
-from gauntlet.harness.unseen import Ledger, unwatched, watched
+from gauntlet.harness.unseen import Ledger, watch
 
 if TYPE_CHECKING:
     from gauntlet.harness.hunt.findings import Findings
@@ -221,7 +221,9 @@ def gauntlet_campaign(request: pytest.FixtureRequest) -> Findings:
         verdict,
         f"{seeds_run} on {found.tested or 'a target that failed'}",
     ]
-    return found if verdict == "valid" else watched(found, f"{verdict.upper()} in {seeds_run}")
+    if verdict != "valid":
+        watch(found, f"{verdict.upper()} in {seeds_run}")
+    return found
 
 
 def _ledger(owner: object) -> Ledger:
@@ -368,7 +370,6 @@ def _report_ignored(terminalreporter: pytest.TerminalReporter, reports: list[Any
 def _note(item: pytest.Item, result: RunResult) -> None:
     from gauntlet.harness.records.schema import members_of
 
-    result = unwatched(result)
     result.directory.update_plan(test=item.nodeid)
     guard = members_of(result.directory).guard
     values = (

@@ -36,6 +36,8 @@ from gauntlet.harness.report import write_report
 from gauntlet.harness.report.data import Log
 from gauntlet.harness.soak import Soak
 from gauntlet.harness.targets.data import remove_data
+from gauntlet.harness.tools.signal_errors import cancelled_by_signal_errors, interrupted_by_signal_errors
+from gauntlet.harness.unseen import Watched, note_seen
 from porcupine.gc_paused import gc_paused
 from porcupine.search import Verdict
 
@@ -44,7 +46,7 @@ LAST_WORDS = 5  # lines of the log of a member that ended by itself
 
 
 @dataclass(frozen=True)
-class RunResult:
+class RunResult(Watched):
     """A judged run; `results` is the content of results.json."""
 
     directory: RunDirectory
@@ -137,6 +139,7 @@ class RunResult:
 
     def check(self) -> None:
         """RunFailed unless the verdict is valid: unknown is no pass."""
+        note_seen(self)
         if self.verdict is not Verdict.VALID:
             raise RunFailed(self.describe())
 
@@ -170,7 +173,7 @@ async def record(
     path = path or default_directory(plan)
     members = path.resolve() / "members"
     prepared = prepare(plan, members, observer)
-    with recording(prepared, path) as directory:
+    with cancelled_by_signal_errors(), recording(prepared, path) as directory:
         another = None if plan.foreign else lambda: prepare(prepared.plan, members, observer).target
         play = Soak(prepared, directory, observer, stop, new_target=another)
         try:
@@ -188,6 +191,7 @@ async def record(
     return directory
 
 
+@interrupted_by_signal_errors()
 def conclude(directory: RunDirectory, tell: Tell = quietly, just_recorded: bool = False) -> RunResult:
     """Judges the run and writes its report; tells each step. RunDirectoryError for a run that cannot be
     judged. just_recorded: the epochs that a long run has checked are not checked again."""

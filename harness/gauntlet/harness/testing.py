@@ -39,7 +39,7 @@ from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.data import remove_data
 from gauntlet.harness.tasks import run_until_interrupted, shielded
 from gauntlet.harness.tools.runner import Runner
-from gauntlet.harness.unseen import unwatched, watched
+from gauntlet.harness.unseen import note_seen, watch
 from porcupine.search import Verdict
 
 __all__ = [
@@ -129,14 +129,9 @@ def run_once(settings: Settings, parent: Path) -> RunResult:
 
 def _for_the_test(result: RunResult) -> RunResult:
     """The pytest plugin learns whether a verdict that is not valid gets read."""
-    if result.verdict is Verdict.VALID:
-        return result
-    return watched(result, f"{result.verdict.upper()} on {result.tested}, see {result.report}")
-
-
-def _is_valid(result: RunResult) -> bool:
-    """Without counting as the test's look at the verdict."""
-    return unwatched(result).verdict is Verdict.VALID
+    if result.verdict is not Verdict.VALID:
+        watch(result, f"{result.verdict.upper()} on {result.tested}, see {result.report}")
+    return result
 
 
 def _play(plan: Plan, work: Coroutine[Any, Any, RunDirectory], runner: Runner) -> RunDirectory:
@@ -237,8 +232,9 @@ class ClusterUnderTest:
         """Every run so far was valid, and there was one."""
         if not self.results:
             raise RunFailed("nothing has been run on this cluster")
-        failed = [result for result in self.results if result.verdict is not Verdict.VALID]
-        for result in failed:
+        for result in self.results:
+            note_seen(result)
+        for result in self.results:
             result.check()
 
     def __enter__(self) -> Self:
@@ -255,7 +251,7 @@ class ClusterUnderTest:
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         self._close()
-        valid = all(map(_is_valid, self.results))
+        valid = all(result.verdict is Verdict.VALID for result in self.results)
         if error is None and valid and not self.settings.plan.keep_data:
             remove_data(self.target.options.directory)
 
@@ -395,7 +391,7 @@ class SharedCluster:
         except BaseException:
             self.close()
             raise
-        if not _is_valid(result):
+        if result.verdict is not Verdict.VALID:
             self.close()
             for data in cluster.target.options.directory.glob("*.data"):
                 shutil.move(data, result.directory.members)

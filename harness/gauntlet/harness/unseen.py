@@ -1,29 +1,33 @@
 """Notices verdicts that are not valid, and that a test never looks at.
 
-While the pytest plugin keeps a `Ledger` open, each such result is handed out behind a proxy that records
-whether its verdict was read. Printing the result, its report or its explanation does not count.
+While the pytest plugin keeps a `Ledger` open, each such result gets an entry there. The test receives the
+result itself, so it can copy, compare and serialize it as it could outside pytest. The result's class reports
+when code outside the harness reads its verdict. Printing the result, its report or its explanation does not
+count.
 """
 
 from __future__ import annotations
 
+import dis
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeVar, cast
-
-T = TypeVar("T")
+from types import FrameType
+from typing import TYPE_CHECKING, Any, Final
+from weakref import WeakSet
 
 _VERDICTS: Final = frozenset(
-    {"verdict", "exit_code", "record", "checks"}  # of a run, as attributes or in its `results`
+    {"verdict", "exit_code", "record", "checks", "reasons"}  # of a run, as attributes or in its `results`
     | {"counting", "new", "found", "undecided", "failed", "proves_little"}  # of a campaign
 )
-_CHECKS: Final = ("check", "assert_valid")
 
 
-@dataclass(slots=True)
+@dataclass(eq=False)
 class Entry:
     """`summary`: the verdict, and where to look."""
 
+    result: Watched
     summary: str
     seen: bool = False
 
@@ -44,60 +48,55 @@ class Ledger:
 
 
 _open: list[Ledger] = []
+_entries: WeakSet[Entry] = WeakSet()  # of all ledgers that the plugin still has
 
 
-def watched(result: T, summary: str) -> T:
-    """A result that is not valid, for the test that is running; itself where there is none."""
-    if not _open:
-        return result
-    _open[-1].entries.append(entry := Entry(summary))
-    fields = {"__dataclass_fields__": getattr(result, "__dataclass_fields__", {})}  # for dataclasses.replace
-    return cast(T, type(type(result).__name__, (_Watched,), fields)(result, entry))
+class Watched:
+    """The base class of results whose verdict a test has to read."""
+
+    __slots__ = ()
+
+    if not TYPE_CHECKING:  # or type checkers would accept any attribute
+
+        def __getattribute__(self, name: str) -> Any:
+            if name in _VERDICTS or name == "results":
+                note_access(self, name, sys._getframe(1))
+            return super().__getattribute__(name)
 
 
-def unwatched(result: T) -> T:
-    """The result itself, for Gauntlet's own use."""
-    return (
-        cast(T, object.__getattribute__(result, "_result")) if issubclass(type(result), _Watched) else result
-    )
+def watch(result: Watched, summary: str) -> None:
+    """Expects the running test, if there is one, to read the verdict of this result."""
+    if _open:
+        entry = Entry(result, summary)
+        _open[-1].entries.append(entry)
+        _entries.add(entry)
 
 
-class _Watched:
-    def __init__(self, result: Any, entry: Entry) -> None:
-        self._result, self._entry = result, entry
-        self._results = _Results(getattr(result, "results", {}), entry)
-
-    def __getattribute__(self, name: str) -> Any:
-        result, entry = (object.__getattribute__(self, each) for each in ("_result", "_entry"))
-        value = getattr(result, name)
-        entry.seen |= name in _VERDICTS
-
-        def check() -> None:
+def note_seen(result: Watched) -> None:
+    """Records that the verdict has been read, on the result itself or on a copy of it."""
+    for entry in list(_entries):
+        if entry.result == result:
             entry.seen = True
-            value()
-
-        if name == "results":
-            return object.__getattribute__(self, "_results")
-        return check if name in _CHECKS else value
-
-    def __eq__(self, other: object) -> bool:
-        return bool(unwatched(self).__eq__(unwatched(other)) is True)
-
-    def __iter__(self) -> Iterator[Any]:
-        yield from self.found.values()
-
-    def __repr__(self) -> str:
-        return str(self.__repr__())
 
 
-class _Results(dict[str, Any]):
-    def __init__(self, results: dict[str, Any], entry: Entry) -> None:
-        super().__init__(results)
-        self._entry = entry
+def note_access(result: Watched, attribute: str, reader: FrameType) -> None:
+    """Calls `note_seen`, unless the code in this frame is the harness's own or learns no verdict."""
+    module = reader.f_globals.get("__name__", "")
+    copies = module == "dataclasses" and reader.f_code.co_name in ("replace", "_replace")
+    if not _entries or copies or module.startswith("gauntlet.harness."):
+        return
+    if attribute == "results" and _key_taken_next(reader) not in (None, *_VERDICTS):
+        return
+    note_seen(result)
 
-    def __getitem__(self, name: str) -> Any:
-        self._entry.seen |= name in _VERDICTS
-        return super().__getitem__(name)
 
-    def get(self, name: str, default: Any = None, /) -> Any:
-        return self[name] if name in self else default  # noqa: SIM401 - dict.get would skip __getitem__
+def _key_taken_next(frame: FrameType) -> object:
+    """Returns KEY if the frame is evaluating `x.attribute[KEY]` with a literal key, and else None.
+
+    `results` is a plain dict, which cannot report what is read from it. So any use of it counts as reading
+    the verdict, except one that visibly takes something else, such as `result.results["stats"]`.
+    """
+    following = (step for step in dis.get_instructions(frame.f_code) if step.offset > frame.f_lasti)
+    key, operation = next(following), next(following, None)
+    subscripts = operation is not None and (operation.opname == "BINARY_SUBSCR" or operation.argrepr == "[]")
+    return key.argval if key.opname == "LOAD_CONST" and subscripts else None

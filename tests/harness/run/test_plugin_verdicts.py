@@ -1,7 +1,13 @@
 """Which store pytest tests, and verdicts that could pass unseen."""
 
+from collections import Counter
+from contextlib import suppress
+
 import pytest
+import yaml  # noqa: F401  # pytester would unload it after every test
 from gauntlet.harness.cli import call
+from gauntlet.harness.hunt.findings import Findings
+from gauntlet.harness.unseen import Ledger, watch
 
 pytest_plugins = ["pytester"]
 
@@ -40,10 +46,55 @@ def test_a_verdict_that_is_never_read_gives_a_warning(pytester, fakes, fixture, 
         "assert isinstance(gauntlet_run, RunResult) and gauntlet_run.verdict == 'invalid'",
         "assert gauntlet_run.results['exit_code'] == 1",
         "pytest.raises(RunFailed, gauntlet_run.check)",
+        "assert gauntlet_run.reasons",
+        "assert gauntlet_run.results.get('verdict') == 'invalid'",
+        "results = gauntlet_run.results; assert results['checks']",
+        "import copy; assert copy.deepcopy(gauntlet_run).exit_code == 1",
+        "import dataclasses; assert dataclasses.asdict(gauntlet_run)['results']['exit_code'] == 1",
     ],
 )
 def test_one_that_is_read_gives_none(pytester, fakes, body):
     run(pytester, "gauntlet_run", body, "--gauntlet-fail-unseen").assert_outcomes(passed=1)
+
+
+def test_a_result_is_the_same_as_outside_pytest(pytester, fakes):
+    helper = """
+import copy, dataclasses, json, pickle, yaml
+
+def plain(result):
+    assert type(result) is RunResult and type(result.results) is dict
+    assert result.results is result.results
+    stored = json.loads((result.directory.path / "results.json").read_text())
+    assert yaml.safe_load(yaml.safe_dump(result.results)) == json.loads(json.dumps(result.results)) == stored
+    assert dataclasses.asdict(result)["results"] == result.results
+    assert vars(result).keys() <= {"directory", "results", "record"}
+    for other in copy.copy(result), copy.deepcopy(result), pickle.loads(pickle.dumps(result)):
+        assert other == result == other and type(other.results) is dict
+"""
+    run(pytester, "gauntlet_run", "plain(gauntlet_run)", more=helper).assert_outcomes(passed=1)
+
+
+def test_reading_one_verdict_is_not_reading_another(pytester, fakes):
+    body = "gauntlet_cluster.run(); assert gauntlet_cluster.run().verdict == 'invalid'"
+    run(pytester, "gauntlet_cluster", body).assert_outcomes(passed=1, warnings=1)
+
+
+@pytest.mark.parametrize(
+    ("use", "seen"),
+    [
+        (lambda found: (found.describe(), repr(found), found.runs, found.check), False),
+        (lambda found: found.check(), True),
+        (lambda found: list(found), True),
+        (lambda found: found.failed, True),
+    ],
+)
+def test_what_counts_as_reading_a_campaign(use, seen):
+    ledger, found = Ledger(), Findings(runs=1, failed=Counter(["it did not start"]))
+    with ledger.open():
+        watch(found, "UNKNOWN")
+    with suppress(AssertionError):
+        use(found)
+    assert ledger.entries[0].seen is seen
 
 
 def test_a_fixture_may_read_it_after_the_test(pytester, fakes):
@@ -58,7 +109,7 @@ def test_the_result_of_a_users_fixture(pytester, fakes, scope, last):
     more = (
         f"import dataclasses\n@pytest.fixture(scope={scope!r})\ndef mine(tmp_path_factory): return {made}\n"
     )
-    more += "def test_first(mine): assert mine.results is mine.results" * (scope == "module")
+    more += "def test_first(mine): assert mine.results['stats']" * (scope == "module")
     result = run(pytester, "mine", last, "--gauntlet-fail-unseen", more=more)
     assert result.ret == ("verdict" not in last)
 

@@ -12,6 +12,7 @@ One bug has many symptoms. So a run tells of as few findings as explain it:
 
 from __future__ import annotations
 
+import sys
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
@@ -22,6 +23,7 @@ from gauntlet.harness.errors import printable
 from gauntlet.harness.hunt.attempt import Outcome, tested_in
 from gauntlet.harness.hunt.symptoms import DAMAGE, Symptom
 from gauntlet.harness.known_bugs.table import BY_REFERENCE, KNOWN_BUGS, SPOILING, KnownBug
+from gauntlet.harness.unseen import Watched, note_access, note_seen
 from porcupine.search import Verdict
 
 FREQUENT = 3  # runs of a finding, after which it is known what comes with it
@@ -83,7 +85,7 @@ class Finding:
 
 
 @dataclass(slots=True)
-class Findings:
+class Findings(Watched):
     """`seconds`: of virtual time. `failed`: how often the harness could not carry a run out, by the reason;
     `first_failed` has an example of each."""
 
@@ -96,6 +98,7 @@ class Findings:
     tested: str = ""  # the target, its version and any mutant
 
     def __iter__(self) -> Iterator[Finding]:
+        note_access(self, "found", sys._getframe(1))
         return iter(self.found.values())
 
     @property
@@ -125,6 +128,7 @@ class Findings:
     def check(self) -> None:
         """AssertionError with every finding or failure of the harness, and the command that repeats it; also
         where most runs were undecided."""
+        note_seen(self)
         if self.counting or self.failed:
             raise AssertionError("\n".join(self.describe()))
         if self.proves_little:
