@@ -7,6 +7,8 @@ Rules:
 - A turn runs all that is ready, and what that makes ready, and takes no time.
 - A process with more than CALLBACKS a virtual second is a storm: it would never come to an end, and no time
   would pass. It is ended, and that is a finding.
+- An exception that is no `Exception`, apart from Killed and CancelledError, comes from outside the process,
+  as pytest-timeout's does. It leaves the loop.
 - What a dead process leaves behind is kept as long as the world: were it collected, coroutines would run
   their `finally`, as no killed process does.
 """
@@ -36,6 +38,9 @@ UNHEARD = 1.0  # seconds
 
 class Killed(BaseException):
     """Raised where a process dies in the middle of something. A task may catch it; `Loop.dying` tells."""
+
+
+_OF_A_PROCESS = (Exception, Killed, asyncio.CancelledError)
 
 
 class Handle:
@@ -184,9 +189,7 @@ class Loop(asyncio.AbstractEventLoop):
                         callback(*handle.arguments)
                     else:
                         handle.context.run(callback, *handle.arguments)
-                except (SystemExit, KeyboardInterrupt):
-                    raise
-                except BaseException as error:
+                except _OF_A_PROCESS as error:
                     if not self.dying:
                         self._on_error(f"exception in {callback}", error)
                 if self.dying:
@@ -212,6 +215,8 @@ class Loop(asyncio.AbstractEventLoop):
 
     def _task_ended(self, task: asyncio.Task[Any]) -> None:
         self._tasks.discard(task)
+        if task._exception is not None and not isinstance(task._exception, _OF_A_PROCESS):
+            task.result()
         if task._log_traceback:
             self.call_later(UNHEARD, self._report_if_unheard, weakref.ref(task))
 

@@ -23,6 +23,7 @@ from tempfile import TemporaryDirectory
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.targets.base import TargetOptions
 from gauntlet.harness.targets.links import PEER
+from gauntlet.harness.tools.signal_errors import cancelled_by_signal_errors
 from gauntlet.simulation.etcd.target import SimulatedEtcd
 from gauntlet.simulation.options import Options
 from gauntlet.simulation.process import Process
@@ -130,6 +131,7 @@ async def simulated_cluster(
     MemberDied when a member ended by itself although the test did nothing to it.
     """
     async with contextlib.AsyncExitStack() as clients:
+        clients.enter_context(cancelled_by_signal_errors())
         folder = Path(clients.enter_context(TemporaryDirectory(prefix="gauntlet-")) if etcd else "")
         settings = TargetOptions(directory=folder, nodes=members, seed=seed, flags=tuple(flags))
         kind, name = (SimulatedEtcd, f"simulated:etcd:{etcd}") if etcd else (SimulatedTarget, "simulated")

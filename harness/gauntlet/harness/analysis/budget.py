@@ -10,11 +10,14 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from types import FrameType
 from typing import TypeVar
 
 from gauntlet.checkers.run import Run
 
 T = TypeVar("T")
+
+_SOON = 0.01  # seconds until an alarm that is overdue; 0 would turn it off
 
 
 def limit(run: Run, seconds: float | None) -> None:
@@ -28,9 +31,12 @@ class _OutOfTime(BaseException):
 
 def _within(seconds: float, work: Callable[[], T]) -> T | None:
     """A search watches the clock itself, so it gets a little longer to say how far it came."""
-    alarm = _by_signal if threading.current_thread() is threading.main_thread() else _by_thread
+    seconds = min(1.25 * seconds + 2, 1e8)
+    other_alarm_is_first = 0 < signal.getitimer(signal.ITIMER_REAL)[0] <= seconds
+    gets_signals = threading.current_thread() is threading.main_thread()
+    alarm = _by_signal if gets_signals and not other_alarm_is_first else _by_thread
     try:
-        with alarm(min(1.25 * seconds + 2, 1e8)):
+        with alarm(seconds):
             return work()
     except _OutOfTime:
         return None
@@ -38,16 +44,22 @@ def _within(seconds: float, work: Callable[[], T]) -> T | None:
 
 @contextmanager
 def _by_signal(seconds: float) -> Iterator[None]:
-    """Also ends a sleep or a regular expression. Another alarm, such as pytest-timeout's, waits meanwhile."""
+    """Also ends a sleep or a regular expression. A later alarm, such as pytest-timeout's, keeps its time."""
+    begun, handler = time.monotonic(), signal.getsignal(signal.SIGALRM)
 
-    def ring(*_: object) -> None:
-        raise _OutOfTime
+    def ring(number: int, frame: FrameType | None) -> None:
+        if time.monotonic() - begun >= seconds or not callable(handler):
+            raise _OutOfTime
+        handler(number, frame)  # somebody else has sent the signal
 
-    timer, handler = signal.setitimer(signal.ITIMER_REAL, seconds, 1), signal.signal(signal.SIGALRM, ring)
+    signal.signal(signal.SIGALRM, ring)
+    left, interval = signal.setitimer(signal.ITIMER_REAL, seconds, 1)
     try:
         yield
     finally:
-        signal.setitimer(signal.ITIMER_REAL, *timer)
+        if left:
+            left = max(left - (time.monotonic() - begun), _SOON)
+        signal.setitimer(signal.ITIMER_REAL, left, interval)
         signal.signal(signal.SIGALRM, handler or signal.SIG_DFL)
 
 

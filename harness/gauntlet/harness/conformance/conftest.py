@@ -5,7 +5,6 @@ The target: --gauntlet-target, or the environment's GAUNTLET_TARGET, or the proj
 
 from __future__ import annotations
 
-import asyncio
 import secrets
 from collections.abc import Iterator
 from pathlib import Path
@@ -19,6 +18,7 @@ from gauntlet.harness.plan import Plan, describe_target
 from gauntlet.harness.profile import Profile, read_profile
 from gauntlet.harness.pytest_options import for_conformance
 from gauntlet.harness.tasks import run_until_interrupted
+from gauntlet.harness.tools.runner import Runner
 
 
 class Bench:
@@ -33,7 +33,7 @@ class Bench:
         terms: Terms | None = None,
         profile: Profile | None = None,
     ) -> None:
-        self._runner = asyncio.Runner()
+        self._runner = Runner()
         self.profile = profile or Profile()
         self._arena = Arena(spec, folder, toxiproxy, terms, traits=self.profile.all_traits)
         self._nonce = f"{seed:x}"

@@ -21,6 +21,7 @@ from gauntlet.harness.plan import SIMULATED, Plan
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.report import write_report
 from gauntlet.harness.run import default_directory
+from gauntlet.harness.tools.signal_errors import cancelled_by_signal_errors, interrupted_by_signal_errors
 
 
 def campaign(
@@ -42,9 +43,15 @@ def campaign(
         prepare(with_seed(plan, plan.seed), Path())
         found_programs(plan.target, say)
     warm_up()
-    return asyncio.run(_campaign(plan, seeds, jobs or 0, keep_going, shrink, say, seconds))
+
+    async def search() -> Findings:
+        with cancelled_by_signal_errors():
+            return await _campaign(plan, seeds, jobs or 0, keep_going, shrink, say, seconds)
+
+    return asyncio.run(search())
 
 
+@interrupted_by_signal_errors()
 def warm_up() -> None:
     """A short run in this process, so that the seeds' processes inherit the node's modules and tables.
     Loading them costs about half as much as a seed."""

@@ -18,6 +18,7 @@ from typing import Any, TypeVar
 
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.tools.interrupt import answered_by, interrupted
+from gauntlet.harness.tools.signal_errors import cancelled_by_signal_errors
 
 T = TypeVar("T")
 
@@ -90,7 +91,8 @@ class Runner:
         loop = self._loop = asyncio.get_running_loop()
         abandoned, self._abandoned = self._abandoned, None
         if abandoned is None:
-            return await work
+            with cancelled_by_signal_errors():
+                return await work
         task = loop.create_task(work)
         abandoned.add_done_callback(lambda _: task.done() or loop.call_soon_threadsafe(task.cancel))
         return await task
