@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import gc
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -49,6 +49,8 @@ from gauntlet.harness.records.rundir import (
 from gauntlet.harness.records.schema import FaultRecord, Results, Undecided, faults_of, members_of, results_of
 from gauntlet.harness.records.versions import gauntlet_version
 from gauntlet.harness.spec import Kind
+from gauntlet.harness.tools.signal_errors import interrupted_by_signal_errors
+from gauntlet.workloads.kubernetes import Kubernetes
 from gauntlet.workloads.registry import Judged, UnknownWorkload, judged_by
 from gauntlet.workloads.sizes import Sizes
 from msgspec import ValidationError, convert, to_builtins
@@ -85,11 +87,40 @@ def planned(directory: RunDirectory, stored: Mapping[str, Any]) -> tuple[Plan, J
 
 def planned_checks(directory: RunDirectory) -> tuple[str, ...]:
     """The checks of the history that its workloads and its plan ask for."""
-    plan, judged = planned(directory, stored := directory.read_plan())
+    plan, judged = planned(directory, directory.read_plan())
+    return _with_the_plans_checks(judged.checks, plan, directory)
+
+
+def recorded_checks(directory: RunDirectory) -> tuple[str, ...]:
+    """Returns what `planned_checks` was when the run was recorded. Its workloads may have changed since."""
+    plan, _ = planned(directory, stored := directory.read_plan())
+    if "judged_by" in stored:
+        try:
+            return _with_the_plans_checks(convert(stored["judged_by"], Judged).checks, plan, directory)
+        except ValidationError as error:
+            raise RunDirectoryError(f"{directory.plan_file}: {error}") from error
+    # Earlier releases made no such note. Their results tell, until a recheck replaces them.
+    names = [
+        name
+        for kind in plan.client_workloads()
+        for name in (earlier.KUBERNETES_CHECKS if _has_kubernetes_checks(kind) else kind.checks)
+    ]
+    if results := results_of(directory):
+        names = [name for name in names if any(check.name == name for check in results.checks)]
+    return _with_the_plans_checks(names, plan, directory)
+
+
+def _has_kubernetes_checks(kind: type) -> bool:
+    """Returns whether the workload is `kubernetes`, or inherits its checks from that."""
+    return next(base for base in kind.__mro__ if "checks" in vars(base)) is Kubernetes
+
+
+def _with_the_plans_checks(names: Sequence[str], plan: Plan, directory: RunDirectory) -> tuple[str, ...]:
     if directory.is_format_1():
         watched = directory.watches_file.exists() and directory.watches_file.stat().st_size
         return (*earlier.CHECKS, "watch") if watched else earlier.CHECKS
-    return (*judged.checks, *OF_APPLICATIONS * plan.relayed, *plan.checks, *stored.get("also_checked", ()))
+    also_checked = directory.read_plan().get("also_checked", ())
+    return (*names, *OF_APPLICATIONS * plan.relayed, *plan.checks, *also_checked)
 
 
 def required_checks(directory: RunDirectory) -> set[str]:
@@ -105,6 +136,7 @@ def quietly(_step: str) -> None:
     """Where nobody wants to know."""
 
 
+@interrupted_by_signal_errors()
 def judge(
     directory: RunDirectory,
     tell: Tell = quietly,

@@ -19,7 +19,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from operator import attrgetter
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from gauntlet.checkers.check import GROUP as CHECKS_GROUP
 from gauntlet.checkers.cost import cost
@@ -46,6 +46,9 @@ from porcupine.names import imported, where
 from porcupine.parallel import Executor
 from porcupine.search import Budget, Verdict
 from porcupine.verify import CertificateError
+
+if TYPE_CHECKING:
+    from gauntlet.checkers.certificates import Rechecked
 
 RUN_DIRECTORY, ROBUSTNESS, REPORT = "run", "robustness", "robustness report"
 WATCHES = "watches"
@@ -424,8 +427,42 @@ def verify(saved: Saved, lines: Iterable[str]) -> tuple[Verdict, list[str]]:
         return verdict, [how]
     if saved.loaded and (reason := saved.loaded.missing_evidence):
         raise CertificateError(f"it is inconclusive: {reason}")
-    names = (*saved.checks, "stats") if saved.model == AS_RUN else saved.checks
-    found = certificates.recheck(records, saved.run, names)
-    return worst(each.verdict for each in found), [
-        f"{each.check}: {each.verdict.value}, {each.how}" for each in found
-    ]
+    if saved.model != AS_RUN:
+        found = certificates.recheck(records, saved.run, saved.checks)
+        return worst(each.verdict for each in found), [_in_a_line(each) for each in found]
+    names = _certified_checks(saved, {str(record["check"]) for record in records if "check" in record})
+    verdicts, how = [], []
+    for rechecked in certificates.recheck(records, saved.run, names):
+        if rechecked.verdict is Verdict.UNKNOWN and _had_nothing_to_judge(saved, rechecked.check):
+            how.append(f"{rechecked.check}: it had nothing to judge, and the run does not depend on it")
+        else:
+            verdicts.append(rechecked.verdict)
+            how.append(_in_a_line(rechecked))
+    added = [name for name in dict.fromkeys(saved.checks) if name not in names]
+    how += [f"{name}: not covered, since the run was recorded without this check" for name in added]
+    return worst(verdicts), how
+
+
+def _in_a_line(rechecked: Rechecked) -> str:
+    return f"{rechecked.check}: {rechecked.verdict.value}, {rechecked.how}"
+
+
+def _certified_checks(saved: Saved, named: set[str]) -> tuple[str, ...]:
+    """Returns the checks that a run's certificate must cover: either all that the run has today, or all that
+    it had when it was recorded. `named` are those that the certificate has."""
+    from gauntlet.harness.analysis.pipeline import recorded_checks
+
+    today = (*saved.checks, "stats")
+    if saved.format != RUN_DIRECTORY or named == set(today):
+        return today
+    recorded = (*recorded_checks(RunDirectory.open(saved.path)), "stats")
+    return recorded if named <= set(recorded) else today
+
+
+def _had_nothing_to_judge(saved: Saved, name: str) -> bool:
+    """Returns whether the run's verdict does without this check, which runs again to tell."""
+    from gauntlet.checkers.registry import applied, find
+
+    if saved.required is None or name in saved.required:
+        return False
+    return not applied(find(name), saved.run).exercised

@@ -13,6 +13,7 @@ from gauntlet.harness.records.formats import FIELD
 from gauntlet.harness.spec import Kind, TargetSpec
 
 CHECKS: Final = ("linearizable", "revisions", "etcd")  # of its only workload, register
+KUBERNETES_CHECKS: Final = ("etcd", "watch")  # of that workload, also in format 2 until plans had `judged_by`
 WATCHES: Final = "watches.jsonl"
 KEPT_RESULTS: Final = "results.v1.json"  # its own results.json, once it has been judged again
 
