@@ -14,7 +14,7 @@ The checks of runs take longer to import than most files take to check, so each 
 from __future__ import annotations
 
 import time
-from collections.abc import Container, Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from operator import attrgetter
@@ -430,6 +430,13 @@ def verify(saved: Saved, lines: Iterable[str]) -> tuple[Verdict, list[str]]:
     if saved.model != AS_RUN:
         found = certificates.recheck(records, saved.run, saved.checks)
         return worst(each.verdict for each in found), [_in_a_line(each) for each in found]
+    return _verify_run(saved, records)
+
+
+def _verify_run(saved: Saved, records: Sequence[Mapping[str, Any]]) -> tuple[Verdict, list[str]]:
+    """Returns what `verify` does, for the certificate of all checks of a run."""
+    from gauntlet.checkers import certificates
+
     names = _certified_checks(saved, {str(record["check"]) for record in records if "check" in record})
     verdicts, how = [], []
     for rechecked in certificates.recheck(records, saved.run, names):
