@@ -7,6 +7,8 @@ import threading
 from contextlib import AsyncExitStack, suppress
 
 import pytest
+from gauntlet.checkers.registry import apply
+from gauntlet.checkers.run import Run
 from gauntlet.checkers.store.check import check_etcd
 from gauntlet.harness.analysis import budget
 from gauntlet.harness.engine.recorder import Recorder
@@ -100,6 +102,12 @@ def test_code_that_hangs_is_ended_too(alarm, monkeypatch, tmp_path, point):
     monkeypatch.setattr(signal_errors, "STUCK_SECONDS", 0.3)
     at(monkeypatch, point, ring_and_hang)
     assert_ends_with(alarm(TimeoutError), tmp_path, lambda: run_once(Settings(PLAN), tmp_path))
+
+
+@pytest.mark.parametrize("kind", ERRORS)
+def test_a_check_without_the_harness(alarm, monkeypatch, tmp_path, kind):
+    at(monkeypatch, "a check")
+    assert_ends_with(alarm(kind), tmp_path, lambda: apply(check_etcd, Run()))
 
 
 def test_a_standing_cluster_can_run_again(alarm, monkeypatch, tmp_path):

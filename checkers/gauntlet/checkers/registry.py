@@ -7,6 +7,8 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import partial
 from importlib.metadata import entry_points
+from itertools import pairwise
+from traceback import walk_tb
 from typing import Final
 
 import msgspec
@@ -160,11 +162,23 @@ def _isolated(check: Checker, run: Run, refusal: type[Exception]) -> CheckResult
     except MemoryError:
         return CheckResult(check.name, Verdict.UNKNOWN, "not decided: it needs more memory, or a shorter run")
     except BaseException as error:
-        if isinstance(error, KeyboardInterrupt) or (isinstance(error, refusal) and not check.module):
+        if isinstance(error, KeyboardInterrupt) or _is_from_a_signal_handler(error):
+            raise
+        if isinstance(error, refusal) and not check.module:
             raise
         why = f"{type(error).__name__}: {error}{where(error, check.module or check.body.__module__)}"
         return CheckResult(check.name, Verdict.UNKNOWN, f"the check failed: {why}", {FAILED: why})
     return result or CheckResult(check.name, Verdict.UNKNOWN, f"not decided within {run.seconds:.3g} s")
+
+
+def _is_from_a_signal_handler(error: BaseException) -> bool:
+    """Returns whether a handler such as pytest-timeout's raised the error, and not the code it interrupted.
+    A handler is recognised by its argument: Python passes it the frame that it is called from."""
+    for (caller, _), (frame, _) in pairwise(walk_tb(error.__traceback__)):
+        for value in frame.f_locals.values():
+            if value is caller or (type(value) is tuple and value and value[-1] is caller):
+                return True
+    return False
 
 
 def _incomplete(result: CheckResult, run: Run) -> CheckResult:
