@@ -27,6 +27,7 @@ UNLIMITED = 365 * 86_400.0  # as a duration: until the command exits, or a stand
 FOR_APPLICATIONS = {"workload": NO_WORKLOAD, "duration": UNLIMITED}  # their defaults
 COMMAND_FAULTS = "traffic,all"  # the default with a command
 SERVICE_SECONDS = 60.0  # the duration of a run with those faults, and with --copies or --lock
+AWAITED_SECONDS = 600.0  # how long such a run lasts at most, if its command turns out to be no service
 OF_A_COMMAND = ("copies", "ready", "ready_timeout", "recovery", "writer", "verify")  # fields that need one
 OF_THE_RELAY = ("locks", "digests", "port")
 TIMES = ("duration", "timeout", "until", "ready_timeout", "epoch", "recovery")  # fields that take a unit
@@ -114,6 +115,7 @@ class Plan:
     writer: str = ""  # a shell command beside the copies, which is spared the faults and not judged
     verify: str = ""  # a shell command that runs last, and fails the run if it fails
     port: int = 0  # on which the first member can be reached too
+    default_duration: bool = False  # `duration` is the default limit of a command, and nobody's choice
 
     def __post_init__(self) -> None:
         for name in ("nodes", "clients", "keys"):
@@ -188,6 +190,13 @@ class Plan:
     def unlimited(self) -> bool:
         """Is it the application, and no time limit, that ends the load?"""
         return self.relayed and self.duration >= UNLIMITED
+
+    @property
+    def awaited_seconds(self) -> float:
+        """How long a command that is no service may run. It is 0 unless the run has the default limit."""
+        if self.application and self.default_duration and self.duration == SERVICE_SECONDS and not self.until:
+            return AWAITED_SECONDS
+        return 0.0
 
     @property
     def copy_names(self) -> list[str]:
@@ -302,6 +311,8 @@ class Plan:
         `module:Class`. `faults` replaces `phases`. PlanError names everything that is wrong with them."""
         wrong = []
         plan = self.to_json() | ({"phases": ""} if "faults" in changes else {})
+        if "duration" in changes:
+            plan["default_duration"] = False
         for name, value in changes.items():
             try:
                 plan[name] = self.check_value(name, value)
@@ -347,6 +358,8 @@ class Plan:
             if self.relayed:
                 default = for_applications(self.to_json()).get(field.name, default)
             always = field.name == "seed" or (field.name == "target" and not simulated)
+            if field.name == "duration" and self.application and value == SERVICE_SECONDS:
+                always = not self.default_duration  # the same number means more as a default
             if field.name in _NEVER or (field.name in _EXTERNAL and not self.foreign):
                 continue
             if value == default and not always:
@@ -371,16 +384,15 @@ class Plan:
 
 def for_applications(given: Mapping[str, Any]) -> dict[str, Any]:
     """The defaults of a run with a command or a standing cluster, by its other values. Copies and locks are
-    the marks of a service, which would never end."""
+    the marks of a service, which would never end. The run finds out whether the command is one."""
     if not given.get("application"):
         return dict(FOR_APPLICATIONS)
     usual = given.get("faults", COMMAND_FAULTS) == COMMAND_FAULTS and not given.get("phases")
     service = usual and (given.get("copies", 1) != 1 or given.get("locks"))
-    return {
-        **FOR_APPLICATIONS,
-        "faults": COMMAND_FAULTS,
-        "duration": SERVICE_SECONDS if service else UNLIMITED,
-    }
+    defaults: dict[str, Any] = {**FOR_APPLICATIONS, "faults": COMMAND_FAULTS}
+    if service:
+        defaults |= {"duration": SERVICE_SECONDS, "default_duration": "duration" not in given}
+    return defaults
 
 
 def load_of(stored: Mapping[str, Any]) -> str:
@@ -438,6 +450,6 @@ _OPTIONS = {
     "locks": "--lock",
     "episodes": "--episode",
 }
-_NEVER = ("keep_data", "application", "standing")
+_NEVER = ("keep_data", "application", "standing", "default_duration")
 _EXTERNAL = ("prefix", "disposable", "write_budget", "allow_used_prefix")  # make a difference only there
 _WITH_SECRETS = ("target", "flags", "env", "application", "ready", "toxiproxy", "writer", "verify")

@@ -133,9 +133,8 @@ class RunResult(Watched):
         if parts := self.record.parts:
             told += [printable(f"{name} {word}: {part.summary}") for name, word, part in parts.listed()]
             told += self.last_output
-        return "\n".join(
-            [*told, "", f"target: {self.tested}", f"report: {self.report}", f"repeat: {self.command}"]
-        )
+        told += ["", f"target: {self.tested}", f"report: {self.report}", f"repeat: {self.command}"]
+        return "\n".join([*told, *map(printable, self.record.caveats)])
 
     def check(self) -> None:
         """RunFailed unless the verdict is valid: unknown is no pass."""

@@ -16,7 +16,7 @@ from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.draw import drawn
 from gauntlet.harness.hunt.shrink import shrink
 from gauntlet.harness.hunt.symptoms import Symptom
-from gauntlet.harness.plan import UNLIMITED, NotPossible
+from gauntlet.harness.plan import UNLIMITED, NotPossible, Plan
 from gauntlet.harness.records.schema import Ending, Exit
 from gauntlet.harness.testing import Settings
 from porcupine.search import Verdict
@@ -132,6 +132,7 @@ def test_parts_are_independent(store, use, ending, blamed):
         ("--lock a=b", 60),
         ("--copies 2 --faults all", UNLIMITED),
         ("--copies 2 --duration 1h", 3600),
+        ("--copies 2 --duration 60", 60),
         (f"--copies 2 --duration {UNLIMITED:.0f}", UNLIMITED),
     ],
 )
@@ -140,6 +141,37 @@ def test_only_a_service_under_the_default_faults_has_a_time_limit(plans, options
     call(shlex.split(plans[0].command())[1:])
     assert plans[0] == plans[1]
     assert plans[0].duration == seconds
+    assert plans[0].awaited_seconds == (600 if options in ("--copies 2", "--lock a=b") else 0)
+
+
+def test_only_a_duration_that_nobody_chose_lets_a_command_be_awaited(plans, tmp_path, monkeypatch):
+    command = {"application": ["true"], "copies": 2}
+    default = Settings.of(command)
+    awaited = [
+        default.plan,
+        default.changed({"seed": 2}),
+        Settings.of({"duration": 5}).changed(command),
+        Plan.from_json(default.plan.to_json()),
+    ]
+    assert [plan.awaited_seconds for plan in awaited] == [600] * 4
+
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "pyproject.toml").write_text("[tool.gauntlet]\nduration = 60")
+    call(shlex.split("run --copies 2 -- true"))
+    saved_by_an_earlier_release = default.plan.to_json()
+    del saved_by_an_earlier_release["default_duration"]
+    chosen = [
+        plans[0],
+        Settings.of({**command, "duration": 60}).plan,
+        default.changed({"duration": 60}),
+        default.changed({**command, "duration": 60}),
+        Plan.from_json(saved_by_an_earlier_release),
+    ]
+    for plan in chosen:
+        assert plan.awaited_seconds == 0
+        assert "--duration 60" in plan.command()
+    assert replace(default.plan, duration=8).awaited_seconds == 0
+    assert replace(default.plan, until=8).awaited_seconds == 0
 
 
 @pytest.mark.parametrize("seed", range(5))

@@ -11,6 +11,7 @@ import sys
 import pytest
 from gauntlet.harness.cli.root import call
 from gauntlet.harness.engine import borders
+from gauntlet.harness.engine.observer import Observer
 from gauntlet.harness.records.rundir import read_lines
 from gauntlet.harness.testing import ClusterUnderTest, HarnessError, PlanError, RunFailed, Settings
 from support import free_port
@@ -88,6 +89,7 @@ def test_copies_take_faults_in_turn(cluster, tmp_path):
         "app1 cut off",
     ]
     assert result.record.faults["took_effect"] == 3
+    assert not result.record.caveats, "the user chose this limit"
     assert writers(result) >= {("app1", 0), ("app2", 0)}
     assert [each["process"] for each in result.directory.read_members()["exits"]] == ["app1", "app1", "app2"]
 
@@ -98,6 +100,51 @@ def test_faults_end_with_the_command(cluster, tmp_path, quiet, verdict):
     result = cluster.run(application=client(1 if quiet else 40), phases=plan, ready="output:wrote")
     assert result.verdict == verdict
     assert result.record.faults["took_effect"] == (not quiet)
+
+
+# Arguments: a file, and what it holds meanwhile. It reads until that file exists, and then fails.
+JOB = (
+    CLIENT.partition("url = ")[0]
+    + """
+url = os.environ["ETCDCTL_ENDPOINTS"]
+if sys.argv[2] == "lease":
+    post(url, "/v3/lease/grant", {"TTL": 600})
+post(url, "/v3/kv/put", {"key": "YQ==", "value": "Yg=="})
+print("ready")
+while not os.path.exists(sys.argv[1]):
+    post(url, "/v3/kv/range", {"key": "YQ=="})
+    time.sleep(0.05)
+sys.exit(7)
+"""
+)
+
+
+@pytest.mark.parametrize(
+    ("holds", "longest", "code", "stopped_after"),
+    [("nothing", 600, 4, 0), ("nothing", 1, 0, 1), ("lease", 600, 0, 0.5)],
+    ids=["a job is awaited", "but not for ever", "a service is stopped"],
+)
+def test_the_default_limit(cluster, tmp_path, monkeypatch, capsys, holds, longest, code, stopped_after):
+    go = tmp_path / "go"
+
+    def end_the_job_once_it_is_awaited(_observer, view):
+        if view.phase.startswith("waiting for the command to end") and longest == 600:
+            go.touch()
+
+    monkeypatch.setattr(Observer, "phase", end_the_job_once_it_is_awaited)
+    monkeypatch.setattr("gauntlet.harness.plan.COMMAND_FAULTS", "none")
+    monkeypatch.setattr("gauntlet.harness.plan.SERVICE_SECONDS", 0.5)
+    monkeypatch.setattr("gauntlet.harness.plan.AWAITED_SECONDS", longest)
+    job = [sys.executable, "-S", "-c", JOB, str(go), holds]
+    result = cluster.run(application=job, copies=2, ready="output:ready")
+    assert (result.exit_code, result.results["stopped_after"]) == (code, stopped_after)
+    assert "--duration" not in result.command
+
+    assert call(["recheck", str(result.directory.path)]) == code
+    verdict_line = capsys.readouterr().out.splitlines()[-1]
+    said = f"stopped at the default limit of {stopped_after} s, and a longer --duration waits for it"
+    for text in (verdict_line, result.report.read_text(), result.describe()):
+        assert (said in text) == bool(stopped_after)
 
 
 @pytest.mark.parametrize(

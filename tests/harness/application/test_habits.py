@@ -328,3 +328,32 @@ def test_the_oldest_claim_holds(s):
 )
 def test_families(one, other, same):
     assert (family(one) == family(other)) == same
+
+
+def test_a_watch_marks_a_service_until_it_ends(s):
+    s.call(A, "/data/a", times=10)
+    assert not s.habits.acts_as_service()
+    watch = s.watch(A)
+    assert s.habits.acts_as_service()
+    watch(request={"cancel_request": {}})
+    assert not s.habits.acts_as_service()
+
+
+@pytest.mark.parametrize("end", ["revoked", "expired", "its copy has exited"])
+def test_a_lease_marks_a_service_until_it_ends(s, end):
+    lease = s.register(A, "/services/a", renewed=False)
+    assert s.habits.acts_as_service()
+    if end == "revoked":
+        s.line(A, "Lease/LeaseRevoke", outcome="ok", request={"ID": lease})
+    elif end == "expired":
+        s.expire("/services/a")
+    else:
+        del s.lives[A]
+    assert not s.habits.acts_as_service()
+
+
+def test_regular_writes_under_a_lock_mark_a_service(s):
+    s.call(A, "/jobs/1", times=10)
+    assert s.habits.acts_as_service()
+    s.seconds += 10
+    assert not s.habits.acts_as_service()

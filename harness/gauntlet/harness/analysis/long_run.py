@@ -77,7 +77,7 @@ def summed_up(directory: RunDirectory, plan: Plan, epochs: Sequence[Checked]) ->
     details = {check.name: check.details for check in checks}
     verdict = worst([Verdict.VALID, *(each.verdict for _, each in counting)])
     number, deciding = next((each for each in counting if each[1].verdict is verdict), (0, Results()))
-    stored = directory.read_plan()
+    stored, members = directory.read_plan(), members_of(directory)
     state = COMPLETE if stored.get("state") == COMPLETE else INTERRUPTED
     undecided = deciding.undecided and replace_fields(
         deciding.undecided, reason=f"in epoch {number}, {deciding.undecided.reason}"
@@ -102,6 +102,7 @@ def summed_up(directory: RunDirectory, plan: Plan, epochs: Sequence[Checked]) ->
         epochs=[_summary(number, each, number in dict(counting)) for number, each in enumerate(epochs, 1)],
         deciding=number,
         saw_epochs=list(map(str, stored.get("saw_epochs", ()))),
+        stopped_after=members.stopped_after,
     )
 
 

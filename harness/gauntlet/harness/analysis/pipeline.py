@@ -232,6 +232,7 @@ def judge(
         certificate=directory.certificate_file.name,
         versions={**stored.get("versions", {}), "judge": gauntlet_version(), "kernel": kernel},
         judged_in_seconds=round(time.monotonic() - begin, 3),
+        stopped_after=cluster.members.stopped_after,
     )
     if plan.relayed and not missing:
         results.parts = parts(found, required, cluster.members.exits)

@@ -115,6 +115,7 @@ class Lease:
     ttl: int
     renewed_ns: int
     renewed: bool = False
+    revoked: bool = False
 
 
 class Claim(NamedTuple):
@@ -166,6 +167,10 @@ class Habits:
             renewed = line["rpc"] == "Lease/LeaseKeepAlive"
             lease = self._leases.setdefault(response["ID"], Lease(copy, 0, 0))
             lease.copy, lease.ttl, lease.renewed_ns, lease.renewed = copy, response["TTL"], now, renewed
+            lease.revoked = False
+        elif line["rpc"] == "Lease/LeaseRevoke" and line.get("outcome") == "ok":
+            if revoked := self._leases.get(line["request"].get("ID", 0)):
+                revoked.revoked = True
         elif line["rpc"].startswith("KV/") and line.get("outcome") == "ok":
             for kind, key, end in {*accesses(line["rpc"], line["request"], response)}:
                 self._take_access(copy, kind, key, now)
@@ -293,6 +298,16 @@ class Habits:
 
     def reads(self) -> list[Habit]:
         return self.in_force(Kind.READ)
+
+    def acts_as_service(self) -> bool:
+        """Returns whether a copy that still runs holds a watch, a lease or a lock."""
+        now, running = self.now(), self.lives()
+        watches = any(habit.open and habit.copy in running for habit in self.of_kind(Kind.WATCH))
+        leases = any(
+            lease.copy in running and not lease.revoked and now < lease.renewed_ns + lease.ttl * SECOND
+            for lease in self._leases.values()
+        )
+        return watches or leases or bool(self.in_force(Kind.LOCK))
 
     def wrote_within(self, seconds: float) -> bool:
         since = self.now() - seconds * SECOND

@@ -55,6 +55,12 @@ class Recovery:
         return ends if self._ended else self._records + ends
 
     @property
+    def has_failed(self) -> bool:
+        """Whether a fault has taken a watch, a lease or a lock from a copy, which has not got it back."""
+        lapses = (lapse for record in self._records for lapse in record.lapses)
+        return any(not lapse.by_choice and lapse.code != Code.NOT_READY_AGAIN.id for lapse in lapses)
+
+    @property
     def _judging(self) -> bool:
         lapses = (lapse for record in self._records for lapse in record.lapses)
         violated = any(not (lapse.by_choice or lapse.code in self._plan.known) for lapse in lapses)

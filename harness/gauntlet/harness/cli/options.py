@@ -14,7 +14,7 @@ from gauntlet.harness.cli.help import option
 from gauntlet.harness.cli.settings import F as F
 from gauntlet.harness.cli.values import Duration, joined, split
 from gauntlet.harness.confinement.terms import as_typed
-from gauntlet.harness.plan import DEFAULT, MUTANTS, SERVICE_SECONDS, TIMES, Plan, for_applications, option_of
+from gauntlet.harness.plan import DEFAULT, MUTANTS, TIMES, Plan, for_applications, option_of
 
 CLUSTER, EXTERNAL, LOAD, FAULTS = "Cluster", "External cluster (endpoints:)", "Load", "Faults"
 APPLICATION = "Application"
@@ -190,10 +190,6 @@ def make_plan(**values: Any) -> Plan:
     if values.get("application") or values.get("standing"):
         given = {name: value for name, value in values.items() if source(name) is not ParameterSource.DEFAULT}
         values |= for_applications(given) | given
-        if "duration" not in given and values["duration"] == SERVICE_SECONDS:
-            settings.notes().append(
-                f"the command was given {SERVICE_SECONDS:g} s, as a service; see --duration"
-            )
     else:  # a project's settings for its application do not hinder its other runs
         unused = [name for name in _HELP[APPLICATION] if settings.is_from_file(name)]
         settings.pass_over((option_of(name)[2:] for name in unused), "this run has no command")

@@ -70,6 +70,7 @@ class Application:
         self.recovery: Recovery | None = None
         self._verified: list[Recovered] = []
         self._links: Links | None = None
+        self._limit = 0.0  # the default limit that the command has reached, in seconds
         self._stack = AsyncExitStack()
 
     @asynccontextmanager
@@ -118,7 +119,7 @@ class Application:
             route = partial(self._route, name, where)
             await relay.listen(name, where, route, self._access.tls, self._members[name].tls)
         stack.push_async_callback(self._stop_copies)
-        if self._copies and self._run.faults.faults:
+        if self._copies and (self._run.faults.faults or plan.awaited_seconds):
             self._follow_habits(recorder, store)
 
     def _follow_habits(self, recorder: Recorder, store: StoreWatch) -> None:
@@ -180,6 +181,18 @@ class Application:
     def added_to(self, context: FaultContext) -> FaultContext:
         return replace(context, copies=list(self._copies), copy_links=self._links, moments=self._moments)
 
+    def extend(self, reached: float) -> float:
+        """Returns the seconds for which the load lasts, now that it has lasted for `reached`. Only the
+        default limit is extended, and only for a command that does not act as a service."""
+        longest = self._plan.awaited_seconds
+        if not longest:
+            return reached
+        assert self._moments is not None
+        assert self.recovery is not None
+        service = self._moments.habits.acts_as_service() or self.recovery.has_failed
+        self._limit = reached if service else longest
+        return self._limit
+
     async def finish_checks(self) -> None:
         """While the copies still run: their recovery, and then --verify."""
         if self.recovery:
@@ -214,6 +227,8 @@ class Application:
         await asyncio.gather(*(each.stop() for each in processes))
         self._record.recovered = [*(self.recovery.records if self.recovery else ()), *self._verified]
         self._record.exits = [end for each in processes if each.name != VERIFIER for end in each.exits]
+        if not all(copy.exited for copy in self._copies):
+            self._record.stopped_after = self._limit
 
     async def finish(self, etcd: Client) -> None:
         """The final read: its keys may be anywhere."""

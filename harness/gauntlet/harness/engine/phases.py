@@ -464,13 +464,21 @@ class Play:
     async def _until_over(self, faults: asyncio.Task[None]) -> None:
         """Until the planned end, and that of the faults unless the load is to be cut short; or until a member
         ended by itself."""
-        overtime = 0.0
+        overtime, seconds = 0.0, self.plan.until or self.plan.duration
         while not self._note_deaths():
             raise_errors(self._load.tasks)
             if self._over and self._over.is_set():
                 self._loading = False
-            left = max(0.0, (self.plan.until or self.plan.duration) - self._load_clock.seconds())
+            left = max(0.0, seconds - self._load_clock.seconds())
             if not (left and self._loading) and (faults.done() or self.plan.until):
+                if (
+                    self._application
+                    and self._loading
+                    and (more := self._application.extend(seconds)) > seconds
+                ):
+                    self.phase(f"waiting for the command to end, within {more:g} s of its start (--duration)")
+                    seconds = more
+                    continue
                 overtime += _LOOK_AGAIN
                 if overtime > OVERTIME or not self._waits_for_evidence():
                     return

@@ -28,7 +28,7 @@ from gauntlet.harness.instrumented.coverage import PROFILE
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RunDirectory, read_lines
 from gauntlet.harness.records.runs import RunSummary, summary
-from gauntlet.harness.records.schema import Played, faults_of, members_of
+from gauntlet.harness.records.schema import Ending, Played, faults_of, members_of
 from gauntlet.harness.run import RunResult, record
 from gauntlet.harness.targets.base import TargetError, TargetSpecError
 from gauntlet.harness.tools.launcher import end_with
@@ -56,6 +56,7 @@ class Outcome:
     coverage: str = ""  # the run's profile, until the hunt has merged it
     episodes: tuple[Played, ...] = ()  # those that began
     suspects: tuple[str, ...] = ()  # the names of the faults of a command's run, the likeliest cause first
+    stopped_command: bool = False  # a copy still ran when the duration was over
 
     def __str__(self) -> str:
         said = self.failed or "; ".join(self.reasons) or self.verdict.value
@@ -153,6 +154,9 @@ def attempt(plan: Plan, path: Path, observer: Observer | None = None) -> Outcome
         coverage=(directory.path / PROFILE).read_text(encoding="utf-8") if plan.coverage else "",
         episodes=tuple(members.episodes),
         suspects=_suspects(played, result.record.explanation) if plan.application and shown else (),
+        stopped_command=any(
+            end.ending is Ending.STOPPED and end.process in plan.copy_names for end in members.exits
+        ),
     )
 
 

@@ -127,7 +127,7 @@ def _outcome(plan: Mapping[str, Any], results: Results | None) -> tuple[str, str
         left_out = f"faults left out: {', '.join(names[:3])}{more}" * bool(names)
         reason = reason or results.failed_command
         said = reason or why.get("headline") or why.get("label"), results.suppressed, left_out
-        return results.verdict.value, "; ".join(filter(None, said))
+        return results.verdict.value, "; ".join(filter(None, (*said, *results.caveats)))
     if plan.get("state") == FAILED:
         return FAILED, str(plan.get("error", "no reason given"))
     if plan.get("state") == RUNNING:

@@ -223,6 +223,7 @@ class Members(Struct):
     border: Border | None = None  # where an epoch ends, if the run goes on with this cluster
     episodes: list[Played] = []
     recovered: list[Recovered] = []  # the copies of the command
+    stopped_after: float = 0.0  # seconds, if it was a default limit that stopped the command
 
     def to_json(self) -> dict[str, Any]:
         """Earlier releases expect an optional part to be absent, not null."""
@@ -235,7 +236,7 @@ class Members(Struct):
             "border",
             "episodes",
         )
-        optional += ("recovered",)
+        optional += ("recovered", "stopped_after")
         return {name: value for name, value in to_builtins(self).items() if value or name not in optional}
 
 
@@ -309,6 +310,7 @@ class Results(Struct):
     epochs: list[EpochSummary] = []
     deciding: int = 0  # the number of the epoch that makes a long run invalid or unknown
     saw_epochs: list[str] = []  # the user's workloads and checks that got epochs unasked
+    stopped_after: float = 0.0  # as in `Members`
 
     @property
     def deciding_epoch(self) -> EpochSummary | None:
@@ -334,6 +336,17 @@ class Results(Struct):
         met = [each for check in self.checks for each in check.details.get("known_bugs", {}).items()]
         times, bugs = sum(found["times"] for _, found in met), len(dict(met))
         return f"{counted(times, 'violation')} suppressed as {counted(bugs, 'known bug')}" if met else ""
+
+    @property
+    def caveats(self) -> list[str]:
+        """What the line of the verdict has to say, whatever the verdict is."""
+        caveats = []
+        if self.stopped_after:
+            caveats.append(
+                f"the command was stopped at the default limit of {self.stopped_after:g} s, and a longer"
+                " --duration waits for it"
+            )
+        return caveats
 
     @property
     def left_out(self) -> list[str]:

@@ -52,6 +52,11 @@ def epoch_words(results: Results) -> str:
 
 
 def lead(run: RunFiles) -> Lead:
+    said = _of_the_verdict(run)
+    return said._replace(reasons=[*map(sentence, run.results.caveats), *said.reasons])
+
+
+def _of_the_verdict(run: RunFiles) -> Lead:
     results, explanation = run.results, run.explanation()
     if results == Results():
         return Lead("unknown", "", "This run has not been checked yet.", [])

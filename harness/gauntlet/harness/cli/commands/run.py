@@ -82,7 +82,8 @@ def run(**values: Any) -> int:
 
     With `-- COMMAND`, your application is the load. It gets the cluster in ETCDCTL_ENDPOINTS and as
     {endpoints} in its arguments. It runs alone unless you give --workload, and until it exits or --duration
-    is over; with --copies or --lock that is 60 s.
+    is over. With --copies or --lock that is 60 s by default if it holds a watch, a lease or a lock, and
+    ten minutes if not.
 
     Exit codes: 0 valid, 1 invalid, 2 unknown (the run is inconclusive), 3 the harness failed, was interrupted
     or was called wrongly, 4 only COMMAND failed.

@@ -42,6 +42,13 @@ class HuntResult:
     def exit_code(self) -> int:
         return EXIT_CODES[self.verdict]
 
+    @property
+    def stopped(self) -> int:
+        """The number of runs in which a duration that the hunt chose has stopped the command."""
+        if "duration" in self.directory.asked["given"]:
+            return 0
+        return sum(outcome.stopped_command for outcome in self.directory.outcomes)
+
     def lines(self, width: int | None = None) -> Iterator[str]:
         search, directory, findings = self.search, self.directory, self.search.findings
         if directory.coverage.reached:
@@ -65,7 +72,13 @@ class HuntResult:
         yield folded(f"target: {directory.tested}", width, indent="    ")
         yield f"report: {near(self.page)}"
         yield from (folded(note, width, indent="    ") for note in self.passed_over)
-        yield folded(f"{self.verdict.upper()}: {counts(findings)} in {directory.seconds:.0f} s", width)
+        verdict = f"{self.verdict.upper()}: {counts(findings)} in {directory.seconds:.0f} s"
+        if self.stopped:
+            verdict += (
+                f"; the command was stopped at a default limit in {counted(self.stopped, 'run')}, and a"
+                " longer --duration waits for it"
+            )
+        yield folded(verdict, width)
 
     def as_json(self) -> str:
         findings, directory = self.search.findings, self.directory
@@ -75,6 +88,7 @@ class HuntResult:
             "runs": findings.runs,
             "undecided": len(findings.undecided),
             "failed": dict(findings.failed),
+            "stopped": self.stopped,
             "seconds": round(directory.seconds, 1),
             "findings": [self._finding(each) for each in findings],
             "coverage": [directory.coverage.summary(), *self.patch] if directory.coverage.reached else [],

@@ -49,8 +49,10 @@ def show_json(result: RunResult, notes: Sequence[str] = (), extra: Mapping[str, 
 def headline(result: RunResult) -> str:
     suppressed = result.record.suppressed
     if suppressed and result.verdict is Verdict.VALID:
-        return f"VALID: {suppressed}; no other violation"
-    return _verdict(result) + (suppressed and f" ({suppressed})")
+        verdict = f"VALID: {suppressed}; no other violation"
+    else:
+        verdict = _verdict(result) + (suppressed and f" ({suppressed})")
+    return "; ".join([verdict, *result.record.caveats])
 
 
 def _verdict(result: RunResult) -> str:
