@@ -190,8 +190,13 @@ class Application:
         assert self._moments is not None
         assert self.recovery is not None
         service = self._moments.habits.acts_as_service() or self.recovery.has_failed
-        self._limit = reached if service else longest
-        return self._limit
+        if service or reached >= longest:
+            self._limit = reached
+            return reached
+        self._say(
+            f"the command holds no watch, lease or lock, so it may run for {longest:g} s; see --duration"
+        )
+        return longest
 
     async def finish_checks(self) -> None:
         """While the copies still run: their recovery, and then --verify."""
