@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import itertools
 import time
-from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from pathlib import Path
 from typing import Any, TypeVar
 
 import grpc
@@ -18,6 +19,7 @@ from gauntlet.harness.faults import FaultContext, FaultPlan, LeaderObserver, Sch
 from gauntlet.harness.faults.fault import ROOT
 from gauntlet.harness.targets import Target
 from gauntlet.harness.tasks import ended
+from gauntlet.harness.tools.undo import Undo, notes_folder
 from gauntlet.workloads.client import Client
 
 T = TypeVar("T")
@@ -69,6 +71,24 @@ def run() -> Callable[[Coroutine[Any, Any, T]], T]:
         return asyncio.run(bounded())
 
     return runner
+
+
+@pytest.fixture
+def notes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    """The folder of the test's notes of `undo` commands. No watchdog goes on with these after the test."""
+    made: list[Undo] = []
+
+    def remembered(*arguments: Any) -> Undo:
+        made.append(Undo(*arguments))
+        return made[-1]
+
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    monkeypatch.setattr("gauntlet.harness.faults.command.Undo", remembered)
+    yield (folder := notes_folder())
+    for undo in made:
+        undo.succeeded()
+    for note in folder.glob("*.sh"):
+        note.unlink(missing_ok=True)
 
 
 class Unread:

@@ -13,6 +13,8 @@ from gauntlet.harness.targets.base import Member
 
 PLAN = "[[phase]]\nquiet = 0\n[[phase.fault]]\nname = 'mine'\nseconds = 0.1\n"
 
+pytestmark = pytest.mark.usefixtures("notes")
+
 
 @pytest.fixture
 def commanded(run: Any, lines: Any, carried_out: Any, tmp_path: Path) -> Any:

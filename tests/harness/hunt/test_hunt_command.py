@@ -79,12 +79,21 @@ class Slow(Command):
 
 class Bad(Slow):
     do = "echo done >> done; exit 255"
+
+class Stuck(Slow):
+    undo = "touch undone; test -e back"
 """
 
 
-@pytest.mark.parametrize(("fault", "words"), [("Slow", "interrupted"), ("Bad", "`do` of bad ended with 255")])
-def test_a_hunt_that_ends_early_undoes_its_commands(tmp_path: Path, fault: str, words: str) -> None:
+@pytest.mark.parametrize(
+    ("fault", "words"),
+    [("Slow", "interrupted"), ("Bad", "`do` of bad ended with 255"), ("Stuck", "stuck was not undone on m1")],
+)
+def test_a_hunt_that_ends_early_undoes_its_commands(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fault: str, words: str
+) -> None:
     """By Ctrl-C, or because one of them failed."""
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     (tmp_path / "mine.py").write_text(MINE)
 
     async def main() -> None:
@@ -95,7 +104,7 @@ def test_a_hunt_that_ends_early_undoes_its_commands(tmp_path: Path, fault: str, 
                 *SOUND, "hunt", *options, *load, cwd=tmp_path, stderr=subprocess.PIPE
             )
             await support.until((tmp_path / "done").exists, "the command")
-            if fault == "Slow":
+            if fault != "Bad":
                 hunt.send_signal(signal.SIGINT)
             said = (await hunt.communicate())[1].decode()
             assert hunt.returncode == 3
@@ -103,6 +112,8 @@ def test_a_hunt_that_ends_early_undoes_its_commands(tmp_path: Path, fault: str, 
             assert words in said.splitlines()[-1]
 
     asyncio.run(main())
+    (tmp_path / "back").touch()
+    support.wait_until(lambda: not any((tmp_path / "gauntlet/undo").iterdir()), "the watchdog's `undo`")
     assert (tmp_path / "undone").exists()
     assert len((tmp_path / "done").read_text().splitlines()) <= 1
 

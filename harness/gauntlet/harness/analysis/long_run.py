@@ -103,6 +103,7 @@ def summed_up(directory: RunDirectory, plan: Plan, epochs: Sequence[Checked]) ->
         deciding=number,
         saw_epochs=list(map(str, stored.get("saw_epochs", ()))),
         stopped_after=members.stopped_after,
+        not_undone=members.not_undone,
     )
 
 

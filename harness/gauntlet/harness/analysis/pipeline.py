@@ -233,6 +233,7 @@ def judge(
         versions={**stored.get("versions", {}), "judge": gauntlet_version(), "kernel": kernel},
         judged_in_seconds=round(time.monotonic() - begin, 3),
         stopped_after=cluster.members.stopped_after,
+        not_undone=cluster.members.not_undone,
     )
     if plan.relayed and not missing:
         results.parts = parts(found, required, cluster.members.exits)

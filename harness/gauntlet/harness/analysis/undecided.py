@@ -23,6 +23,8 @@ def why_undecided(
     """unused: the run was for an application, which sent nothing."""
     if cluster.interrupted:
         return Undecided("the run was interrupted", ["let it run to its end"])
+    if cluster.members.not_undone:  # which explains whatever else is unknown
+        return Undecided(f"the schedule of faults broke off: {cluster.members.faults_broke_off}")
     if unused:
         return Undecided(
             "no application was recorded", ["a client that sends requests to $ETCDCTL_ENDPOINTS"]

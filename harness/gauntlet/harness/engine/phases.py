@@ -78,6 +78,7 @@ KEEP_ALIVE_SECONDS = (
     35.0  # more for simulated etcd: only its probe tells it of a peer that has lost its power
 )
 OVERTIME = 8.0  # seconds of load after the faults; etcd adds no member for five after one has reconnected
+UNDO_SECONDS = 5.0  # at the very end, for an `undo` of the user's that still fails
 TRIAL_SECONDS = 600.0  # a trial ends its calls itself
 ROOM = 64 << 20  # bytes; with fewer free, etcd cannot begin a segment of its log
 _LOOK_AGAIN = 0.2
@@ -415,6 +416,7 @@ class Play:
         schedule.punctual, schedule.owed = is_punctual(self.plan), owed_faults(self.plan)
         schedule.after_phase = self._after_phase
         schedule.over = self._over
+        schedule.load_goes_on = lambda: self._loading and self.view.left > 0
         if self._application and self._application.recovery:
             schedule.around_phase = self._application.recovery.around
         self.view.active = lambda: schedule.active
@@ -434,6 +436,18 @@ class Play:
                 self.observer.say(f"the schedule of faults broke off: {error}")
                 if self._over and not self._application:
                     self._over.set()
+        finally:
+            if schedule.not_undone:
+                undoing = asyncio.create_task(schedule.keep_undoing(), name="undo")
+                self._stack.push_async_callback(self._stop_undoing, schedule, undoing)
+
+    async def _stop_undoing(self, schedule: Schedule, undoing: asyncio.Task[None]) -> None:
+        """What is not undone by now is left to the watchdog, and to whoever reads the verdict."""
+        try:
+            await asyncio.wait([undoing], timeout=UNDO_SECONDS)
+        finally:
+            await ended(undoing)
+            self.members.not_undone = schedule.not_undone
 
     async def _play_episodes(self, schedule: Schedule, context: FaultContext) -> None:
         audit = Audit(self.prepared, self._load, self._clients, self._durable, self._scope())
@@ -476,7 +490,7 @@ class Play:
                     and self._loading
                     and (more := self._application.extend(seconds)) > seconds
                 ):
-                    self.phase(f"waiting for the command to end, within {more:g} s of its start (--duration)")
+                    self.phase("waiting for the command to end")
                     seconds = more
                     continue
                 overtime += _LOOK_AGAIN

@@ -15,13 +15,18 @@ import asyncio
 import re
 import shlex
 from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
 from random import Random
+from tempfile import gettempdir
 from typing import Any, ClassVar, Final
 
 from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused
-from gauntlet.harness.redaction import remember_arguments
+from gauntlet.harness.redaction import redact, redact_bytes, remember_arguments
 from gauntlet.harness.targets.base import COMMANDS, TargetError
 from gauntlet.harness.tools.spawn import spawn, tail
+from gauntlet.harness.tools.undo import Note, Undo, needing_repair, new_path, notes_folder
 
 SECONDS: Final = 60.0  # for one command
 ASKED_SECONDS: Final = 1.0  # for a member to show that it serves
@@ -34,7 +39,8 @@ class Command(Fault):
     """A command of the user's own does something to members, and another one undoes it.
 
     Each is run by `sh` on this machine, once for each member that is hit, with {member}, {host} and {port}
-    filled in. `undo` follows a `do` that failed, too, and is tried again when it fails.
+    filled in. `undo` follows a `do` that failed, too. It is tried again until it succeeds or the run ends,
+    and it is also run if Gauntlet is killed.
     """
 
     kind = "command"
@@ -50,7 +56,7 @@ class Command(Fault):
 
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
         super().__init__(id, params, context)
-        self._done: list[str] = []  # members for which there is something to undo
+        self._undos: dict[str, Undo] = {}  # by member, until they have succeeded
         self._unharmed: list[str] = []  # those that showed no effect before
         self._felt = False
 
@@ -68,9 +74,11 @@ class Command(Fault):
         await super().start()
         if not (self.params["do"] and self.params["undo"]):
             raise Refused(f"{self.name()} needs the commands `do` and `undo`")
+        if notes := await asyncio.to_thread(needing_repair, list(self.target.direct_endpoints.values())):
+            raise TargetError("; ".join([f"{self.name()} was not begun", *map(str, notes)]))
         self._unharmed = [name for name in self.members if not await self._harmed(name)]
         for name in self.members:
-            self._done.append(name)
+            self._undos[name] = self._prepare_undo(name)
             await self._must("do", name)
         await self.took_effect()
 
@@ -93,18 +101,39 @@ class Command(Fault):
     async def heal(self) -> None:
         """Every member gets its `undo`, whatever became of the others'."""
         failures = []
-        for name in list(self._done):
+        for name, undo in list(self._undos.items()):
             try:
-                await self._must("undo", name)
-                self._done.remove(name)
+                if undo.is_needed:
+                    await self._must("undo", name)
             except TargetError as error:
-                self.target.options.say(str(error))  # a run that is interrupted has no verdict to say it in
+                if not undo.has_failed:
+                    self.target.options.say(f"{error}; trying again")
+                undo.failed()
                 failures.append(str(error))
+            else:
+                undo.succeeded()
+                del self._undos[name]
+                if undo.has_failed:
+                    self.target.options.say(f"{self.name()} is undone on {name}")
         if failures:
             raise TargetError("; ".join(failures))
 
     def words(self) -> str:
         return f"{self.name()} on {self.who}"
+
+    def _prepare_undo(self, name: str) -> Undo:
+        """A user without a home folder gets a temporary note, which only this run and its watchdog know."""
+        line, addresses = self._filled_command("undo", name), self.target.direct_endpoints
+        path = new_path(notes_folder(), name)
+        note = Note(path, self.name(), name, addresses[name], list(addresses.values()), redact(line))
+        try:
+            return Undo(note, line, SECONDS)
+        except OSError as error:
+            self.target.options.say(
+                f"warning: `gauntlet cleanup` will not know of {self.name()} on {name}: cannot write to"
+                f" {notes_folder()} ({error.strerror}); set XDG_STATE_HOME"
+            )
+            return Undo(replace(note, path=new_path(Path(gettempdir()), name)), line, SECONDS)
 
     async def _silent(self, name: str) -> bool:
         """May it stand still? Not if it answers, or its machine says that it is gone."""
@@ -128,20 +157,47 @@ class Command(Fault):
         if code != 0:
             raise TargetError(failure)
 
-    async def _run(self, which: str, name: str) -> tuple[int | None, str]:
-        """A command for a member: its exit code, None if it took too long; and the same in words, with the
-        last line that it printed."""
+    def _filled_command(self, which: str, name: str) -> str:
         host, _, port = self.target.members[name].direct.rpartition(":")
         values = {"member": name, "host": host.strip("[]"), "port": port}
         line = _FIELD.sub(lambda field: shlex.quote(values[field[1]]), str(self.params[which]))
         remember_arguments([line])
+        return line
+
+    async def _run(self, which: str, name: str) -> tuple[int | None, str]:
+        """A command for a member: its exit code, None if it took too long; and the same in words, with the
+        last line that it printed."""
+        command, what = ["/bin/sh", "-c", self._filled_command(which, name)], f"`{which}` of {self.name()}"
         log = self.target.options.directory / LOG
         before = log.stat().st_size if log.exists() else 0
-        child, what = spawn(["/bin/sh", "-c", line], log), f"`{which}` of {self.name()}"
+        try:
+            if undo := self._undos.get(name):
+                directory = undo.directory if undo.directory.is_dir() else None
+                child = spawn(command, log, env=undo.environment, cwd=directory)
+            else:
+                child = spawn(command, log)
+        except OSError as error:
+            raise TargetError(f"{what} could not be started for {name}: {error}") from error
         try:
             code = await child.wait(SECONDS)
         except TimeoutError:
             return None, f"{what} had not ended for {name} after {SECONDS:.0f} s"
         finally:
             await asyncio.shield(child.stop(grace=0.0))
-        return code, ": ".join((f"{what} ended with {code} for {name}", *tail(log, 1, start=before)))
+        said = tail(log, 1, start=before)
+        _redact_from(log, before)
+        return code, ": ".join((f"{what} ended with {code} for {name}", *said))
+
+
+def _redact_from(log: Path, start: int) -> None:
+    """The end of the run redacts all logs, but a kill may come first."""
+    with suppress(OSError), log.open("r+b") as file:
+        file.seek(start)
+        output = file.read()
+        file.seek(start)
+        file.write(redact_bytes(output))
+
+
+def not_undone(fault: Command) -> list[str]:
+    """Returns a sentence for each member whose `undo` is still needed, with the command that repairs it."""
+    return [str(undo.note) for undo in fault._undos.values() if undo.is_needed]

@@ -13,7 +13,10 @@ Rules:
 8. No phase begins while `may_begin` is clear.
 9. A `punctual` schedule begins no fault that cannot end within the plan's duration, once one has taken
    effect. A kind that is `owed` gets its first turn all the same.
-10. The replacement of a hung Toxiproxy is recorded with the faults of its phase (replacements.py).
+10. No fault begins while a user's command is being undone. An `undo` that fails is tried again while the
+    load goes on, and for at least the time of a recovery. Then the schedule breaks off, and the rest is left
+    to `keep_undoing`.
+11. The replacement of a hung Toxiproxy is recorded with the faults of its phase (replacements.py).
 """
 
 from __future__ import annotations
@@ -25,6 +28,7 @@ from itertools import chain
 from typing import Any, Protocol
 
 from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.faults.command import Command, not_undone
 from gauntlet.harness.faults.fault import Fault, FaultContext, Refused, as_meant
 from gauntlet.harness.faults.legacy import also_with_target
 from gauntlet.harness.faults.plan import FaultPlan, Phase, PlannedFault
@@ -32,9 +36,11 @@ from gauntlet.harness.faults.replacements import Replacements
 from gauntlet.harness.redaction import redact_json
 from gauntlet.harness.targets.base import TargetError
 from gauntlet.harness.tasks import ended, shielded
+from gauntlet.harness.tools.watchdog import retry_pauses
 
 _HEALING = 2.0  # seconds that it may take
 _HEAL_TRIES = 3
+_LOOK_AGAIN = 0.05
 _LAST_QUIET = 1.5  # seconds, of a drawn plan that has taken longer than its duration
 
 Inject = Callable[[PlannedFault, FaultContext], "asyncio.Task[None]"]
@@ -68,6 +74,7 @@ class Schedule:
         self.after_phase: Callable[[Sequence[dict[str, Any]]], None] = lambda _records: None
         self.around_phase: Callable[[Sequence[dict[str, Any]]], AbstractAsyncContextManager[object]]
         self.around_phase = nullcontext  # gets `records`
+        self.load_goes_on: Callable[[], bool] = lambda: False
         self.punctual = False
         self.owed: Collection[str] = ()  # names of faults
         self.ends_with_a_fault = False  # then the last quiet between faults gives way to them
@@ -75,6 +82,7 @@ class Schedule:
         self.phase: Phase | None = None  # from its start until its records are written
         self.may_begin = asyncio.Event()
         self.may_begin.set()
+        self._undoing: list[Command] = []  # those whose `undo` has begun, and has not succeeded
         self._context = context
         self._target = context.target
         self._writer = writer
@@ -88,6 +96,11 @@ class Schedule:
     def active(self) -> list[str]:
         """What is in force now, for people: `m1 and m2 cut apart`."""
         return [_words(fault) for fault in list(self._active.values())]  # displays ask from their thread
+
+    @property
+    def not_undone(self) -> list[str]:
+        """A sentence for each member whose `undo` has not succeeded, with the command that repairs it."""
+        return [sentence for fault in self._undoing for sentence in not_undone(fault)]
 
     def unwritten(self, now: int) -> list[dict[str, Any]]:
         """The records that the writer has not got yet, as if the faults in force ended now."""
@@ -195,6 +208,7 @@ class Schedule:
             if not task.cancelled():
                 task.result()
         problems = await self._target.links.unclean() if self._target.has_links else []
+        problems += [_words(fault) for fault in self._undoing]
         if problems:
             raise TargetError(f"not everything was healed: {'; '.join(problems)}")
 
@@ -208,6 +222,12 @@ class Schedule:
     ) -> None:
         if not await self._until(clock, begin + int(planned.start * 1e9)):
             return
+        while self._undoing:
+            if not self._active.keys() & {fault.id for fault in self._undoing}:  # they were given up
+                return
+            if not await self._wait(_LOOK_AGAIN):
+                return
+            begin = clock.ns() - int(planned.start * 1e9)  # so that it lasts as long as was planned
         fault = planned.fault(planned.id, planned.params, context)
         start = clock.ns()
         evidence: dict[str, Any] = {"applied": False, "took_effect": False}
@@ -232,7 +252,10 @@ class Schedule:
             evidence["error"] = str(error)
             raise
         finally:
-            await shielded(self._heal(fault, clock, start, evidence))
+            if isinstance(fault, Command):
+                await self._undo(fault, clock, start, evidence)
+            else:
+                await shielded(self._heal(fault, clock, start, evidence))
 
     async def _heal(self, fault: Fault, clock: Clock, start: int, evidence: dict[str, Any]) -> None:
         try:
@@ -246,10 +269,47 @@ class Schedule:
                         raise
                     await asyncio.sleep(0.2)
         finally:
-            del self._active[fault.id], self._begun[fault.id]
-            if self._context.reserved.get(fault.changes) == fault.id:
-                del self._context.reserved[fault.changes]
-            self.records.append(_record(fault, start, clock.ns(), evidence))
+            self._close_record(fault, clock, start, evidence)
+
+    async def _undo(self, fault: Command, clock: Clock, start: int, evidence: dict[str, Any]) -> None:
+        cut_short = "cut short" in evidence
+        deadline = clock.ns() + 1e9 * (_HEALING if cut_short else self._recovery)
+        self._undoing.append(fault)
+        try:
+            await self._retry(fault, lambda: clock.ns() < deadline or (not cut_short and self.load_goes_on()))
+        except HarnessError as error:
+            evidence["error"] = f"not healed: {error}"
+            raise
+        finally:
+            self._close_record(fault, clock, start, evidence)
+
+    async def _retry(self, fault: Command, may_retry: Callable[[], bool]) -> None:
+        """Cancelling it ends the pause between two tries, but not a try."""
+
+        async def undo() -> None:
+            await fault.heal()
+            self._undoing.remove(fault)
+
+        for pause in retry_pauses():
+            try:
+                await shielded(undo())
+                break
+            except HarnessError:
+                if not may_retry():
+                    raise
+            await asyncio.sleep(pause)
+
+    async def keep_undoing(self) -> None:
+        """Tries the `undo` commands that the schedule has given up, until all have succeeded."""
+        async with asyncio.TaskGroup() as tasks:
+            for fault in self._undoing:
+                tasks.create_task(self._retry(fault, lambda: True))
+
+    def _close_record(self, fault: Fault, clock: Clock, start: int, evidence: Mapping[str, Any]) -> None:
+        del self._active[fault.id], self._begun[fault.id]
+        if self._context.reserved.get(fault.changes) == fault.id:
+            del self._context.reserved[fault.changes]
+        self.records.append(_record(fault, start, clock.ns(), evidence))
 
 
 def _record(fault: Fault, start: int, end: int, evidence: Mapping[str, Any]) -> dict[str, Any]:

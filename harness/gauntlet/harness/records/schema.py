@@ -224,6 +224,7 @@ class Members(Struct):
     episodes: list[Played] = []
     recovered: list[Recovered] = []  # the copies of the command
     stopped_after: float = 0.0  # seconds, if it was a default limit that stopped the command
+    not_undone: list[str] = []  # for each member that a user's command has left broken, how to repair it
 
     def to_json(self) -> dict[str, Any]:
         """Earlier releases expect an optional part to be absent, not null."""
@@ -236,7 +237,7 @@ class Members(Struct):
             "border",
             "episodes",
         )
-        optional += ("recovered", "stopped_after")
+        optional += ("recovered", "stopped_after", "not_undone")
         return {name: value for name, value in to_builtins(self).items() if value or name not in optional}
 
 
@@ -311,6 +312,7 @@ class Results(Struct):
     deciding: int = 0  # the number of the epoch that makes a long run invalid or unknown
     saw_epochs: list[str] = []  # the user's workloads and checks that got epochs unasked
     stopped_after: float = 0.0  # as in `Members`
+    not_undone: list[str] = []  # as in `Members`
 
     @property
     def deciding_epoch(self) -> EpochSummary | None:
@@ -346,7 +348,7 @@ class Results(Struct):
                 f"the command was stopped at the default limit of {self.stopped_after:g} s, and a longer"
                 " --duration waits for it"
             )
-        return caveats
+        return caveats + self.not_undone
 
     @property
     def left_out(self) -> list[str]:

@@ -1,8 +1,8 @@
 """Cleans up after a harness that was killed, and so could not do it itself.
 
 While any cleanup is registered, this file runs as a process in a session of its own. It reads the list
-from a pipe. When the pipe closes, the harness has died: it kills the process groups on the last list, then
-tidies the directories.
+from a pipe. When the pipe closes, the harness has died: it kills the process groups on the last list,
+tidies the directories, and then runs the user's `undo` commands (undo.py) until they succeed.
 """
 
 from __future__ import annotations
@@ -20,9 +20,22 @@ from pathlib import Path
 from pkgutil import resolve_name
 from shutil import rmtree
 from tempfile import TemporaryDirectory
+from typing import TypedDict
 
-Cleanup = int | tuple[str, str]  # a process group; or `module:function` with the directory that it takes
 _EXIT_SECONDS = 2.0  # for killed processes; zombies that nobody reaps stay in their group
+_UNDO_SECONDS = 600.0  # for which an `undo` that fails is tried again
+
+
+class _Undo(TypedDict):
+    line: str
+    directory: str
+    environment: dict[str, str]
+    note: str
+    seconds: float
+
+
+# A process group, or `module:function` with the directory that it takes, or a command.
+Cleanup = int | tuple[str, str] | _Undo
 
 
 class _Watchdog:
@@ -39,6 +52,9 @@ class _Watchdog:
                     self._send()
 
         with self._lock:
+            if self._process is not None and self._process.poll() is not None:  # somebody has killed it
+                os.close(self._pipe)
+                self._process = None
             if self._process is None:
                 self._start()
             self._cleanups[unregister] = cleanup
@@ -90,6 +106,23 @@ def guard_directory(directory: Path, tidy: Callable[[Path], object]) -> Callable
     return _WATCHDOG.register((f"{tidy.__module__}:{tidy.__name__}", str(directory.absolute())))
 
 
+def guard_undo(
+    line: str, directory: Path, environment: dict[str, str], note: Path, seconds: float
+) -> Callable[[], None]:
+    """The shell command is run if this process ends before the result is called, unless the note is gone by
+    then. One try may take `seconds`. The note is deleted when the command has succeeded."""
+    return _WATCHDOG.register(
+        _Undo(line=line, directory=str(directory), environment=environment, note=str(note), seconds=seconds)
+    )
+
+
+def retry_pauses() -> Iterator[float]:
+    """Yields the seconds between the tries of an `undo`. They grow, to spare a host that refuses logins."""
+    yield from (0.2, 0.5, 1.0, 2.0)
+    while True:
+        yield 3.0
+
+
 @contextmanager
 def scratch(prefix: str = "gauntlet-", parent: Path | None = None) -> Iterator[Path]:
     """A temporary directory that is removed after SIGKILL too."""
@@ -111,6 +144,35 @@ def signal_group(group: int, number: int) -> bool:
     return True
 
 
+def _try(undo: _Undo) -> None:
+    """Its output is dropped, because only the harness knew which credentials to take out of it."""
+    with suppress(OSError):
+        process = subprocess.Popen(
+            ["/bin/sh", "-c", undo["line"]],
+            stdin=subprocess.DEVNULL,
+            cwd=undo["directory"] if os.path.isdir(undo["directory"]) else None,
+            env=undo["environment"],
+            start_new_session=True,
+        )
+        try:
+            if process.wait(undo["seconds"]) == 0:
+                os.unlink(undo["note"])
+        except subprocess.TimeoutExpired:
+            signal_group(process.pid, signal.SIGKILL)
+            process.wait()
+
+
+def _undo_all(undos: list[_Undo]) -> None:
+    deadline = time.monotonic() + _UNDO_SECONDS
+    for pause in retry_pauses():
+        for undo in undos:
+            if os.path.exists(undo["note"]):
+                _try(undo)
+        if time.monotonic() > deadline or not any(os.path.exists(undo["note"]) for undo in undos):
+            return
+        time.sleep(pause)
+
+
 def _main() -> None:
     cleanups: list[Cleanup] = []
     for line in sys.stdin:
@@ -120,13 +182,16 @@ def _main() -> None:
     deadline = time.monotonic() + _EXIT_SECONDS
     while any(signal_group(group, 0) for group in groups) and time.monotonic() < deadline:
         time.sleep(0.02)
-    for function, directory in (each for each in cleanups if not isinstance(each, int)):
-        for _ in range(10):  # the members of a hunt's workers may still be writing
-            with suppress(OSError):
-                if os.path.exists(directory):
-                    resolve_name(function)(Path(directory))
-                break
-            time.sleep(0.1)
+    try:
+        for function, directory in (each for each in cleanups if not isinstance(each, int | dict)):
+            for _ in range(10):  # the members of a hunt's workers may still be writing
+                with suppress(OSError):
+                    if os.path.exists(directory):
+                        resolve_name(function)(Path(directory))
+                    break
+                time.sleep(0.1)
+    finally:
+        _undo_all([cleanup for cleanup in cleanups if isinstance(cleanup, dict)])
 
 
 if __name__ == "__main__":

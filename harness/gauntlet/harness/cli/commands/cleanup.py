@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable
 from contextlib import aclosing
 from functools import partial
 from pathlib import Path
@@ -14,7 +15,7 @@ from gauntlet.harness.cli.help import command
 from gauntlet.harness.cli.options import cluster, plan_options, result_as_json
 from gauntlet.harness.cli.terminal.as_json import print_json
 from gauntlet.harness.confinement.terms import Terms
-from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.errors import HarnessError, printable
 from gauntlet.harness.spec import TargetSpec
 
 if TYPE_CHECKING:
@@ -29,12 +30,14 @@ if TYPE_CHECKING:
 def cleanup(target: str, prefix: str, credentials: str, as_json: bool) -> int:
     """Remove the keys and leases that killed runs have left in an external cluster.
 
-    Active runs, and other clients' keys and leases, are left alone.
+    Active runs, and other clients' keys and leases, are left alone. If a run on this machine has left a
+    member broken, because your `undo` never succeeded, it says how to repair that, and exits with 3.
     """
     from gauntlet.api.errors import RpcError
     from gauntlet.harness.targets import TargetOptions
     from gauntlet.harness.targets.endpoints import EndpointsTarget
     from gauntlet.harness.tasks import run_until_interrupted
+    from gauntlet.harness.tools.undo import needing_repair
 
     if not (spec := TargetSpec.parse(target)).external:
         raise HarnessError(f"cleanup is for --target endpoints:HOST:PORT,..., not for {target}")
@@ -43,14 +46,39 @@ def cleanup(target: str, prefix: str, credentials: str, as_json: bool) -> int:
     permitted = settings.without_others_permissions({"target": target, "credentials": credentials})
     cluster = EndpointsTarget(spec.members, TargetOptions(Path(), credentials=permitted["credentials"]))
     cluster.attach()
+    addresses = list(cluster.direct_endpoints.values())
+    say = partial(print, file=sys.stderr if as_json else sys.stdout, flush=True)
     try:
-        run_until_interrupted(_remove(cluster, prefix, as_json))
+        runs = run_until_interrupted(_remove(cluster, prefix, say))
     except RpcError as error:
-        raise HarnessError(f"cannot clean up below {prefix}/: {error.message}") from error
+        failure = f"cannot clean up below {prefix}/: {error.message}"
+        raise HarnessError("; ".join([failure, *map(str, needing_repair(addresses))])) from error
+    repairs = [str(note) for note in needing_repair(addresses)]
+    if as_json:
+        print_json({"runs": runs, "not_undone": repairs})
+    if repairs:
+        raise HarnessError("; ".join(repairs))
+    say(f"no killed run is left below {prefix}/")
+    for note in needing_repair():
+        say(printable(f"but at other addresses, {note}"))
+    for name in run_until_interrupted(_not_serving(cluster)):
+        say(
+            f"but {name} ({cluster.members[name].direct}) does not serve; if a run on another machine had"
+            " fault commands, run `gauntlet cleanup` there"
+        )
     return 0
 
 
-async def _remove(cluster: EndpointsTarget, prefix: str, as_json: bool) -> None:
+async def _not_serving(cluster: EndpointsTarget) -> list[str]:
+    import asyncio
+
+    serving = await asyncio.gather(*(member.is_healthy() for member in cluster.members.values()))
+    return [name for name, serves in zip(cluster.members, serving, strict=True) if not serves]
+
+
+async def _remove(
+    cluster: EndpointsTarget, prefix: str, say: Callable[[str], None]
+) -> dict[str, dict[str, int]]:
     """Keys without a marker are never deleted, whichever prefix is given."""
     import asyncio
 
@@ -58,7 +86,6 @@ async def _remove(cluster: EndpointsTarget, prefix: str, as_json: bool) -> None:
     from gauntlet.harness.confinement.marker import markers
     from gauntlet.harness.confinement.session import Session
 
-    say = partial(print, file=sys.stderr if as_json else sys.stdout, flush=True)
     runs: dict[str, dict[str, int]] = {}
     async with aclosing(Session(cluster)) as session:
         found = [marker async for marker in markers(session, prefix)]
@@ -71,6 +98,4 @@ async def _remove(cluster: EndpointsTarget, prefix: str, as_json: bool) -> None:
             removed = await remove(session, marker.prefix, await existing(session, marker.leases))
             runs[marker.prefix] = {"running": False, "keys": removed.keys, "leases": removed.leases}
             say(f"{marker.prefix}: removed (keys: {removed.keys:,}, leases: {removed.leases:,})")
-    say(f"no killed run is left below {prefix}/")
-    if as_json:
-        print_json({"runs": runs})
+    return runs

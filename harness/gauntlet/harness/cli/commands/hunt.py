@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import sys
+from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -83,20 +84,37 @@ def hunt(
     findings = search.findings
     missed = [*patch.report(directory.coverage)] if patch else []
     page = directory.write_index(findings, missed)
+    repairs = _repairs(directory.asked["given"])
     if findings.failed and findings.failed.total() == findings.runs:
         reason, _ = findings.failed.most_common(1)[0]
-        raise HarnessError(f"no run could be completed: {reason}")
+        raise _error(f"no run could be completed: {reason}", repairs)
     target = directory.asked["given"]["target"]
     settings.note_unread(target, settings.is_typed("target"))
-    cut_short = bool(interrupted or search.broken)
+    cut_short = bool(interrupted or search.broken or repairs)
     result = hunt_result.HuntResult(search, directory, page, missed, cut_short, settings.notes())
     print(result.as_json() if as_json else "\n".join(result.lines(width_of(sys.stdout))))
     goes_on = f"gauntlet hunt --out {near(directory.path)} goes on"
     if interrupted:
-        raise HarnessError(f"interrupted; {goes_on}")
-    if search.broken:
-        raise HarnessError(f"{search.broken}; when the cluster is whole, {goes_on}")
+        raise _error(f"interrupted; {goes_on}", repairs)
+    if search.broken or repairs:
+        why = search.broken or "the last run was cut short"
+        raise _error(f"{why}; when the cluster is whole, {goes_on}", repairs)
     return result.exit_code
+
+
+def _repairs(given: Mapping[str, Any]) -> list[str]:
+    """Returns a sentence for each member that the hunt's fault commands have left broken."""
+    from gauntlet.harness.hunt.draw import commanded
+    from gauntlet.harness.tools.undo import needing_repair
+
+    spec = TargetSpec.parse(given["target"])
+    if not (spec.external and commanded(given.get("faults", "none"))):
+        return []
+    return [str(note) for note in needing_repair(TargetSpec.parse(spec.members).endpoints)]
+
+
+def _error(message: str, repairs: list[str]) -> HarnessError:
+    return HarnessError("; ".join([message, *(repair for repair in repairs if repair not in message)]))
 
 
 def _patch(since: str, target: str | None, out: Path | None) -> Patch:

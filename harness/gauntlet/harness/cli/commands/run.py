@@ -126,6 +126,7 @@ def execute(plan: Plan, out: Path | None, verbose: bool, as_json: bool, page: Li
     with answered_by(leave(terminal=restored(console))), make_display(console, plan, verbose) as display:
         from gauntlet.harness.cli.terminal.result import headline, show_json, show_result
         from gauntlet.harness.run import conclude, default_directory, tidy
+        from gauntlet.harness.tools.undo import mark_reported, unreported
 
         if page is not None:
             display.also = page.look
@@ -134,6 +135,7 @@ def execute(plan: Plan, out: Path | None, verbose: bool, as_json: bool, page: Li
         try:
             directory = asyncio.run(_record(plan, path, display))
             again = f"interrupted while checking; `gauntlet recheck {near(path)}` does it again"
+            again = "; ".join([again, *unreported()])
             with answered_by(leave(folded(again, width_of(sys.stderr)), restored(console))):
                 result = conclude(directory, display.wait_for, just_recorded=True)
                 tidy(result)
@@ -147,6 +149,8 @@ def execute(plan: Plan, out: Path | None, verbose: bool, as_json: bool, page: Li
         raise HarnessError(f"interrupted; what was recorded is checked above, and saved in {near(path)}")
     if page is not None:
         page.conclude(result, headline(result))
+    elif not as_json:
+        mark_reported()
     return result.exit_code
 
 
