@@ -27,6 +27,7 @@ from gauntlet.harness.targets.links import CLIENT, links_through
 from gauntlet.harness.targets.packets import can_lose_packets
 from gauntlet.harness.tasks import shielded
 from gauntlet.harness.tools.ports import PortPool
+from gauntlet.harness.tools.undo import needing_repair
 from gauntlet.harness.toxiproxy.launch import OURS, ToxiproxyServer, start_toxiproxy
 from gauntlet.harness.toxiproxy.launch import check_spec as check_toxiproxy
 from gauntlet.harness.transport.credentials import Credentials
@@ -135,7 +136,8 @@ class EndpointsTarget(Target):
         try:
             await self.wait_healthy(self.options.start_timeout)
         except NotServing as error:
-            cause = await _why_silent(self._remote[error.member].direct)
+            notes = await asyncio.to_thread(needing_repair, list(self._addresses))
+            cause = "; ".join(map(str, notes)) or await _why_silent(self._remote[error.member].direct)
             raise NotServing(f"{error}: {cause}", error.detail, error.member) from None
         for member in self._remote.values():
             member.version = self.versions[member.name] = await member.ask_version()
