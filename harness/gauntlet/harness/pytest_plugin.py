@@ -380,8 +380,10 @@ def _note(item: pytest.Item, result: RunResult) -> None:
         result.record.suppressed,
         ", ".join(result.record.left_out),
         result.tested,
-        guard.warning if guard else "",
+        "; ".join(filter(None, [guard.warning if guard else "", *result.record.caveats])),
     )
+    if not_undone := result.record.not_undone:  # whether or not the test reads the verdict
+        item.addfinalizer(lambda: pytest.fail("; ".join(not_undone), pytrace=False))
     item.user_properties += zip(_PROPERTIES, values, strict=True)
 
 
