@@ -31,9 +31,10 @@ from gauntlet.harness.spec import Kind, TargetSpec
 STORE: Final = "store"
 PROFILE: Final = "profile"
 FAIL_UNSEEN: Final = "fail-unseen"
+_WITHOUT_AN_OPTION: Final = ("application", "standing", "default_duration")  # fields of a plan
 KEYS: Final = (
     *(STORE, FAIL_UNSEEN, "out", "ui", "ui-listen", "verbose", "json"),
-    *(option_of(field.name)[2:] for field in fields(Plan) if field.name not in ("application", "standing")),
+    *(option_of(field.name)[2:] for field in fields(Plan) if field.name not in _WITHOUT_AN_OPTION),
 )
 SUITE: Final = "chaos"  # the folder that `gauntlet init` writes
 USE_STORE: Final = f"`{STORE}` in [tool.{TABLE}] of {FILE} names the store for every command and for pytest"

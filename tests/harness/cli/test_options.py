@@ -20,7 +20,7 @@ def parsed(line):
 
 def test_defaults_are_those_of_the_plan():
     names = {field.name for field in fields(Plan)} - {"seed"}
-    assert Plan(**{name: parsed("run")[name] for name in names if name != "standing"}) == DEFAULT
+    assert Plan(**{name: parsed("run")[name] for name in names - {"standing", "default_duration"}}) == DEFAULT
     simulated = {name: value for name, value in parsed("simulate").items() if name in names}
     assert Plan(**simulated) == SIMULATED
     assert not any(parsed("hunt").values())
