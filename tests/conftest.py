@@ -52,6 +52,14 @@ def _no_secrets_of_other_tests(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(redaction, "_known", frozenset())
 
 
+@pytest.fixture(scope="session", autouse=True)
+def _no_undo_notes_of_the_user(tmp_path_factory):
+    """Fault commands leave their notes in this folder, and do not begin while it has one."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("XDG_STATE_HOME", str(tmp_path_factory.mktemp("state")))
+        yield
+
+
 @pytest.fixture(scope="session")
 def public() -> Path:
     """The folder of test files that other projects publish."""

@@ -49,7 +49,7 @@ class ToxiproxyServer:
     log: Path
     child: Child | None = None
     _ports: PortPool | None = field(default=None, repr=False)
-    _command: Sequence[str] = field(default=(), repr=False)
+    _command: Sequence[str] = field(default=(), init=False, repr=False)
 
     @property
     def url(self) -> str:
@@ -104,7 +104,8 @@ async def start_toxiproxy(spec: str, log: Path, timeout: float = 60.0) -> Toxipr
         command = python_command("-m", "gauntlet.harness.toxiproxy", "--listen", f"127.0.0.1:{port}")
         kind = "embedded"
     child = _spawn(command, log)
-    server = ToxiproxyServer(kind, "127.0.0.1", port, "", log, child, ports, command)
+    server = ToxiproxyServer(kind, "127.0.0.1", port, "", log, child, ports)
+    server._command = command
     try:
         server.version = await _version("127.0.0.1", port, timeout, child, log)
     except BaseException as error:
