@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from dataclasses import dataclass, field
+from functools import cache
 from typing import Any
 
 from gauntlet.checkers.txn.records import Txn
@@ -112,8 +113,7 @@ def forbidden(model: str) -> set[str]:
     """Every anomaly that refutes the model. ValueError names the models there are."""
     if model not in _MODELS:
         raise ValueError(f"unknown consistency model {model!r}; there are: {', '.join(MODELS)}")
-    weaker, own = _MODELS[model]
-    return set(own).union(*(forbidden(each) for each in weaker))
+    return {name for implied in (model, *_implied(model)) for name in _MODELS[implied][1]}
 
 
 def refuted(names: Collection[str]) -> list[str]:
@@ -123,12 +123,13 @@ def refuted(names: Collection[str]) -> list[str]:
 
 def weakest(models: Collection[str]) -> list[str]:
     """Of these models, those that imply no other of them: what a refutation comes down to."""
-    return [model for model in models if not set(_implied(model)) & set(models)]
+    return [model for model in models if _implied(model).isdisjoint(models)]
 
 
-def _implied(model: str) -> set[str]:
+@cache
+def _implied(model: str) -> frozenset[str]:
     weaker = _MODELS[model][0]
-    return set(weaker).union(*(_implied(each) for each in weaker))
+    return frozenset(weaker).union(*(_implied(each) for each in weaker))
 
 
 @dataclass(slots=True)
