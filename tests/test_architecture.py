@@ -200,16 +200,24 @@ def modules() -> Iterator[tuple[str, Path]]:
 MODULES = list(modules())
 
 
-@cache
 def syntax(path: Path) -> ast.Module:
+    """Not cached: every later collection of garbage would go through all the trees."""
     return ast.parse(path.read_text(encoding="utf-8"))
+
+
+def statements(node: ast.AST) -> Iterator[ast.AST]:
+    """Like `ast.walk`, but leaves out expressions, which are most of a tree."""
+    yield node
+    for field in ("body", "orelse", "finalbody", "handlers", "cases"):
+        for child in getattr(node, field, ()):
+            yield from statements(child)
 
 
 @cache
 def imports(name: str, path: Path) -> frozenset[str]:
     package = name.split(".") if path.name == "__init__.py" else name.split(".")[:-1]
     found: set[str] = set()
-    for node in ast.walk(syntax(path)):
+    for node in statements(syntax(path)):
         if isinstance(node, ast.Import):
             found.update(alias.name for alias in node.names)
         elif isinstance(node, ast.ImportFrom):
@@ -339,18 +347,22 @@ def test_pure_code_imports_only_the_pure_part_of_the_wire() -> None:
 
 def test_a_member_has_the_world_from_its_host() -> None:
     """Else a simulated member would do something else each time, or wait for what never comes."""
+    clocks, threads = ("now", "utcnow", "today"), ("run_in_executor", "to_thread")
+    suspect = re.compile(rf"\.\s*({'|'.join(clocks + threads)})\b")
     reached = {}
     for name, path in MODULES:
         if within(name, "gauntlet.reference") or within(name, "gauntlet.api.wire"):
             found = imports(name, path)
             if things := {thing for thing in OF_THE_HOST if any(within(each, thing) for each in found)}:
                 reached[name] = things
+            if not suspect.search(path.read_text(encoding="utf-8")):
+                continue
             for node in ast.walk(syntax(path)):
                 if isinstance(node, ast.Attribute):
-                    if node.attr in ("now", "utcnow", "today") and name not in MAY_ASK_THE_TIME:
+                    if node.attr in clocks and name not in MAY_ASK_THE_TIME:
                         assert ast.unparse(node.value) != "datetime", name
                     if name != f"{SERVER}.system":
-                        assert node.attr not in ("run_in_executor", "to_thread"), name
+                        assert node.attr not in threads, name
     assert reached == BESIDE_THE_HOST, "see server/host.py"
 
 
