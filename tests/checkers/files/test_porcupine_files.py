@@ -12,9 +12,9 @@ from porcupine.escape import printable
 from porcupine.formats import edn
 from porcupine.jsonl import frozen, read_records
 
-VALUES = st.recursive(
-    st.booleans() | st.integers() | st.floats(-1e30, 1e30) | st.text(), st.lists, max_leaves=8
-)
+# The characters of a plain `st.text()`, which finds them by encoding each one: that takes seconds.
+TEXTS = st.text(st.characters(exclude_categories=["Cs"]))
+VALUES = st.recursive(st.booleans() | st.integers() | st.floats(-1e30, 1e30) | TEXTS, st.lists, max_leaves=8)
 seeded = settings(derandomize=True, max_examples=60)
 
 
@@ -74,7 +74,7 @@ def test_records_survive_reformatting(records, indent):
 
 
 @seeded
-@given(st.text())
+@given(TEXTS)
 def test_escaped_text_is_printable(text):
     assert printable(text).isprintable()
     assert (printable(text) == text) == text.isprintable()

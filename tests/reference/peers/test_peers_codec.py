@@ -151,10 +151,11 @@ cuts = st.lists(st.integers(1, 40), max_size=200)
 
 def in_pieces(decoder: MessageDecoder | AppendDecoder, data: bytes, sizes: list[int]) -> list[Message]:
     out: list[Message] = []
+    start = 0
     for size in sizes:
-        out += decoder.feed(data[:size])
-        data = data[size:]
-    out += decoder.feed(data)
+        out += decoder.feed(data[start : start + size])
+        start += size
+    out += decoder.feed(data[start:])
     assert decoder.pending == 0
     return out
 

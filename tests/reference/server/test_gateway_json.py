@@ -184,7 +184,7 @@ def test_every_path_is_of_an_rpc_and_nearly_every_rpc_has_one() -> None:
 
 
 # Short ones: what matters are quotes, brackets and backslashes, and where the pieces are cut.
-texts = st.text(max_size=6)
+texts = st.text(st.characters(exclude_categories=["Cs"]), max_size=6)
 json_values = st.recursive(
     st.none() | st.booleans() | st.integers() | texts,
     lambda inner: st.lists(inner, max_size=3) | st.dictionaries(texts, inner, max_size=3),

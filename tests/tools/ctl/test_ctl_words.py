@@ -135,7 +135,7 @@ def test_debug_shows_no_secret() -> None:
     assert (code, err.count("(hidden)"), err.count("secret")) == (0, 3, 0)
 
 
-@given(st.binary() | st.text().map(str.encode))
+@given(st.binary() | st.text(st.characters(exclude_categories=["Cs"])).map(str.encode))
 def test_what_is_quoted_can_be_typed(value: bytes) -> None:
     assert list(map(os.fsencode, typed.split(f"put {quoted(value)} 'a b'"))) == [b"put", value, b"a b"]
 
