@@ -38,12 +38,13 @@ def _random_history(rng: random.Random) -> list[Operation]:
     return operations
 
 
-def test_read_of_an_overwritten_value_is_only_said_where_nobody_can_have_left_it() -> None:
+@pytest.mark.parametrize("histories", [1500, pytest.param(3000, marks=pytest.mark.nightly)])
+def test_read_of_an_overwritten_value_is_only_said_where_nobody_can_have_left_it(histories: int) -> None:
     """The reader, the newer write, and all that ever wrote the value: no order explains these alone."""
     rng = random.Random("overwritten")
     model = CasRegister()
     found = 0
-    for _ in range(3000):
+    for _ in range(histories):
         operations = _random_history(rng)
         explanation = check(operations, model).explanation
         if explanation is None or explanation.label != "read of an overwritten value":
@@ -54,7 +55,7 @@ def test_read_of_an_overwritten_value_is_only_said_where_nobody_can_have_left_it
         core = [model.weaker(each) or each for each in (newer, *writers) if each is not reader]
         assert has_order([*core, reader], model) is False, explanation.text
         assert has_order(core, model) is True
-    assert found > 20
+    assert found > histories / 150
 
 
 def test_a_stale_read_is_told_what_the_register_held_then() -> None:

@@ -1,6 +1,6 @@
 """The search against a checker that tries every order, on seeded random histories of all models.
 
-`GAUNTLET_FUZZ` sets how many histories each model gets (default 400), `PORCUPINE_KERNEL` the kernel. The test
+`GAUNTLET_FUZZ` sets how many histories each model gets (default 80), `PORCUPINE_KERNEL` the kernel. The test
 marked campaign takes a million with each kernel, in as many processes as `GAUNTLET_FUZZ_JOBS` says (default
 2); `GAUNTLET_FUZZ_SEED` gives it other histories; every `GAUNTLET_FUZZ_THOROUGH`-th (default 10) is judged in
 every way there is.
@@ -40,7 +40,8 @@ from support import tiers
 
 pytestmark = pytest.mark.usefixtures("kernel")
 
-HISTORIES = int(os.environ.get("GAUNTLET_FUZZ", "400"))
+HISTORIES = int(os.environ.get("GAUNTLET_FUZZ", "80"))
+COUNTS = [HISTORIES, pytest.param(400, marks=pytest.mark.nightly)]
 MILLION = int(os.environ.get("GAUNTLET_FUZZ_MILLION", tiers.count(50_000, 1_000_000)))
 JOBS = int(os.environ.get("GAUNTLET_FUZZ_JOBS", "2"))
 SEED = os.environ.get("GAUNTLET_FUZZ_SEED", "1")
@@ -263,12 +264,13 @@ def compare(number: int, rng: random.Random, model: Model[Any], make: Make, thor
 
 
 @pytest.mark.parametrize(("model", "make"), MODELS, ids=[make.__name__ for _, make in MODELS])
-def test_search_agrees_with_trying_every_order(model: Model[Any], make: Make) -> None:
+@pytest.mark.parametrize("histories", COUNTS)
+def test_search_agrees_with_trying_every_order(model: Model[Any], make: Make, histories: int) -> None:
     rng = random.Random(f"fuzz:{model.name}")
     verdicts = {True: 0, False: 0}
-    for number in range(HISTORIES):
+    for number in range(histories):
         verdicts[compare(number, rng, model, make, thorough=True)] += 1
-    assert min(verdicts.values()) > HISTORIES // 20, "the generator makes histories of one kind only"
+    assert min(verdicts.values()) > histories // 20, "the generator makes histories of one kind only"
 
 
 CHUNK = 2500
@@ -324,14 +326,13 @@ def _is_explained(result: Any, model: Model[Any]) -> None:
 
 
 @pytest.mark.parametrize(("model", "make"), MODELS, ids=[make.__name__ for _, make in MODELS])
-def test_letting_go_of_states_changes_no_verdict(monkeypatch, model, make):
+@pytest.mark.parametrize("histories", [20, pytest.param(50, marks=pytest.mark.nightly)])
+def test_letting_go_of_states_changes_no_verdict(monkeypatch, model, make, histories):
     monkeypatch.setattr("porcupine.search.STATE_BYTES", 0)
     monkeypatch.setattr("porcupine.footprint._SMALL", 0)
     rng = random.Random(f"let go:{model.name}")
-    assert {compare(number, rng, model, make, thorough=True) for number in range(HISTORIES // 8)} == {
-        True,
-        False,
-    }
+    verdicts = {compare(number, rng, model, make, thorough=True) for number in range(histories)}
+    assert verdicts == {True, False}
 
 
 def mostly_adds(rng, _unique, number, count):
@@ -343,11 +344,12 @@ def mostly_adds(rng, _unique, number, count):
 
 
 @pytest.mark.parametrize("make", [elements, mostly_adds])
-def test_the_model_of_large_sets_agrees_too(monkeypatch, make):
+@pytest.mark.parametrize("histories", COUNTS)
+def test_the_model_of_large_sets_agrees_too(monkeypatch, make, histories):
     monkeypatch.setattr("porcupine.models.sets.LARGE", 0)
     rng = random.Random("large sets")
-    verdicts = [compare(number, rng, Set(), make, thorough=True) for number in range(HISTORIES)]
-    assert HISTORIES // 20 < sum(verdicts) < HISTORIES * 19 // 20
+    verdicts = [compare(number, rng, Set(), make, thorough=True) for number in range(histories)]
+    assert histories // 20 < sum(verdicts) < histories * 19 // 20
 
 
 @pytest.mark.parametrize("switch", ["no_effect", "interchangeable", "pool", "tighten", "tokens"])
@@ -364,11 +366,12 @@ def test_every_reduction_saves_work(switch: str) -> None:
 
 
 @pytest.mark.parametrize(("model", "make"), MODELS, ids=[model.name for model, _ in MODELS])
-def test_shrinking_never_invents_a_failure(model: Model[Any], make: Make) -> None:
+@pytest.mark.parametrize("histories", COUNTS)
+def test_shrinking_never_invents_a_failure(model: Model[Any], make: Make, histories: int) -> None:
     """Every step of the shrinker, taken on a good history, leaves a good history."""
     rng = random.Random(f"steps:{model.name}")
     taken = 0
-    for _ in range(HISTORIES):
+    for _ in range(histories):
         for part in model.partition(history(rng, make)).values():
             known = [operation for operation in part if operation.outcome is not Outcome.FAILED]
             if not known or not explainable(known, model):
@@ -383,4 +386,4 @@ def test_shrinking_never_invents_a_failure(model: Model[Any], make: Make) -> Non
             for candidate in (smaller or [], cut, weaker):
                 taken += candidate != known
                 assert explainable(candidate, model), (known, candidate)
-    assert taken > HISTORIES // 20
+    assert taken > histories // 20

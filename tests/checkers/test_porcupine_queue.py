@@ -45,9 +45,10 @@ def altered(draw: Random, operations: list[Operation]) -> list[Operation]:
     return [*operations[:at], one, *operations[at + 1 :]]
 
 
-def test_the_shortcut_agrees_with_trying_every_order() -> None:
+@pytest.mark.parametrize("histories", [900, pytest.param(3000, marks=pytest.mark.nightly)])
+def test_the_shortcut_agrees_with_trying_every_order(histories: int) -> None:
     seen: Counter[bool | None] = Counter()
-    for seed in range(3000):
+    for seed in range(histories):
         draw = Random(seed)
         operations = served(draw, draw.randint(2, 10), draw.randint(0, 3), draw.choice([0, 0.2, 0.5]))
         operations = altered(draw, altered(draw, operations))
@@ -59,7 +60,7 @@ def test_the_shortcut_agrees_with_trying_every_order() -> None:
         else:
             assert has_order(found.suspects, Queue()) is False, f"seed {seed}"
         seen[truth] += 1
-    assert min(seen[True], seen[False]) > 500
+    assert min(seen[True], seen[False]) > histories / 6
 
 
 @pytest.mark.parametrize("unknown", [0, 0.05])

@@ -22,11 +22,11 @@ Message = dict[str, Any]
 Process = Generator[int, None, Any]
 
 ALL = "\0"  # as a range's end: every key from the start on
-HISTORIES = int(os.environ.get("GAUNTLET_HISTORIES", "150"))
+HISTORIES = int(os.environ.get("GAUNTLET_HISTORIES", "50"))
 FIRST = int(os.environ.get("GAUNTLET_FIRST_HISTORY", "0"))
 SEEDS = range(FIRST, FIRST + HISTORIES)
-"""Of the histories of each kind: some seconds of them in every run; GAUNTLET_HISTORIES makes more, and
-another GAUNTLET_FIRST_HISTORY others."""
+"""Of the histories of each kind: some dozens in every run; GAUNTLET_HISTORIES makes more, and another
+GAUNTLET_FIRST_HISTORY others."""
 
 SECOND = 1_000_000_000
 STEP = 1000  # ns

@@ -10,7 +10,9 @@ from gauntlet.checkers.model.state import Change
 from gauntlet.checkers.timeline.store import Store
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize(
+    "seed", [0, 1, 2, *(pytest.param(seed, marks=pytest.mark.nightly) for seed in range(3, 10))]
+)
 def test_a_wide_range_holds_what_each_of_its_keys_does(seed: int) -> None:
     """Read at any revision, in any order, while revisions come and are taken back."""
     rng = random.Random(seed)

@@ -100,12 +100,13 @@ def irregular(_text):
 
 
 @pytest.mark.parametrize("notation", ["edn", "log"])
-def test_both_readers_agree(monkeypatch, notation):
+@pytest.mark.parametrize("count", [600, pytest.param(3000, marks=pytest.mark.nightly)])
+def test_both_readers_agree(monkeypatch, notation, count):
     rng, read = random.Random(notation), jepsen_events.from_edn if notation == "edn" else jepsen_events.logged
     monkeypatch.setattr(jepsen_events, "_SHORT", 0)
     histories = [
         lines_of(rng) if notation == "edn" else [f"0\t:ok\t:read\t{value(rng)}{rng.choice(['', *ODD[:9]])}\n"]
-        for _ in range(3000)
+        for _ in range(count)
     ]
     taken, value_of = [], regular.value_of
     monkeypatch.setattr(regular, "value_of", lambda text: taken.append(found := value_of(text)) or found)
@@ -114,5 +115,5 @@ def test_both_readers_agree(monkeypatch, notation):
     monkeypatch.setattr(regular.Shapes, "learn", lambda *_: None)
     for lines, events in zip(histories, fast, strict=True):
         assert outcome(read, lines) == events, lines
-    assert len(taken) > 500
-    assert sum(isinstance(events[-1], str) for events in fast if events) > 20
+    assert len(taken) > count / 6
+    assert sum(isinstance(events[-1], str) for events in fast if events) > count / 150

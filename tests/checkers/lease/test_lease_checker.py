@@ -299,8 +299,9 @@ def wrong_ttl(rng: random.Random, history: list[Operation]) -> set[str]:
     [early_end, lost_key, key_stays, comes_back, late_end, wrong_ttl],
     ids=lambda each: each.__name__,
 )
-def test_every_random_change_is_caught_by_a_fitting_guarantee(mutation: Mutation) -> None:
-    for seed in range(40):
+@pytest.mark.parametrize("seeds", [12, pytest.param(40, marks=pytest.mark.nightly)])
+def test_every_random_change_is_caught_by_a_fitting_guarantee(mutation: Mutation, seeds: int) -> None:
+    for seed in range(seeds):
         history = live(seed)
         clean = judge_leases(history, leader_changes=())
         assert clean.verdict is Verdict.VALID, (seed, clean.summary)

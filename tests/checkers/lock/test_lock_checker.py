@@ -286,9 +286,12 @@ def refused_write(rng: random.Random, lines: Any, made: list[dict[str, Any]], pl
 @pytest.mark.parametrize(
     "mutation", [early_lock, early_revision, late_write, refused_write], ids=lambda each: each.__name__
 )
-def test_every_random_change_is_caught_by_a_fitting_guarantee(lines: Any, parse: Any, mutation: Any) -> None:
+@pytest.mark.parametrize("seeds", [12, pytest.param(40, marks=pytest.mark.nightly)])
+def test_every_random_change_is_caught_by_a_fitting_guarantee(
+    lines: Any, parse: Any, mutation: Any, seeds: int
+) -> None:
     done = 0
-    for seed in range(40):
+    for seed in range(seeds):
         lines.tokens.clear()
         rng = random.Random(f"{seed}:{mutation.__name__}")
         made, places = turns(lines, rng)
@@ -302,4 +305,4 @@ def test_every_random_change_is_caught_by_a_fitting_guarantee(lines: Any, parse:
         result = locks_of(parse(made))
         assert result.verdict is Verdict.INVALID, seed
         assert expected & set(broken(result)), (seed, result.summary)
-    assert done >= 15
+    assert done >= seeds * 3 / 8

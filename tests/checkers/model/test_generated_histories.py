@@ -34,7 +34,7 @@ def correct(seed):
     return Run(served(seed, *sizes, rng.choice([RandomCalls, ArbitraryCalls])))
 
 
-@pytest.mark.parametrize("histories", [200, pytest.param(10_000, marks=pytest.mark.nightly)])
+@pytest.mark.parametrize("histories", [60, pytest.param(10_000, marks=pytest.mark.nightly)])
 def test_a_correct_history_is_never_invalid(histories):
     verdicts = {seed: verdict(correct(seed)) for seed in range(histories)}
     print(Counter(verdicts.values()))
@@ -71,7 +71,7 @@ def altered(seed):
     return history
 
 
-@pytest.mark.parametrize("histories", [200, pytest.param(3000, marks=pytest.mark.nightly)])
+@pytest.mark.parametrize("histories", [100, pytest.param(3000, marks=pytest.mark.nightly)])
 def test_errors_are_judged_as_by_trying_every_order(histories):
     """`decide` always is. The check, which takes each response alone, may miss a few."""
     found = Counter()

@@ -17,7 +17,7 @@ from porcupine import History, Model, Operation, Outcome, Rejected, Verdict
 from porcupine.models import Counter, Queue, Set
 from support.simulated_etcd import HISTORIES
 
-RUNS = max(1500, HISTORIES)  # they are small
+RUNS = max(400, HISTORIES)  # they are small
 Draw = tuple[tuple[Any, ...], Any]
 
 

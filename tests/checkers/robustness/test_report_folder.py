@@ -161,10 +161,11 @@ def test_what_one_client_asked_is_not_judged_without_the_others(tmp_path: Path) 
 
 
 @pytest.mark.parametrize("alter", [a_value, an_event])
+@pytest.mark.parametrize("seeds", [3, pytest.param(12, marks=pytest.mark.nightly)])
 def test_a_report_is_judged_with_its_watches(
-    alter: Callable[[random.Random, list[Message]], None], tmp_path: Path
+    alter: Callable[[random.Random, list[Message]], None], tmp_path: Path, seeds: int
 ) -> None:
-    for seed in range(12):
+    for seed in range(seeds):
         lines: list[Any] = json.loads(json.dumps(lines_of(seed)))
         write(tmp_path / f"{seed}", lines)
         result = judged(tmp_path / f"{seed}")

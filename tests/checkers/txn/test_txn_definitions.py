@@ -180,7 +180,7 @@ def compare(seed, lists, counts):
 @pytest.mark.parametrize("lists", [True, False], ids=["lists", "registers"])
 def test_every_level_has_the_verdict_of_its_definition(lists):
     counts = Counter()
-    for seed in range(HISTORIES):
+    for seed in range(max(80, HISTORIES)):  # fewer do not refute every level
         compare(seed, lists, counts)
     assert all(counts[model, Verdict.VALID] for model in MODELS)
     assert all(counts[model, Verdict.INVALID] for model in MODELS if "uncommitted" not in model)

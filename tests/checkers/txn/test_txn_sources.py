@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 import json
 import random
 from typing import Any
@@ -118,8 +117,9 @@ def judge(records: list[Record]) -> Any:
 
 
 @pytest.mark.parametrize("lists", [True, False], ids=["lists", "registers"])
-def test_values_and_revisions_agree(lists: bool) -> None:
-    for seed in range(60):
+@pytest.mark.parametrize("seeds", [20, pytest.param(60, marks=pytest.mark.nightly)])
+def test_values_and_revisions_agree(lists: bool, seeds: int) -> None:
+    for seed in range(seeds):
         result = judge(etcd_records(seed, 40, lists))
         assert result.verdict is Verdict.VALID, (seed, result.explanation)
         assert result.details["by_revision"]["edges"] > 0
@@ -140,10 +140,11 @@ def _reads(records: list[Record]) -> list[tuple[Record, int]]:
 
 @pytest.mark.parametrize("lists", [True, False], ids=["lists", "registers"])
 @pytest.mark.parametrize("lie", ["read_mod", "write_revision", "same_revision", "header", "absent"])
-def test_a_revision_that_lies_is_refuted_and_the_values_are_not(lists: bool, lie: str) -> None:
+@pytest.mark.parametrize("seeds", [20, pytest.param(30, marks=pytest.mark.nightly)])
+def test_a_revision_that_lies_is_refuted_and_the_values_are_not(lists: bool, lie: str, seeds: int) -> None:
     refuted = 0
-    for seed in range(30):
-        records = copy.deepcopy(etcd_records(seed, 40, lists))
+    for seed in range(seeds):
+        records = etcd_records(seed, 40, lists)
         rng = random.Random(f"{seed}:{lie}")
         writers = [r for r in records if r["response"] and any(f != "r" for f, _, _ in r["response"]["txn"])]
         record, place = rng.choice(_reads(records))
@@ -166,12 +167,12 @@ def test_a_revision_that_lies_is_refuted_and_the_values_are_not(lists: bool, lie
             refuted += 1
             assert "values alone could be explained" in result.details["disagreement"]
             assert result.explanation["operations"]
-    assert refuted >= 27
+    assert refuted >= 0.9 * seeds
 
 
 def test_a_value_that_lies_is_refuted_by_both() -> None:
     for seed in range(30):
-        records = copy.deepcopy(etcd_records(seed, 40, True))
+        records = etcd_records(seed, 40, True)
         record, place = random.Random(f"{seed}:cut").choice(_reads(records))
         micro = record["response"]["txn"]
         key = micro[place][1]

@@ -407,11 +407,12 @@ MUTATIONS: list[Mutation] = [
 
 
 @pytest.mark.parametrize("mutation", MUTATIONS, ids=lambda each: each.__name__)
+@pytest.mark.parametrize("seeds", [12, pytest.param(60, marks=pytest.mark.nightly)])
 def test_every_random_change_is_caught_by_a_fitting_guarantee(
-    world: Callable[..., Any], mutation: Mutation
+    world: Callable[..., Any], mutation: Mutation, seeds: int
 ) -> None:
     done = 0
-    for seed in range(60):
+    for seed in range(seeds):
         made = world(seed)
         rng = random.Random(f"{seed}:{mutation.__name__}")
         args = {"complete": True, "compactions": made.compactions}
@@ -427,7 +428,7 @@ def test_every_random_change_is_caught_by_a_fitting_guarantee(
         result = judge_watchers(made.watchers, made.effects, **args)
         assert result.verdict is Verdict.INVALID, (seed, mutation.__name__)
         assert expected & set(broken(result)), (seed, result.summary)
-    assert done >= 15
+    assert done >= seeds / 4
 
 
 def test_without_a_history_no_valid_record_is_accused(world: Callable[..., Any]) -> None:
