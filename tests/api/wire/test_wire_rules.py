@@ -167,7 +167,11 @@ def test_connections_are_closed_in_the_order_they_came(monkeypatch: pytest.Monke
     assert closed == came
 
 
-def test_a_client_that_pings_and_takes_no_pongs_is_cut_off() -> None:
+@pytest.mark.parametrize("most", [100_000, pytest.param(MOST_PONGS, marks=pytest.mark.nightly)])
+def test_a_client_that_pings_and_takes_no_pongs_is_cut_off(
+    monkeypatch: pytest.MonkeyPatch, most: int
+) -> None:
+    monkeypatch.setattr("gauntlet.api.wire.websocket.MOST_PONGS", most)
     written = bytearray()
     aborted: list[bool] = []
     transport: Any = SimpleNamespace(
@@ -182,4 +186,4 @@ def test_a_client_that_pings_and_takes_no_pongs_is_cut_off() -> None:
     ping = bytes((0x80 | 9, 0x80 | 125)) + bytes(4 + 125)
     while not aborted:
         socket.data_received(ping)
-        assert len(written) < MOST_PONGS + 200
+        assert len(written) < most + 200

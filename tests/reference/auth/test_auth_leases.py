@@ -43,7 +43,9 @@ def verdict(check: object, *arguments: object) -> RpcError | None:
     return None
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize(
+    "seed", [0, 1, 2, *(pytest.param(seed, marks=pytest.mark.nightly) for seed in range(3, 10))]
+)
 def test_it_is_as_if_each_key_was_looked_at_each_time(seed: int) -> None:
     source = Random(seed)
     store, lessor, permissions = switched_on()

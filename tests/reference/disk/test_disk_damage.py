@@ -164,8 +164,11 @@ def check_logs(open_disk: OpenDisk, path: Path, seeds: range, damages: int) -> N
     assert refused > len(seeds) * damages / 2, "nearly all of it hits something"
 
 
-def test_no_damage_takes_acknowledged_writes_without_a_word(open_disk: OpenDisk, tmp_path: Path) -> None:
-    check_logs(open_disk, tmp_path, range(20), 30)
+@pytest.mark.parametrize("logs", [5, pytest.param(20, marks=pytest.mark.nightly)])
+def test_no_damage_takes_acknowledged_writes_without_a_word(
+    open_disk: OpenDisk, tmp_path: Path, logs: int
+) -> None:
+    check_logs(open_disk, tmp_path, range(logs), 30)
 
 
 @pytest.mark.nightly

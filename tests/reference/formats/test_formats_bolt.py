@@ -21,12 +21,13 @@ from support.bolt_files import Changes, Contents, MemoryFile, after_a_crash, con
 
 @pytest.mark.parametrize("page_bytes", [1024, 4096, 16384])
 @pytest.mark.parametrize("seed", range(3))
-def test_commits_follow_a_model(seed: int, page_bytes: int) -> None:
+@pytest.mark.parametrize("commits", [25, pytest.param(60, marks=pytest.mark.nightly)])
+def test_commits_follow_a_model(seed: int, page_bytes: int, commits: int) -> None:
     """Small pages make deep trees."""
     changes = Changes(seed)
     file, database = new_file(page_bytes)
     before: Contents = {}
-    for number in range(60):
+    for number in range(commits):
         file.carry_out(database.commit(changes.next()))
         assert contents(file.data) == changes.model, f"commit {number}"
         newest, older = read_metas(file.read)
@@ -166,8 +167,10 @@ def test_a_file_cut_off_anywhere_is_no_crash() -> None:
             contents(file.data[:size])
 
 
-def test_a_flipped_bit_changes_nothing_or_is_noticed() -> None:
-    """Seed 710095. Every bit behind the meta pages, which have bbolt's own checksum."""
+@pytest.mark.parametrize("stride", [7, pytest.param(1, marks=pytest.mark.nightly)])
+def test_a_flipped_bit_changes_nothing_or_is_noticed(stride: int) -> None:
+    """Seed 710095. Bits behind the meta pages, which have bbolt's own checksum. A stride of 7 reaches every
+    byte."""
     size = 1024
     data = bytearray(empty_file(size))
 
@@ -178,7 +181,7 @@ def test_a_flipped_bit_changes_nothing_or_is_noticed() -> None:
     commit = Database(read).commit(contents)
     for offset, written in [*commit.pages, commit.meta]:
         data[offset : offset + len(written)] = written
-    for bit in range(2 * size * 8, len(data) * 8):
+    for bit in range(2 * size * 8, len(data) * 8, stride):
         data[bit >> 3] ^= 1 << (bit & 7)
         reader = Reader(read)
         found = {name: dict(reader.pairs(name)) for name in reader.buckets}

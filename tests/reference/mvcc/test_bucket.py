@@ -9,7 +9,9 @@ from gauntlet.reference import bucket
 from gauntlet.reference.bucket import Bucket
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize(
+    "seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.nightly) for seed in range(2, 5))]
+)
 def test_buckets_and_their_copies_against_dictionaries(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(bucket, "CHUNK", 6)
     random = Random(seed)

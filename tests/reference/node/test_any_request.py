@@ -214,7 +214,9 @@ def calm(cluster: Any) -> None:
         cluster.settle()
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(seed, marks=pytest.mark.nightly) for seed in range(1, 3))]
+)
 def test_no_request_ends_a_member_or_a_connection(world: Callable[..., Any], seed: int) -> None:
     source = Random(seed)
     cluster = world(3, snapshot_count=20, catch_up_entries=5)

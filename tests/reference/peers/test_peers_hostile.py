@@ -83,7 +83,7 @@ def draw_request(source: Random, member: Member) -> tuple[str, str, bytes]:
     return method, path, body
 
 
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.nightly)])
 def test_no_message_ends_a_member(tmp_path: Path, port: Any, seed: int) -> None:
     source = Random(seed)
     flags = alone(tmp_path, port(), port(), "--heartbeat-interval=10", "--election-timeout=100")

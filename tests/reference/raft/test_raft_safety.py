@@ -8,14 +8,14 @@ from typing import Any
 import pytest
 from gauntlet.reference.raft.raft import Raft
 
-QUICK_SEEDS = range(300)
 STEPS = 1_000
 
 
-def test_safety_holds(raft_simulation: Any) -> None:
+@pytest.mark.parametrize("seeds", [50, pytest.param(300, marks=pytest.mark.nightly)])
+def test_safety_holds(raft_simulation: Any, seeds: int) -> None:
     """A failure names its seed: `raft_simulation.Simulation(seed).run(STEPS)` repeats it."""
     applied = leaders = reads = 0
-    for seed in QUICK_SEEDS:
+    for seed in range(seeds):
         simulation = raft_simulation.Simulation(seed)
         try:
             simulation.run(STEPS)
@@ -25,9 +25,9 @@ def test_safety_holds(raft_simulation: Any) -> None:
         leaders += len(simulation.leaders)
         reads += simulation.served_reads
     # Faults must not have kept the clusters from doing anything.
-    assert applied > 10 * len(QUICK_SEEDS)
-    assert leaders > 2 * len(QUICK_SEEDS)
-    assert reads > len(QUICK_SEEDS)
+    assert applied > 10 * seeds
+    assert leaders > 2 * seeds
+    assert reads > seeds
 
 
 @pytest.mark.nightly
@@ -70,7 +70,7 @@ MUTANTS = {
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_broken_rule_is_caught(name: str, raft_simulation: Any, mutate: Any) -> None:
     mutate(*MUTANTS[name])
-    for seed in itertools.chain(QUICK_SEEDS, range(20_000, 20_300)):
+    for seed in itertools.chain(range(300), range(20_000, 20_300)):
         try:
             raft_simulation.Simulation(seed).run(STEPS)
         except raft_simulation.Violation:

@@ -371,9 +371,9 @@ def test_leases_that_are_revoked_leave_nothing_behind(backend: MemoryBackend) ->
     assert len(lessor._heap) < 2000
 
 
-def test_a_hundred_thousand_leases() -> None:
+@pytest.mark.parametrize("count", [20_000, pytest.param(100_000, marks=pytest.mark.nightly)])
+def test_many_leases(count: int) -> None:
     """Generous limits: they catch a cost that grows with the number of leases, not a slow machine."""
-    count = 100_000
     lessor = Lessor(MemoryBackend(), 2)
     for lease_id in range(1, count + 1):
         lessor.grant(lease_id, 60, 0.0)
