@@ -20,6 +20,7 @@ NOISES = {
     "skewed": lambda random: 1 / (1 + random.expovariate(5)),
 }
 PLAN = BenchPlan(targets=("reference", "reference"), loads=("put",), in_flight=(1, 10, 100), rates=NONE)
+NAMES = tuple(PLAN.names)
 
 
 class Synthetic(compare.Comparison):
@@ -33,7 +34,7 @@ class Synthetic(compare.Comparison):
         self._took[part] = 0 if number < self.most else math.inf
         for cell in only or [cell_of(part.load, 1, part.sizes, callers) for callers in PLAN.in_flight]:
             machine = self.random.uniform(500, 1000)
-            for name, speed in zip(PLAN.names, (1, self.speed), strict=True):
+            for name, speed in zip(NAMES, (1, self.speed), strict=True):
                 self._samples.append(
                     Sample(cell, name, number, {"rate": machine * speed * self.noise(self.random)})
                 )
@@ -42,7 +43,7 @@ class Synthetic(compare.Comparison):
         for number in range(1, PLAN.rounds + 1):
             await self._compare(self._parts[0], number, None)
         await self._add_rounds(asyncio.get_running_loop().time() + 3600, None)
-        return ratios(Results({}, tuple(PLAN.names), self._samples))["reference #2"]
+        return ratios(Results({}, NAMES, self._samples))["reference #2"]
 
 
 def comparisons(count, noise, speed):
@@ -53,16 +54,18 @@ def comparisons(count, noise, speed):
 
 
 @pytest.mark.parametrize("noise", NOISES)
-def test_at_most_one_in_twenty_comparisons_of_a_target_with_itself_claims_any_difference(noise):
-    found = comparisons(500, noise, 1.0)
-    assert sum(any(ratio.word in (FASTER, SLOWER) for ratio in its) for its in found) <= 25
+@pytest.mark.parametrize("count", [150, pytest.param(500, marks=pytest.mark.nightly)])
+def test_at_most_one_in_twenty_comparisons_of_a_target_with_itself_claims_any_difference(noise, count):
+    found = comparisons(count, noise, 1.0)
+    assert sum(any(ratio.word in (FASTER, SLOWER) for ratio in its) for its in found) <= count / 20
 
 
 @pytest.mark.parametrize("noise", NOISES)
-def test_a_fifth_slower_is_never_the_same(noise):
-    words = Counter(ratio.word for its in comparisons(100, noise, 0.8) for ratio in its)
+@pytest.mark.parametrize("count", [20, pytest.param(100, marks=pytest.mark.nightly)])
+def test_a_fifth_slower_is_never_the_same(noise, count):
+    words = Counter(ratio.word for its in comparisons(count, noise, 0.8) for ratio in its)
     assert not words[SAME] + words[FASTER]
-    assert words[SLOWER] == 300 if noise == "calm" else words[SLOWER] and words[NOISY]
+    assert words[SLOWER] == 3 * count if noise == "calm" else words[SLOWER] and words[NOISY]
 
 
 def test_only_undecided_cells_get_further_rounds():

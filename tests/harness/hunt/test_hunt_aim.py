@@ -59,9 +59,10 @@ def test_the_table_stays_in_the_hunts_directory(tmp_path):
 
 
 @pytest.mark.parametrize("target", [TARGET, "simulated", "reference", "endpoints:127.0.0.1:1"])
-def test_what_is_drawn_can_be_played(target, tmp_path):
+@pytest.mark.parametrize("seeds", [6, pytest.param(20, marks=pytest.mark.nightly)])
+def test_what_is_drawn_can_be_played(target, tmp_path, seeds):
     table = Table()
-    for seed in range(20):
+    for seed in range(seeds):
         plan = table.with_episodes(for_episodes(seed, target, {}, []))
         assert prepare(plan, tmp_path).plan.episodes
         assert target == TARGET or not any("trap=" in episode for episode in plan.episodes)

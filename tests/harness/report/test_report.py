@@ -366,15 +366,17 @@ def test_an_operation_that_never_returned_lasts_to_the_end(tmp_path: Path) -> No
     assert "never returned" in page_of(run).text
 
 
-def test_a_hundred_thousand_operations_stay_small(tmp_path: Path) -> None:
+@pytest.mark.parametrize("count", [10_000, pytest.param(100_000, marks=pytest.mark.nightly)])
+def test_many_operations_stay_small(tmp_path: Path, count: int) -> None:
     """Plain ok operations are counted in cells, each of them; all others are points."""
-    records = operations(100_000, seconds=300)
+    records = operations(count, seconds=300)
+    slowest, contradicting = count * 7 // 9, (count // 2 + 1, count // 2 + 20)
     others = [record["id"] for record in records if record["outcome"] != "ok"]
-    slow = records[77_777]
+    slow = records[slowest]
     slow["return_ns"] = slow["call_ns"] + 3 * SECOND
     turn(slow, "ok")
-    others = [number for number in others if number != 77_777]
-    run = make_run(tmp_path / "run", records, "invalid", explanation(50_001, 50_020), FAULTS)
+    others = [number for number in others if number != slowest]
+    run = make_run(tmp_path / "run", records, "invalid", explanation(*contradicting), FAULTS)
     report = write_report(run)
     assert report.stat().st_size < 2_000_000
     data = json.loads(Page(report.read_text(encoding="utf-8")).data)
@@ -383,35 +385,36 @@ def test_a_hundred_thousand_operations_stay_small(tmp_path: Path) -> None:
         number += step
         drawn.add(number)
     assert set(others) <= drawn
-    assert {50_001, 50_020, 77_777} <= drawn
+    assert {*contradicting, slowest} <= drawn
     assert len(drawn) < 5_000
-    assert sum(count for _, _, count in data["points"]["cells"]["cells"]) == 100_000 - len(others)
+    assert sum(held for _, _, held in data["points"]["cells"]["cells"]) == count - len(others)
     per_bin = data["rate"]["width_us"] / 1e6
     counted = sum(sum(data["rate"][outcome]) for outcome in ("ok", "failed", "unknown")) * per_bin
-    assert counted == pytest.approx(100_000, rel=0.01)
-    assert data["points"]["shown"]["all_ok"] + data["points"]["shown"]["all_other"] == 100_000
+    assert counted == pytest.approx(count, rel=0.01)
+    assert data["points"]["shown"]["all_ok"] + data["points"]["shown"]["all_other"] == count
 
 
-def test_a_page_is_bounded_whatever_the_history_holds(tmp_path: Path) -> None:
+@pytest.mark.parametrize("count", [12_000, pytest.param(40_000, marks=pytest.mark.nightly)])
+def test_a_page_is_bounded_whatever_the_history_holds(tmp_path: Path, count: int) -> None:
     """Long keys, each used once; nothing answered; operations too many to draw one by one."""
-    records = operations(40_000)
+    records = operations(count)
     for record in records:
         record["request"]["key"] = f"/{record['id']:06d}/" + "k" * 300
         record["client"] = f"client-{record['id'] % 500}-" + "c" * 100
         if record["id"] % 2:
             turn(record, "unknown", code=str(record["id"]), message="m" * 900)
-    run = make_run(tmp_path / "run", records, "invalid", explanation(20_000, 20_010))
+    run = make_run(tmp_path / "run", records, "invalid", explanation(count // 2, count // 2 + 10))
     report = write_report(run)
     assert report.stat().st_size <= 5_000_000
     page = Page(report.read_text(encoding="utf-8"))
     data = json.loads(page.data)
     around = data["timeline"]
-    assert around["from"] <= records[20_000]["call_ns"] // 1000 <= around["to"], (
+    assert around["from"] <= records[count // 2]["call_ns"] // 1000 <= around["to"], (
         "it opens on the contradiction"
     )
     assert around["drawn_from"] < around["from"] < around["to"] < around["drawn_to"]
-    assert around["elsewhere"] > 30_000
-    assert sum(data["density"]["counts"]) == 40_000, "what is not drawn is counted"
+    assert around["elsewhere"] > 0.75 * count
+    assert sum(data["density"]["counts"]) == count, "what is not drawn is counted"
     assert f"{around['elsewhere']:,} operations further away are only counted" in page.text
     assert len(around["rows"]) <= 60
 
@@ -428,12 +431,13 @@ def test_points_can_be_read_back(tmp_path: Path) -> None:
         assert packed["names"]["ops"][packed["columns"]["p"][index]] == OPS[record["rpc"]]
 
 
-def test_a_crowded_window_keeps_what_matters(tmp_path: Path) -> None:
-    run = make_run(tmp_path / "run", operations(20_000), "invalid", explanation(5, 19_990))
+@pytest.mark.parametrize("count", [6_000, pytest.param(20_000, marks=pytest.mark.nightly)])
+def test_a_crowded_window_keeps_what_matters(tmp_path: Path, count: int) -> None:
+    run = make_run(tmp_path / "run", operations(count), "invalid", explanation(5, count - 10))
     around = timeline(load_run(run))
     assert around is not None
-    assert around["left_out"] > 10_000
-    assert {5, 19_990} <= {bar["id"] for bar in around["bars"]}
+    assert around["left_out"] > count / 2
+    assert {5, count - 10} <= {bar["id"] for bar in around["bars"]}
     assert len(around["bars"]) <= 2_500
 
 
