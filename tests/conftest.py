@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
+import fcntl
 import gc
 import os
 import signal
 from importlib.util import find_spec
-from pathlib import Path
 
 import pytest
-import support
 from gauntlet.harness import redaction
 from hypothesis import HealthCheck, settings
 from porcupine.kernel import MODULE, VARIABLE
@@ -18,8 +17,9 @@ pytest_plugins = ["support.tiers"]
 
 # How long one example takes says more about the machine than about the code.
 settings.register_profile(
-    "any machine", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow]
+    "thorough", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow]
 )
+settings.register_profile("any machine", settings.get_profile("thorough"), max_examples=30)
 settings.load_profile("any machine")
 
 # Tests build with Go. Those of downloads name a server of their own.
@@ -32,11 +32,23 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 # A fork that collects a gRPC channel of an earlier test waits for ever for a thread that it does not have.
 os.register_at_fork(after_in_child=gc.freeze)
 
+gc.set_threshold(20_000)  # as `gauntlet run` does
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector):
+    """The processes of pytest-xdist take turns at each module. In a new clone the first one compiles it and
+    its imports, which takes four times as long as collecting, and the others find that done."""
+    if not isinstance(collector, pytest.Module):
+        return (yield)
+    with collector.path.open("rb") as source:
+        fcntl.flock(source, fcntl.LOCK_EX)
+        return (yield)
+
 
 def pytest_collection_finish() -> None:
     """Else every full collection of garbage goes through all tests and modules."""
     gc.freeze()
-    gc.set_threshold(20_000)  # as `gauntlet run` does
 
 
 @pytest.fixture(params=["python", "native"] if find_spec(MODULE) else ["python"])
@@ -58,9 +70,3 @@ def _no_undo_notes_of_the_user(tmp_path_factory):
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("XDG_STATE_HOME", str(tmp_path_factory.mktemp("state")))
         yield
-
-
-@pytest.fixture(scope="session")
-def public() -> Path:
-    """The folder of test files that other projects publish."""
-    return support.public("")

@@ -9,20 +9,30 @@ permissions:
   contents: read
 jobs:
   tests:
+    if: github.event_name != 'schedule'
     runs-on: ubuntu-24.04
-    timeout-minutes: 360
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v5
-      - uses: actions/setup-python@v6
+      - uses: ./.github/actions/set-up
         with:
-          python-version: "3.11"
-      - uses: actions/setup-go@v6
-        with:
-          go-version: "1.26"
-          cache: false
+          tier: integration
       - name: The first two tiers
-        if: github.event_name != 'schedule'
         run: .ci/run
-      - name: The nightly tier
-        if: github.event_name == 'schedule'
-        run: .ci/run nightly
+  nightly:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [mutants, simulation, harness, node, checkers, alone, clients, packages]
+    steps:
+      - uses: actions/checkout@v5
+      - uses: ./.github/actions/set-up
+        with:
+          tier: nightly
+      - name: One part of the nightly tier
+        run: .ci/run nightly ${{ matrix.part }}
+        env:
+          GAUNTLET_JOBS: 4

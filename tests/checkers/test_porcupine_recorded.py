@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import re
 import time
-from pathlib import Path
 
 import pytest
 from porcupine import Budget, HistoryError, Outcome, check
 from porcupine.formats import edn, jepsen_log, kv_log
 from porcupine.models import CasRegister, Kv, KvWhole
+from support import public
 
 pytestmark = pytest.mark.usefixtures("kernel")
 
@@ -18,11 +18,11 @@ KV_VERDICTS = {
 }
 
 
-def test_the_jepsen_histories_have_the_known_verdicts(public: Path) -> None:
-    known = re.findall(r"(porcupine/jepsen/\S+)\t\S+\t(\w*valid)", (public / "expected.tsv").read_text())
+def test_the_jepsen_histories_have_the_known_verdicts() -> None:
+    known = re.findall(r"(porcupine/jepsen/\S+)\t\S+\t(\w*valid)", public("expected.tsv").read_text())
     assert len(known) == 102
     for name, verdict in known:
-        with (public / name).open(encoding="utf-8") as lines:
+        with public(name).open(encoding="utf-8") as lines:
             result = check(jepsen_log.read(lines), CasRegister())
         assert result.verdict == verdict, name
         if result.verdict == "invalid":
@@ -31,8 +31,8 @@ def test_the_jepsen_histories_have_the_known_verdicts(public: Path) -> None:
 
 
 @pytest.mark.parametrize("name", KV_VERDICTS)
-def test_the_kv_histories_have_the_known_verdicts(public: Path, name: str) -> None:
-    with (public / "porcupine" / "kv" / f"{name}.txt").open(encoding="utf-8") as lines:
+def test_the_kv_histories_have_the_known_verdicts(name: str) -> None:
+    with public(f"porcupine/kv/{name}.txt").open(encoding="utf-8") as lines:
         history = kv_log.read(lines)
     budget = Budget(seconds=60)
     assert check(history, Kv(), budget=budget, clock=time.monotonic).verdict == (

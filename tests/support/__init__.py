@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import sys
 import time
 from collections.abc import Callable, Coroutine
@@ -25,6 +26,9 @@ from support.tiers import retried
 REFERENCE = [sys.executable, "-m", "gauntlet.reference.server.main"]
 # Seconds. Nothing takes so long: only a machine with much else to do comes near it.
 DEADLINE = 60.0
+PUBLIC = Path(__file__).parents[2] / (os.environ.get("GAUNTLET_PUBLIC_FILES") or "../shared/public")
+if os.environ.get("GAUNTLET_PUBLIC_FILES") and not PUBLIC.is_dir():
+    raise pytest.UsageError(f"GAUNTLET_PUBLIC_FILES names {PUBLIC}, which is not a folder")
 
 T = TypeVar("T")
 
@@ -109,10 +113,9 @@ def etcd() -> Path:
 
 def public(name: str) -> Path:
     """A file or folder of other projects' test data; the test is skipped without it."""
-    path = Path(__file__).parents[3] / "shared" / "public" / name
-    if not path.exists():
-        pytest.skip(f"no ../shared/public/{name} beside the repository")
-    return path
+    if not (PUBLIC / name).exists():
+        pytest.skip(f"needs public test files in GAUNTLET_PUBLIC_FILES: {name or 'see CONTRIBUTING.md'}")
+    return PUBLIC / name
 
 
 def etcdctl() -> Path:

@@ -16,6 +16,7 @@ import os
 import re
 import sys
 from collections import Counter
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -26,7 +27,7 @@ TIERS = {"smoke": "unit", "integration": "integration", "nightly": "nightly"}  #
 ALLOWED_SKIPS = (
     "the native kernel is not installed",  # tox -e native
     "needs pwsh",
-    "beside the repository",  # other projects' files
+    "needs public test files",
     "other programs keep the cores",  # a speed cannot be measured
 )
 # What a unit test may start all the same: these only ask what the machine has.
@@ -44,6 +45,15 @@ def count(nightly: int, campaign: int) -> int:
 def retried(why: str) -> None:
     """Says that the running test tries something again. The summary shows each time."""
     _retries.append(why)
+
+
+def tries(most: int) -> Iterator[int]:
+    """Yields 0, 1 and so on, for a test that leaves its loop once chance has shown what it looks for. The
+    summary shows each try but the first."""
+    for number in range(most):
+        if number:
+            retried(f"try {number + 1} of {most}")
+        yield number
 
 
 def _audit(event: str, arguments: tuple) -> None:

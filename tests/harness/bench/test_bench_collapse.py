@@ -14,6 +14,7 @@ import pytest
 from gauntlet.harness.bench.compare import Comparison
 from gauntlet.harness.bench.plan import NONE, BenchPlan
 from gauntlet.harness.bench.text import as_text
+from support.tiers import tries
 from support.v2_servers import witness
 
 pytestmark = pytest.mark.integration  # tox runs it first, with nothing beside it
@@ -35,29 +36,42 @@ RECORDED = {  # by members, load and callers; one caller's rate is the inverse o
 }
 
 
-@pytest.mark.parametrize("nodes", [1, 3])
-def test_nothing_has_collapsed(nodes: int, tmp_path: Path) -> None:
+def slow_cells(nodes: int, loads: set[str], folder: Path) -> dict[tuple[str, int], float]:
+    """Measures one round. Returns the speeds that are under half of the recorded, by load and callers."""
     plan = BenchPlan(
         targets=(f"etcd:{witness()[0]}", "reference"),
-        loads=("put", "range", "kubernetes", "watch", "lease") if nodes == 1 else ("put",),
+        loads=tuple(sorted(loads)),
         nodes=(nodes,),
         in_flight=(1, 100),
         rates=NONE,
         keys=(100,),
         watchers=(10,),
         leases=(100,),
-        rounds=3,
+        rounds=1,
         seconds=0.25,
     )
-    results = asyncio.run(Comparison(plan, tmp_path, lambda _: None).run())
+    results = asyncio.run(Comparison(plan, folder, lambda _: None).run())
     print(as_text(results, None))
     assert not results.about["failures"]
-    assert results.cells
+    assert len(results.cells) == 2 * len(loads)
+    slow = {}
     for cell in results.cells:
         speeds = results.ratios(cell, "reference", "rate")
         assert speeds, f"{cell.words()}: nothing was answered"
-        # The best round: a collapse shows in all of them, a hiccup of the machine in one.
         if max(speeds) < RECORDED[nodes, cell.load, cell.callers] / 2:
-            if (busy := psutil.cpu_percent(interval=1.0)) > BUSY:
-                pytest.skip(f"{cell.words()} is slow, but other programs keep the cores {busy:.0f} % busy")
-            pytest.fail(f"{cell.words()}: {max(speeds):.2f} of etcd's speed")
+            slow[cell.load, cell.callers] = max(speeds)
+    return slow
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_nothing_has_collapsed(nodes: int, tmp_path: Path) -> None:
+    """A collapse shows in all three rounds, and a hiccup of the machine in one."""
+    doubtful = {(load, callers) for members, load, callers in RECORDED if members == nodes}
+    for number in tries(3):
+        slow = slow_cells(nodes, {load for load, _ in doubtful}, tmp_path / str(number))
+        doubtful &= slow.keys()
+        if not doubtful:
+            return
+    if (busy := psutil.cpu_percent(interval=1.0)) > BUSY:
+        pytest.skip(f"{doubtful} is slow, but other programs keep the cores {busy:.0f} % busy")
+    pytest.fail(f"{doubtful} is slow in every round; the last had these shares of etcd's speed: {slow}")

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+import support
 from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.conformance import cases
@@ -21,7 +22,6 @@ from gauntlet.harness.conformance.runner import Outcome, Status, run_suite
 assert cases.__name__
 
 TESTS = Path(__file__).parents[2]
-FACTS = TESTS.parents[1] / "shared" / "facts" / "errors.tsv"
 
 ERRORS: dict[str, RpcError] = {
     name: value
@@ -104,8 +104,7 @@ def _reference() -> Iterator[str]:
 
 
 def test_the_errors_are_upstreams() -> None:
-    if not FACTS.exists():
-        pytest.skip(f"{FACTS} is not here")
-    rows = [line.split("\t") for line in FACTS.read_text(encoding="utf-8").splitlines()[1:]]
+    table = support.public("../facts/errors.tsv")
+    rows = [line.split("\t") for line in table.read_text(encoding="utf-8").splitlines()[1:]]
     upstream = {(int(row[2]), row[3]) for row in rows}
     assert {(int(error.code), error.message) for error in ERRORS.values()} == upstream

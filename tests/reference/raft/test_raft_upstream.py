@@ -1,4 +1,4 @@
-"""etcd's own raft transcripts, read from ../shared/public/raft and compared letter for letter."""
+"""etcd's own raft transcripts, read from the public test files and compared letter for letter."""
 
 from __future__ import annotations
 

@@ -20,10 +20,9 @@ from gauntlet.reference.reads import ReadIndexes
 from gauntlet.reference.server.metrics.calls import Calls
 from gauntlet.reference.server.metrics.families import counter, histogram, labelled, text
 from gauntlet.reference.server.metrics.tally import Histogram, Tally, powers
-from support import wait_until
+from support import public, wait_until
 
 DOCUMENT = Path(__file__).parents[3] / "docs" / "node" / "metrics.md"
-FACTS = Path(__file__).parents[4] / "shared" / "facts" / "metrics.tsv"
 
 
 def fetch(endpoint: str, path: str, method: str = "GET", body: str = "") -> tuple[int, str]:
@@ -297,11 +296,10 @@ def test_failed_and_slow_reads_are_counted() -> None:
 def test_every_name_of_upstream_is_there_or_explained(
     start_cluster: Callable[..., Any], ports: Callable[[int], list[int]]
 ) -> None:
-    if not FACTS.exists():
-        pytest.skip("no table of upstream's metrics beside the repository")
+    table = public("../facts/metrics.tsv")
     upstream = {
         fields[0]
-        for fields in (line.split("\t") for line in FACTS.read_text(encoding="utf-8").splitlines())
+        for fields in (line.split("\t") for line in table.read_text(encoding="utf-8").splitlines())
         if len(fields) > 4 and fields[4] == "y"
     }
     assert len(upstream) > 100

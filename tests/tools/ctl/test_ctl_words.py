@@ -25,7 +25,6 @@ from support.ctl_runs import Result, Run
 from support.needs import need
 
 ROOT = all_commands()
-LISTED = Path(__file__).parents[4] / "shared" / "facts" / "etcdctl.txt"
 
 
 def every(command: Command = ROOT) -> Iterator[Command]:
@@ -46,10 +45,9 @@ def ran(command: str) -> Result:
 
 
 def test_every_listed_command_and_flag_is_there() -> None:
-    if not LISTED.is_file():
-        pytest.skip("no list of etcdctl's commands")
+    listed = support.public("../facts/etcdctl.txt")
     command, flags = ROOT, 0
-    for line in LISTED.read_text("utf-8").partition("##### etcdutl")[0].splitlines():
+    for line in listed.read_text("utf-8").partition("##### etcdutl")[0].splitlines():
         if named := re.match(r" *etcdctl((?: [a-z-]+)+)", line):
             command, _ = ROOT.find(named[1].split())
             assert list(command.path) == named[1].split()

@@ -287,10 +287,11 @@ def _cluster(
 def _faults(random: Random, there: Target, severe: str) -> str:
     """The severe one and a few others. Where the target cannot do it, another takes its place. Somebody's
     commands are run only where they are named."""
+    capabilities = there.capabilities
     possible = [
         name
         for name, kind in known_faults().items()
-        if kind.refusal(there.capabilities, there.member_names) is None and not issubclass(kind, Command)
+        if kind.refusal(capabilities, there.member_names) is None and not issubclass(kind, Command)
     ]
     chosen: list[str] = []
     if severe:
