@@ -119,13 +119,18 @@ def known_models() -> list[str]:
     return sorted({*MODELS, *built_in_checks(), *installed()})
 
 
+def _is_built_in(model: str) -> bool:
+    """Spares the common case `known_models`, which reads the metadata of every installed package."""
+    return model in MODELS or model in built_in_checks()
+
+
 def check_names(format: str, model: str | None, options: Options) -> None:
     """SavedError for a format, model or isolation level that does not exist."""
     if format not in GIVEN:
         raise SavedError(unknown("format", format, GIVEN))
     if options.isolation is not None and options.isolation not in (*LEVELS, *_ISOLATION_ALIASES):
         raise SavedError(unknown("isolation level", options.isolation, LEVELS))
-    if model is None or model in MODELS:
+    if model is None or _is_built_in(model):
         return
     from gauntlet.checkers.compat.format1.names import ALIASES, REGISTER_CHECKS
     from gauntlet.checkers.registry import find
@@ -144,7 +149,7 @@ def read(path: Path, format: str = "auto", model: str | None = None, options: Op
     """The history, ready to be judged. SavedError or RunDirectoryError in one line."""
     options = options or Options()
     check_names(format, model, options)
-    if model is not None and model not in MODELS and model not in known_models():
+    if model is not None and not _is_built_in(model) and model not in known_models():
         from gauntlet.checkers.compat.format1.names import ALIASES
 
         if model in ALIASES:

@@ -43,7 +43,7 @@ from porcupine.files import only_utf8, plain_or_gzip, read_document, read_lines
 from porcupine.search import Verdict
 
 HUNT: Final = HUNT_FILE
-_BESIDE = ("written", "sites", "suspects")  # the fields of an outcome that format 1 lacks
+_BESIDE = ("written", "sites", "suspects", "stopped_command")  # the fields of an outcome that format 1 lacks
 TABLE: Final = "episodes.json"
 TABLE_SECONDS: Final = 20.0  # between two writes of it
 FINDING: Final = "finding.json"
