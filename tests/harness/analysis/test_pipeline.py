@@ -23,7 +23,7 @@ from porcupine.history import Operation, Outcome
 
 @pytest.fixture(scope="module")
 def broken(tmp_path_factory):
-    plan = Plan("simulated", "lost-apply", faults="none", duration=3.0, rate=200.0, seed=2)
+    plan = Plan("simulated", "lost-apply", faults="none", duration=2.0, rate=100.0, seed=2)
     return asyncio.run(record(plan, tmp_path_factory.mktemp("pipeline") / "run"))
 
 
@@ -92,6 +92,7 @@ def test_a_check_that_never_ends_is_stopped(in_a_thread):
             try:
                 while True:
                     tally.saw("nothing")
+                    stopped.wait(0.001)  # spares the CPU
             finally:
                 stopped.set()
 

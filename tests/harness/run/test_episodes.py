@@ -128,7 +128,7 @@ def test_one_bug_is_one_finding_that_blames_the_member_and_the_crash(tmp_path):
         assert words in page
 
 
-@pytest.mark.parametrize("seed", range(1, 4))
+@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.nightly) for seed in (2, 3))])
 def test_our_node_keeps_a_snapshot_through_a_loss_of_power(seed, tmp_path):
     """etcd can lose the renaming of the snapshot's file."""
     outcome = play(tmp_path, *["snapshot-recovery,at=follower,then=power"] * 3, seed=seed)

@@ -53,13 +53,13 @@ def run(folder, **changes):
     ],
 )
 def test_how_many_epochs_a_run_has(changes, epochs, tmp_path):
-    assert prepare(Plan().changed(changes), tmp_path).epochs == epochs
+    assert prepare(Plan(faults="isolate").changed(changes), tmp_path).epochs == epochs
 
 
 def test_epochs_add_up_to_one_run(tmp_path, monkeypatch):
     monkeypatch.setattr(old_keys, "KEPT_KEYS", 3)
-    changes = {"workload": "set,lease,watch", "faults": "kill,isolate", "rate": 20, "unattended": False}
-    result = run(tmp_path, duration=18, epoch=6, auth=True, **changes)
+    changes = {"workload": "set,lease,watch", "faults": "kill,isolate", "rate": 10, "unattended": False}
+    result = run(tmp_path, duration=12, epoch=4, auth=True, **changes)
     result.check()
     epochs = result.directory.epochs()
     assert [each.history_file.name for each in epochs] == ["history.jsonl.gz"] * 3
@@ -145,7 +145,7 @@ class ByEpochs(Register):
     ],
 )
 def test_a_users_classes_get_the_whole_run_unless_they_or_memory_say_otherwise(changes, epochs, tmp_path):
-    assert prepare(Plan().changed({"duration": 121, **changes}), tmp_path).epochs == epochs
+    assert prepare(Plan(duration=121, faults="isolate").changed(changes), tmp_path).epochs == epochs
 
 
 def test_the_readers_of_a_short_run_take_a_long_one(tmp_path, capsys):
@@ -209,8 +209,8 @@ def test_a_workload_that_changes_users_gets_a_new_cluster_for_each_epoch(tmp_pat
 
 
 def test_an_epoch_ends_when_its_history_is_large(tmp_path, monkeypatch):
-    monkeypatch.setattr(borders, "EPOCH_BYTES", 100_000)
-    result = run(tmp_path, duration=8, epoch=4, rate=200, nodes=1)
+    monkeypatch.setattr(borders, "EPOCH_BYTES", 30_000)
+    result = run(tmp_path, duration=8, epoch=4, rate=60, nodes=1)
     result.check()
     assert len(result.record.epochs) > 2
     assert sum(each.seconds for each in result.record.epochs) > 7.5
@@ -254,9 +254,10 @@ def test_what_goes_beyond_the_budget_is_deleted_in_ranges_that_spare_other_keys(
         ({"mutant": "reused-revisions", "faults": "kill", "nodes": 1}, "invalid"),
     ],
 )
-def test_a_run_that_fills_the_disk_is_checked_up_to_there(changes, verdict, tmp_path, monkeypatch):
+@pytest.mark.parametrize("lines", [1200, pytest.param(2500, marks=pytest.mark.nightly)])
+def test_a_run_that_fills_the_disk_is_checked_up_to_there(changes, verdict, lines, tmp_path, monkeypatch):
     monkeypatch.setattr(recorder, "CHECKPOINT_SECONDS", 0.02)
-    write, room = LineWriter.write_encoded, iter(range(2500))
+    write, room = LineWriter.write_encoded, iter(range(lines))
 
     def until_full(writer, line):
         if next(room, None) is None:

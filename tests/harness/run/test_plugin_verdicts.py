@@ -1,12 +1,15 @@
 """Which store pytest tests, and verdicts that could pass unseen."""
 
+import shutil
 from collections import Counter
 from contextlib import suppress
 
 import pytest
 import yaml  # noqa: F401  # pytester would unload it after every test
+from gauntlet.harness import testing
 from gauntlet.harness.cli import call
 from gauntlet.harness.hunt.findings import Findings
+from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.unseen import Ledger, watch
 
 pytest_plugins = ["pytester"]
@@ -14,6 +17,28 @@ pytest_plugins = ["pytester"]
 OPTIONS = ["-p", "no:cacheprovider", "-p", "no:hypothesispytest", "-p", "no:xdist", "-W", "default"]
 LOAD = "workload='register', faults='none', duration=0.5, rate=400"
 WARNING = "*UnseenVerdictWarning: INVALID on fake:stale*"
+
+
+@pytest.fixture(scope="module")
+def recordings(tmp_path_factory):
+    return tmp_path_factory.mktemp("recordings")
+
+
+@pytest.fixture(autouse=True)
+def _record_each_target_once(recordings, monkeypatch):
+    """All runs here have the same load, so a later run of a fake gets a copy of the first to check."""
+    record = testing.record
+
+    async def record_or_copy(plan, path):
+        if not plan.target.startswith("fake"):
+            return await record(plan, path)
+        first = recordings / plan.target
+        if not first.exists():
+            shutil.copytree((await record(plan, path)).path, first)
+            return RunDirectory(path)
+        return RunDirectory(shutil.copytree(first, path))
+
+    monkeypatch.setattr(testing, "record", record_or_copy)
 
 
 def run(pytester, fixture, body, *options, target="'fake:stale'", more=""):
