@@ -49,9 +49,8 @@ def answered(result: RunResult, rpc: str) -> list[dict[str, Any]]:
 
 def test_one_member_grows_to_five_and_shrinks_when_the_other_faults_are_over(tmp_path: Path) -> None:
     grow = {"name": "grow", "newcomers": 4, "seconds": 0.5}
-    result = simulate(
-        tmp_path, [grow, {"name": "clock", "members": ["m1"], "start": 3, "seconds": 35}], nodes=1
-    )
+    wrong_time = {"name": "clock", "members": ["m1"], "start": 3, "seconds": 35}
+    result = simulate(tmp_path, [grow, wrong_time], nodes=1, rate=2.0)
     result.check()
     sizes = [len(each["response"]["members"]) for each in answered(result, "Cluster/MemberList")]
     assert (sizes[0], max(sizes), sizes[-1]) == (1, 5, 1)
@@ -63,7 +62,7 @@ def test_one_member_grows_to_five_and_shrinks_when_the_other_faults_are_over(tmp
 def test_a_member_is_replaced_when_its_links_are_up_again(tmp_path: Path) -> None:
     """A new member that reaches no other ends at once."""
     lost = {"name": "lost-disk", "members": ["m3"], "seconds": 1}
-    result = simulate(tmp_path, [lost, {"name": "isolate", "members": ["m3"], "seconds": 20}])
+    result = simulate(tmp_path, [lost, {"name": "isolate", "members": ["m3"], "seconds": 20}], rate=2.0)
     result.check()
     assert answered(result, "Cluster/MemberAdd")[0]["call_ns"] > 20e9
 
@@ -76,18 +75,25 @@ def test_a_newcomer_that_ends_is_no_pass(tmp_path: Path, monkeypatch: pytest.Mon
         asyncio.get_running_loop().call_later(0.001, member.process.kill)
 
     monkeypatch.setattr(SimulatedMember, "join", and_end)
-    result = simulate(tmp_path, [{"name": "grow"}])
+    result = simulate(tmp_path, [{"name": "grow"}], rate=2.0)
     assert result.verdict is Verdict.UNKNOWN
     assert "m4 exited after it was added" in result.reasons[0]
     assert len(answered(result, "Cluster/MemberList")[-1]["response"]["members"]) == 3
 
 
 @pytest.mark.parametrize(
-    ("after", "does", "said"),
-    [("_join", "pause", "does not serve"), ("add", "pause", "does not serve"), ("compare", "kill", "exited")],
+    ("nodes", "after", "does", "said"),
+    [
+        (1, "_join", "pause", "m2 does not serve"),
+        (2, "add", "pause", "m3 does not serve"),
+        (2, "compare", "kill", "m3 exited"),
+        pytest.param(3, "_join", "pause", "m4 does not serve", marks=pytest.mark.nightly),
+        pytest.param(3, "add", "pause", "m4 does not serve", marks=pytest.mark.nightly),
+        pytest.param(3, "compare", "kill", "m4 exited", marks=pytest.mark.nightly),
+    ],
 )
 def test_a_newcomer_has_to_serve_until_it_is_removed(
-    after: str, does: str, said: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    nodes: int, after: str, does: str, said: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     step = getattr(Newcomer, after)
 
@@ -97,9 +103,9 @@ def test_a_newcomer_has_to_serve_until_it_is_removed(
         return done
 
     monkeypatch.setattr(Newcomer, after, and_fail)
-    result = simulate(tmp_path, [{"name": "grow", "newcomers": 1}])
+    result = simulate(tmp_path, [{"name": "grow", "newcomers": 1}], nodes=nodes, rate=2.0)
     assert result.verdict is Verdict.UNKNOWN
-    assert f"m4 {said}" in result.reasons[0]
+    assert said in result.reasons[0]
 
 
 def test_a_newcomer_is_compared_although_clients_were_cut_off(tmp_path: Path) -> None:
@@ -111,7 +117,7 @@ def test_a_newcomer_is_compared_although_clients_were_cut_off(tmp_path: Path) ->
 
 def test_a_newcomer_does_not_bridge_a_split(tmp_path: Path) -> None:
     split = {"name": "split", "sides": [["m1", "m2"], ["m3", "m4"]], "start": 12, "seconds": 6}
-    result = simulate(tmp_path, [{"name": "grow", "newcomers": 1, "seconds": 13}, split], nodes=4)
+    result = simulate(tmp_path, [{"name": "grow", "newcomers": 1, "seconds": 13}, split], nodes=4, rate=2.0)
     record, _ = result.directory.faults()
     assert record["evidence"]["took_effect"]
     assert {"m1>m5", "m5>m2"} <= {*record["targets"]}
@@ -121,7 +127,7 @@ def test_a_store_that_answers_without_a_login_is_invalid(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("gauntlet.reference.auth.store.AuthStore._check_range", Mock())
-    result = simulate(tmp_path, [{"name": "switch-auth"}])
+    result = simulate(tmp_path, [{"name": "switch-auth"}], nodes=1)
     assert result.verdict is Verdict.INVALID
     assert "answered without a login" in result.describe()
 
@@ -132,7 +138,7 @@ def test_a_store_that_answers_without_a_login_is_invalid(
 def test_what_the_workload_changes_is_left_to_it(
     fault: str, workload: str, what: str, tmp_path: Path
 ) -> None:
-    result = simulate(tmp_path, [{"name": fault}], workload=workload)
+    result = simulate(tmp_path, [{"name": fault}], workload=workload, nodes=1)
     (refused,) = result.results["faults"]["refused"]
     assert result.verdict == "unknown"
     assert refused["reason"] == f"the workload changes the {what}"
@@ -141,7 +147,7 @@ def test_what_the_workload_changes_is_left_to_it(
 @pytest.mark.parametrize("auth", [False, True])
 def test_one_fault_at_a_time_switches_authentication(auth: bool, tmp_path: Path) -> None:
     switch = {"name": "switch-auth", "seconds": 1}
-    result = simulate(tmp_path, [switch, switch], [switch], auth=auth)
+    result = simulate(tmp_path, [switch, switch], [switch], auth=auth, nodes=1)
     result.check()
     assert [each["id"] for each in result.results["faults"]["refused"]] == ["f2"]
     assert result.results["faults"]["took_effect"] == 2
@@ -154,10 +160,11 @@ def test_no_plan_has_two_faults_change_the_members_at_once() -> None:
     assert {len(phase.faults) for phase in plan.phases} == {0, 1}
 
 
-def test_a_shared_cluster_serves_every_seed(tmp_path: Path) -> None:
-    plan = replace(QUIET, faults="grow,compact")
+@pytest.mark.parametrize("seeds", [(1, 2), pytest.param((1, 2, 3, 4), marks=pytest.mark.nightly)])
+def test_a_shared_cluster_serves_every_seed(seeds: tuple[int, ...], tmp_path: Path) -> None:
+    plan = replace(QUIET, faults="grow,compact", rate=4.0)
     with SharedCluster(tmp_path / "members") as shared:
-        results = [shared.run(Settings(replace(plan, seed=seed)), tmp_path) for seed in range(1, 5)]
+        results = [shared.run(Settings(replace(plan, seed=seed)), tmp_path) for seed in seeds]
     assert {"grow" in each.results["faults"]["by_name"] for each in results} == {True, False}
     assert len([*(tmp_path / "members").iterdir()]) == 1
 

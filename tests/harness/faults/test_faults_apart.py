@@ -14,9 +14,11 @@ import time
 from collections import defaultdict
 from collections.abc import Callable, Coroutine, Iterator, Mapping
 from contextlib import AsyncExitStack, suppress
+from dataclasses import replace
 from pathlib import Path
 from random import Random
 from typing import Any, NamedTuple
+from unittest.mock import create_autospec
 
 import pytest
 import support
@@ -31,6 +33,7 @@ from gauntlet.harness.targets.packets import can_lose_packets
 from gauntlet.harness.targets.unsynced import File
 from gauntlet.harness.tasks import ended
 from gauntlet.harness.transport import http
+from gauntlet.reference.server.database import MemberDatabase
 from gauntlet.simulation.options import Options
 from gauntlet.simulation.target import SimulatedMember, SimulatedTarget
 from gauntlet.workloads.client import PATHS
@@ -96,10 +99,10 @@ OF_LINKS = [
 ]
 
 
-def alone(name: str, told: Mapping[str, Any], seconds: float) -> FaultPlan:
+def alone(name: str, told: Mapping[str, Any], seconds: float, quiet: float = 0.5) -> FaultPlan:
     fault = known_faults()[name]
     params = fault.draw(Random(1), MEMBERS) | told  # neighbours draw the same
-    return FaultPlan((Phase(0.5, (PlannedFault("f1", fault, 0.0, seconds, params),)),))
+    return FaultPlan((Phase(quiet, (PlannedFault("f1", fault, 0.0, seconds, params),)),))
 
 
 def test_every_fault_that_three_members_can_have_is_looked_at() -> None:
@@ -140,13 +143,21 @@ def nameless(text: str) -> str:
 
 
 def simulated(spares: int = 0) -> SimulatedTarget:
-    log = Options(snapshot_count=20, catch_up_entries=80)  # holds what a member misses in three seconds
+    # Small segments, rare heartbeats and commits, and packets that arrive together save CPU.
+    cheap = Options(segment_bytes=1 << 20, heartbeat_ms=200, commit_ms=2000, grid_ms=5)
+    log = replace(cheap, snapshot_count=20, catch_up_entries=80)  # holds what a member misses in 3 s
     return SimulatedTarget(
         "simulated", TargetOptions(directory=Path(), spares=spares, seed=1), log, keep=False
     )
 
 
-def test_faults_of_links(lines: Any, carried_out: Any) -> None:
+@pytest.mark.parametrize(
+    ("quiet", "seconds", "every_seconds"),
+    [(0.1, 0.7, 0.2), pytest.param(0.5, 3.5, 0.7, marks=pytest.mark.nightly)],
+)
+def test_faults_of_links(
+    quiet: float, seconds: float, every_seconds: float, lines: Any, carried_out: Any
+) -> None:
     doing = defaultdict(list)
 
     async def main() -> None:
@@ -154,7 +165,8 @@ def test_faults_of_links(lines: Any, carried_out: Any) -> None:
             for name in OF_LINKS:
                 seen: list[tuple[list[str], object]] = []
                 onlooker = asyncio.create_task(watch_links(target, seen))
-                await carried_out(alone(name, {"every_seconds": 0.7}, 3.5), target, lines)
+                plan = alone(name, {"every_seconds": every_seconds}, seconds, quiet)
+                await carried_out(plan, target, lines)
                 await ended(onlooker)
                 assert any(wrong for wrong, _ in seen), name
                 doing[str(seen)].append(name)
@@ -333,7 +345,7 @@ def test_faults_of_a_simulated_member(
                     "a bit turned over": len(flips),
                     "writes refused": member.disk_counts().refused,
                     "writes delayed": member.disk_counts().slowed,
-                    "received a snapshot": await member.received_snapshots() if member.running else 0,
+                    "received a snapshot": sum("restored snapshot" in line for line in process.log.lines),
                 }
                 wrong = await member.wall_clock() - asyncio.get_running_loop().time() - ahead
                 states = {
@@ -353,8 +365,12 @@ def test_faults_of_a_simulated_member(
 
 
 @pytest.mark.parametrize("name", ADMIN)
-def test_faults_of_administrators(name: str, lines: Any, carried_out: Any) -> None:
+def test_faults_of_administrators(
+    name: str, lines: Any, carried_out: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
     told, signs = ADMIN[name]
+    defragment = create_autospec(MemberDatabase.defragment, side_effect=MemberDatabase.defragment)
+    monkeypatch.setattr(MemberDatabase, "defragment", defragment)
 
     async def main() -> None:
         async with simulated(spares=2) as target, target.connect(target.members["m3"].direct, 5.0) as client:
@@ -367,7 +383,7 @@ def test_faults_of_administrators(name: str, lines: Any, carried_out: Any) -> No
                     counts = {
                         "ended": pids.with_this(member.pid),
                         "forgot its past": (await client.hash_kv(0)).compact_revision,
-                        "wrote its database anew": await member.defragmentations(),
+                        "wrote its database anew": defragment.call_count,
                         "follows another leader": leaders.with_this((await client.status()).leader or None),
                     }
                 except RpcError as error:
@@ -394,7 +410,7 @@ def test_slow_members_make_a_recovery_take_longer(lines: Any, carried_out: Any) 
         async with simulated() as target:
             for name in ("m1", "m2"):
                 await target.members[name].slow_disk(1000)
-            told = ONE | {"by": "cut", "more_entries": 300}
+            told = ONE | {"by": "cut", "more_entries": 120}
             await carried_out(alone("snapshot-recovery", told, 1.0), target, lines)
 
     asyncio.run(main())

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+from dataclasses import replace
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -15,22 +16,34 @@ from gauntlet.simulation.options import Options
 from gauntlet.simulation.target import SimulatedMember, SimulatedTarget
 
 MEMBERS = ["m1", "m2", "m3", "m4"]
-SHORT_LOG = Options(snapshot_count=10, catch_up_entries=5)
+# Small segments, rare heartbeats and commits, and packets that arrive together save CPU.
+CHEAP = Options(segment_bytes=1 << 20, heartbeat_ms=200, commit_ms=2000, grid_ms=5)
 
 
 @pytest.mark.parametrize("kind", ["recovery", "network", "client", "process", "machine", "admin"])
-def test_every_fault_takes_effect_and_is_healed(kind: str, lines: Any, carried_out: Any) -> None:
+@pytest.mark.parametrize(
+    ("machines", "quiet", "seconds"),
+    [
+        pytest.param(CHEAP, 0.2, 0.4, id="brief"),
+        pytest.param(Options(), 0.5, 1.0, id="long", marks=pytest.mark.nightly),
+    ],
+)
+def test_every_fault_takes_effect_and_is_healed(
+    kind: str, machines: Options, quiet: float, seconds: float, lines: Any, carried_out: Any
+) -> None:
     options = TargetOptions(directory=Path(), nodes=len(MEMBERS), spares=2 * (kind == "admin"), seed=1)
-    cluster = SimulatedTarget("simulated", options, SHORT_LOG, keep=False)
+    short_log = replace(machines, snapshot_count=10, catch_up_entries=5)
+    cluster = SimulatedTarget("simulated", options, short_log, keep=False)
     faults = [
         fault
         for fault in known_faults().values()
         if fault.kind == kind and fault.refusal(cluster.capabilities, MEMBERS) is None
     ]
-    phases = [
-        Phase(0.5, (PlannedFault(f"f{number}", fault, 0.0, 1.0, fault.draw(Random(number), MEMBERS)),))
-        for number, fault in enumerate(faults)
-    ]
+    phases = []
+    for number, fault in enumerate(faults):
+        end = 1.0 if fault.name() == "bandwidth" else seconds  # it measures the traffic first
+        planned = PlannedFault(f"f{number}", fault, 0.0, end, fault.draw(Random(number), MEMBERS))
+        phases.append(Phase(quiet, (planned,)))
 
     async def main() -> None:
         async with cluster as target:
@@ -69,7 +82,7 @@ def test_a_write_that_is_refused_as_the_disk_is_mended_is_no_death(
 
     monkeypatch.setattr(SimulatedMember, "break_disk", not_yet)
     monkeypatch.setattr(SimulatedMember, "mend_disk", at_last)
-    cluster = SimulatedTarget("simulated", TargetOptions(directory=Path(), seed=1), Options(), keep=False)
+    cluster = SimulatedTarget("simulated", TargetOptions(directory=Path(), seed=1), CHEAP, keep=False)
     fault = PlannedFault("f1", known_faults()["failing-disk"], 0.0, 1.0, {"members": ["m1"], "error": "EIO"})
 
     async def main() -> None:
@@ -97,7 +110,7 @@ def test_stale_candidate_lasts_until_the_election_however_slow_the_restart(
             await super().heal()
 
     monkeypatch.setattr(SimulatedMember, "restart", slowly)
-    cluster = SimulatedTarget("simulated", TargetOptions(directory=Path(), seed=1), Options(), keep=False)
+    cluster = SimulatedTarget("simulated", TargetOptions(directory=Path(), seed=1), CHEAP, keep=False)
     fault = PlannedFault("f1", Observed, 0.0, 4.5, Observed.draw(Random(1), MEMBERS[:3]))
 
     async def main() -> None:
