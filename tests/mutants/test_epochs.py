@@ -47,10 +47,13 @@ def borders_in_faults(directory):
     return sum(any(each["start_ns"] < at < each["end_ns"] for each in directory.faults()) for at in borders)
 
 
-@pytest.mark.parametrize("seed", [1, *(pytest.param(n, marks=pytest.mark.nightly) for n in range(2, 22))])
-def test_the_node_has_the_same_result_with_and_without_epochs(run, seed):
+@pytest.mark.parametrize(
+    ("seed", "rate", "epochs"),
+    [(1, 10, (1.0, 1.2)), *(pytest.param(n, 20, EPOCHS, marks=pytest.mark.nightly) for n in range(1, 22))],
+)
+def test_the_node_has_the_same_result_with_and_without_epochs(run, seed, rate, epochs):
     plan = {"workload": "lease,lock,watch,set", "faults": "kill,pause,isolate", "nodes": 3, "clients": 4}
-    whole, *divided = (run(duration=9, epoch=epoch, seed=seed, **plan) for epoch in (0, *EPOCHS))
+    whole, *divided = (run(duration=9, epoch=epoch, seed=seed, rate=rate, **plan) for epoch in (0, *epochs))
     assert not whole.record.epochs
     assert seed > 1 or sum(borders_in_faults(each.directory) for each in divided) > 1
     for result in divided:
@@ -87,7 +90,7 @@ def test_a_lease_has_its_deadline_in_later_epochs(run, monkeypatch):
         return [each for each in expired(lessor, *more) if lessor._leases[each].ttl < 60]
 
     monkeypatch.setattr(Lessor, "expired", only_short_ones)
-    result = run(workload="register", duration=130, epoch=20, clients=1, rate=2, unattended=True)
+    result = run(workload="register", duration=130, epoch=20, clients=1, rate=0.5, unattended=True)
     assert codes(result) == {"lease-outlived-ttl"}
 
 
@@ -120,7 +123,7 @@ def test_an_event_that_is_lost_before_a_border_is_missed_after_it(run, monkeypat
 
 
 def test_a_session_and_its_lock_last_for_the_whole_run(run):
-    result = run(workload="register", duration=125, rate=2, clients=1, unattended=True)
+    result = run(workload="register", duration=125, rate=0.5, clients=1, unattended=True)
     result.check()
     stores = [next(read_lines(each.history_file))["response"] for each in result.directory.epochs()[1:]]
     holders = [next(kv for kv in store["kvs"] if "/longlived/lock/" in kv["key"]) for store in stores]

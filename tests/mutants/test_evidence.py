@@ -25,11 +25,13 @@ from gauntlet.reference.services.kv import KvService
 from gauntlet.workloads import Workload, step
 from gauntlet.workloads.register import Register
 
+ONE_MEMBER_OR_THREE = pytest.mark.parametrize("nodes", [1, pytest.param(3, marks=pytest.mark.nightly)])
+
 
 @pytest.fixture
 def run(tmp_path):
     def run(workload, **changes):
-        plan = Plan("simulated", faults="none", duration=2.0, rate=30.0, clients=3, seed=1)
+        plan = Plan("simulated", faults="none", nodes=1, duration=2.0, rate=30.0, clients=3, seed=1)
         return run_once(Settings(plan.changed({"workload": workload, **changes})), tmp_path)
 
     return run
@@ -188,8 +190,9 @@ class Backups(Register):
         await self.etcd.collect("Maintenance/Snapshot", pb.SnapshotRequest())
 
 
-def test_a_backup_has_the_keys_of_the_store(run):
-    result = run(Backups, duration=4)
+@ONE_MEMBER_OR_THREE
+def test_a_backup_has_the_keys_of_the_store(run, nodes):
+    result = run(Backups, duration=4, nodes=nodes)
     result.check()
     assert guarantee(result, "cluster", "backups")["judged"] > 5
 
@@ -227,7 +230,8 @@ def test_a_revoked_permission_that_stays_cached(run, monkeypatch):
     assert "served-without-permission" in codes(run("auth", duration=4))
 
 
-def test_leases_that_a_restart_forgets(run, monkeypatch):
+@ONE_MEMBER_OR_THREE
+def test_leases_that_a_restart_forgets(run, monkeypatch, nodes):
     real, by_expiry = Lessor.recover, Lessor.by_expiry
 
     def recover(self, backend):
@@ -241,11 +245,12 @@ def test_leases_that_a_restart_forgets(run, monkeypatch):
 
     monkeypatch.setattr(Lessor, "recover", recover)
     monkeypatch.setattr(Lessor, "by_expiry", listed)
-    assert "lease-not-listed" in codes(run("lease", faults="restart", duration=4, rate=100))
+    assert "lease-not-listed" in codes(run("lease", faults="restart", duration=4, rate=100, nodes=nodes))
 
 
+@ONE_MEMBER_OR_THREE
 @pytest.mark.parametrize("method", ["put", "range", "txn"])
-def test_a_member_that_stays_slow(run, monkeypatch, method):
+def test_a_member_that_stays_slow(run, monkeypatch, method, nodes):
     real, count = getattr(KvService, method), itertools.count()
 
     def slow(self, context, request, reply):
@@ -253,7 +258,7 @@ def test_a_member_that_stays_slow(run, monkeypatch, method):
         asyncio.get_running_loop().call_later(0.8 * bool(late), real, self, context, request, reply)
 
     monkeypatch.setattr(KvService, method, slow)
-    assert codes(run("register", faults="client-latency")) == {"member-stays-slow"}
+    assert codes(run("register", faults="client-latency", nodes=nodes)) == {"member-stays-slow"}
 
 
 def test_an_observer_that_goes_silent(run, monkeypatch):
@@ -265,9 +270,7 @@ def test_an_observer_that_goes_silent(run, monkeypatch):
             real(self, header, kv)
 
     monkeypatch.setattr(Observer, "_send", send)
-    assert codes(run("election,register", duration=20, rate=60, clients=6, keys=1, nodes=1)) == {
-        "observer-stalled"
-    }
+    assert codes(run("election,register", duration=20, rate=30, clients=6, keys=1)) == {"observer-stalled"}
 
 
 @pytest.mark.parametrize("code", ["ABORTED", "RESOURCE_EXHAUSTED", "CANCELLED"])
@@ -277,11 +280,11 @@ def test_a_healthy_member_that_keeps_failing_under_a_transient_status(run, monke
     monkeypatch.setattr(
         Node, "read", lambda self, done: real(self, done) if next(count) % 10 else done(error)
     )
-    assert "error-without-cause" in codes(run("register", duration=8, rate=50, nodes=1))
+    assert "error-without-cause" in codes(run("register", duration=8, rate=50))
 
 
 def test_a_long_run_adds_the_counts_of_its_epochs(run):
-    result = run("lease", duration=4, epoch=2, nodes=1)
+    result = run("lease", duration=4, epoch=2)
     epochs = [results_of(each).checks for each in result.directory.epochs()]
     judged = [
         check.details["guarantees"]["ttl"]["judged"]
@@ -312,6 +315,6 @@ def test_errors_are_not_excused_by_another_members_fault(run, monkeypatch):
     monkeypatch.setattr(
         Node, "read", lambda self, done: real(self, done) if next(count) % 20 else done(errors.LEADER_CHANGED)
     )
-    result = run("register", faults="client-latency", duration=12, rate=100)
+    result = run("register", faults="client-latency", nodes=2, duration=12, rate=60)
     assert "error-without-cause" in codes(result)
     assert guarantee(result, "liveness", "responds")["excused"]

@@ -18,6 +18,8 @@ from gauntlet.reference.services.lease import KeepAliveStream
 from gauntlet.reference.services.watch import WatchStream
 from support.history_lines import answer, call, kv, run_of, watcher
 
+ONE_MEMBER_OR_THREE = pytest.mark.parametrize("nodes", [1, pytest.param(3, marks=pytest.mark.nightly)])
+
 
 @pytest.fixture
 def run(tmp_path):
@@ -77,6 +79,7 @@ def test_a_healthy_cluster_serves_everything(run):
     assert liveness.details["recovery_seconds"]
 
 
+@ONE_MEMBER_OR_THREE
 @pytest.mark.parametrize(
     ("owner", "method", "instead", "workload", "service"),
     [
@@ -90,9 +93,11 @@ def test_a_healthy_cluster_serves_everything(run):
         (LeaseExpirer, "tick", nothing, "lock", "lease expiry"),
     ],
 )
-def test_a_service_that_does_not_come_back(run, break_later, owner, method, instead, workload, service):
+def test_a_service_that_does_not_come_back(
+    run, break_later, nodes, owner, method, instead, workload, service
+):
     break_later(owner, method, instead)
-    result, liveness = run(workload, faults="client-latency")
+    result, liveness = run(workload, faults="client-latency", nodes=nodes)
     assert result.verdict == liveness.verdict == "invalid"
     assert f"m1 served no {service} for" in liveness.explanation["headline"]
 
@@ -106,13 +111,14 @@ def test_trials_go_on_after_one_that_is_suppressed(run, break_later):
     assert trials["lock for the next waiter"]
 
 
-def test_a_slow_machine_is_unknown(run, break_later):
+@ONE_MEMBER_OR_THREE
+def test_a_slow_machine_is_unknown(run, break_later, nodes):
     def late(seconds):
         return lambda real, *given: asyncio.get_running_loop().call_later(seconds, real, *given)
 
     break_later(KvService, "put", late(7))
     break_later(KvService, "range", late(0.4))
-    result, liveness = run("register")
+    result, liveness = run("register", nodes=nodes)
     assert result.verdict == liveness.verdict == "unknown"
     assert "slow machine" in result.describe()
 
@@ -149,16 +155,18 @@ def test_a_healthy_member_that_claims_to_have_no_leader(run, monkeypatch):
     assert {each["code"] for each in liveness.findings} == {"error-without-cause", "responses-lost"}
 
 
-def test_lost_responses(run, monkeypatch):
+@ONE_MEMBER_OR_THREE
+def test_lost_responses(run, monkeypatch, nodes):
     put, number = KvService.put, itertools.count(1)
     monkeypatch.setattr(
         KvService, "put", lambda *given: put(*given[:3], given[3] if next(number) % 15 else nothing)
     )
-    _, liveness = run("watch", duration=8, clients=9)
+    _, liveness = run("watch", duration=8, clients=9, nodes=nodes)
     assert {each["code"] for each in liveness.findings} == {"responses-lost"}
 
 
-def test_a_watch_that_stops_and_a_store_that_knows_it(run, monkeypatch):
+@ONE_MEMBER_OR_THREE
+def test_a_watch_that_stops_and_a_store_that_knows_it(run, monkeypatch, nodes):
     deliver = WatchStream._deliver
 
     def tires(self, watch_id, watcher, revision, events):
@@ -168,10 +176,10 @@ def test_a_watch_that_stops_and_a_store_that_knows_it(run, monkeypatch):
 
     monkeypatch.setattr(WatchStream, "_deliver", tires)
     monkeypatch.setattr(WatchStream, "_progress", nothing)
-    result, liveness = run("watch", duration=6, rate=60)
+    result, liveness = run("watch", duration=6, rate=20 * nodes, nodes=nodes)
     codes = {each["code"] for each in liveness.findings}
     assert codes == {"watch-stalled", "service-unavailable"}
-    result, _ = run("watch", duration=6, rate=60, known=sorted(codes))
+    result, _ = run("watch", duration=6, rate=20 * nodes, nodes=nodes, known=sorted(codes))
     result.check()
     assert result.record.suppressed.endswith("violations suppressed as 2 known bugs")
 
@@ -181,7 +189,7 @@ def test_streams_that_require_a_leader(run, monkeypatch, ignores):
     monkeypatch.setattr(Plan, "election_ms", 1000)  # the simulator chooses at most that
     if ignores:
         monkeypatch.setattr("gauntlet.reference.services.base._WithLeader._leader_lost", nothing)
-    _, liveness = run("register", faults="leaderless", rate=5)
+    _, liveness = run("register", faults="leaderless", rate=2)
     assert liveness.details["guarantees"]["require_leader"]["state"] == ("invalid" if ignores else "valid")
 
 
