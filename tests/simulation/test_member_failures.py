@@ -6,6 +6,7 @@ import asyncio
 import errno
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -24,6 +25,9 @@ from gauntlet.reference.server.peers.reader import StreamReader
 from gauntlet.simulation.options import Options
 from gauntlet.simulation.target import SimulatedTarget
 from gauntlet.simulation.testing import simulated_cluster
+
+# Small segments and rare heartbeats and commits save CPU.
+CHEAP = Options(segment_bytes=1 << 20, heartbeat_ms=200, commit_ms=2000)
 
 
 def one_member() -> SimulatedTarget:
@@ -140,7 +144,7 @@ def test_a_lifted_limit_on_bandwidth_delays_nothing() -> None:
 @asynccontextmanager
 async def far_behind(away: str) -> AsyncIterator[SimulatedTarget]:
     """m3 has missed 120 entries, and gets five of them in a second."""
-    one_by_one = Options(max_raft_message=1, max_inflight=1)
+    one_by_one = replace(CHEAP, max_raft_message=1, max_inflight=1)
     async with three_members(one_by_one) as target:
         member, links = target.members["m3"], target.links
         around = [link for link in links.all(PEER) if "m3" in (link.dialer, link.target)]
@@ -183,7 +187,7 @@ def test_members_that_all_start_slowly_are_waited_for() -> None:
     """None of them says how far it is."""
 
     async def main() -> None:
-        async with three_members(Options()) as target:
+        async with three_members(CHEAP) as target:
             for member in target.members.values():
                 await member.kill()
                 await member.slow_disk(500)

@@ -42,13 +42,13 @@ def run(kind: type[Workload], path: Path, **changes: Any) -> RunResult:
 
 
 def test_a_workload_of_which_nothing_succeeds_proves_nothing(tmp_path: Path) -> None:
-    result = run(Refused, tmp_path, duration=2)
+    result = run(Refused, tmp_path, nodes=1, duration=2)
     assert result.verdict is Verdict.UNKNOWN
     assert "no call of the workload" in result.results["undecided"]["reason"]
 
 
 def test_a_check_that_saw_nothing_asks_for_another_workload(tmp_path: Path) -> None:
-    undecided = run(Register, tmp_path, duration=2, checks=["queue"]).results["undecided"]
+    undecided = run(Register, tmp_path, nodes=1, duration=2, checks=["queue"]).results["undecided"]
     assert undecided["advice"][0] == "a workload whose calls it checks"
 
 
@@ -68,5 +68,5 @@ def test_a_newcomer_that_is_turned_away_starts_again(tmp_path: Path, monkeypatch
     phases = tmp_path / "plan.toml"
     phases.write_text('[[phase]]\n[[phase.fault]]\nname = "lost-disk"\nmembers = ["m1"]\n')
     flags = ["--strict-reconfig-check=false"]
-    run(Administered, tmp_path / "run", phases=str(phases), flags=flags).check()
+    run(Administered, tmp_path / "run", phases=str(phases), flags=flags, duration=2, rate=10).check()
     assert [each.count(NOWHERE) for each in lists] == [0, 1]

@@ -74,7 +74,7 @@ def test_many_seeds_repeat() -> None:
 
 
 def test_a_run_leaves_the_directory_of_any_other(tmp_path: Path) -> None:
-    plan = with_seed(replace(SIMULATED, workload="register", faults="all", duration=6.0), 5)
+    plan = with_seed(replace(SIMULATED, workload="register", faults="all", duration=6.0, rate=5.0), 5)
     outcome = attempt(plan, tmp_path / "run")
     assert outcome.verdict is Verdict.VALID, outcome
     assert outcome.directory is not None

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import pytest
 from gauntlet.api.errors import Code, RpcError
@@ -34,15 +35,25 @@ def test_users_are_made_although_an_answer_is_lost(tmp_path: Path, monkeypatch: 
             raise losses.pop()
 
     monkeypatch.setattr(Auth, "administer", unanswered_once)
-    attempt(replace(SIMULATED, workload="auth", faults="none", duration=5.0, seed=1), tmp_path / "run")
+    plan = replace(SIMULATED, workload="auth", faults="none", nodes=1, duration=3.0, seed=1)
+    attempt(plan, tmp_path / "run")
     assert any(each.get("user") in USERS for each in read_lines(tmp_path / "run" / "history.jsonl"))
 
 
-def test_clients_go_on_while_authentication_is_switched_off_and_on(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    "size",
+    [
+        pytest.param({"nodes": 1, "clients": 2, "duration": 5.0, "rate": 100.0}, id="one member"),
+        pytest.param({"duration": 20.0}, id="three members", marks=pytest.mark.nightly),
+    ],
+)
+def test_clients_go_on_while_authentication_is_switched_off_and_on(
+    size: dict[str, Any], tmp_path: Path
+) -> None:
     """Until a run has switched: a seed decides that."""
     switching = (seed for seed in range(1, 30) if Swarm(seed).share("switch authentication", (0.0, 0.0, 1.0)))
     for seed in switching:
-        plan = replace(SIMULATED, workload="auth", faults="none", duration=20.0, seed=seed)
+        plan = replace(SIMULATED, workload="auth", faults="none", seed=seed, **size)
         assert attempt(plan, tmp_path / str(seed)).verdict is Verdict.VALID
         lines = [each for each in read_lines(tmp_path / str(seed) / "history.jsonl") if "outcome" in each]
         on = [

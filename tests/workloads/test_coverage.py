@@ -27,6 +27,7 @@ def test_what_no_workload_sets_is_a_gap(monkeypatch: pytest.MonkeyPatch) -> None
     script: Any = module_from_spec(spec)
     spec.loader.exec_module(script)
     monkeypatch.setattr(script, "BUILT_IN", (Register,))
+    monkeypatch.setattr(script, "SEEDS", 1)
     text, gaps = script.tables()
     assert "| KV/Txn | register |" in text
     assert {"Lease/LeaseGrant", "KV/Range: RangeRequest.sort_order"} <= set(gaps)

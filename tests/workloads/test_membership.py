@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 from collections import Counter
+from collections.abc import Sequence
 from dataclasses import replace
-from itertools import count
 from pathlib import Path
 
 import pytest
@@ -15,6 +15,9 @@ from gauntlet.workloads.membership import at_once, in_vain
 from gauntlet.workloads.workload import Swarm
 from porcupine.search import Verdict
 from support import conclusive_run, tiers
+
+# Seeds that start the members they add, and do not wait to add them.
+STARTING_AT_ONCE = [seed for seed in range(1, 40) if at_once(Swarm(seed)) and not in_vain(Swarm(seed))]
 
 
 def answered(directory: Path) -> Counter[str]:
@@ -28,24 +31,35 @@ def answered(directory: Path) -> Counter[str]:
     return found
 
 
-def test_members_are_added_promoted_and_removed(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("seeds", "duration", "clients"),
+    [
+        pytest.param(STARTING_AT_ONCE, 8.0, 1, id="short"),
+        pytest.param(range(1, 20), 30.0, 6, id="long", marks=pytest.mark.nightly),
+    ],
+)
+def test_members_are_added_promoted_and_removed(
+    seeds: Sequence[int], duration: float, clients: int, tmp_path: Path
+) -> None:
     """Until each has happened: a seed decides what is done, and how often."""
     done: Counter[str] = Counter()
     wanted = {f"Cluster/Member{what}" for what in ("Add", "Promote", "Update", "Remove")} | {"newcomer"}
-    for seed in range(1, 20):
-        plan = replace(SIMULATED, workload="membership", faults="none", seed=seed, duration=30.0)
+    for seed in seeds:
+        plan = replace(
+            SIMULATED, workload="membership", faults="none", seed=seed, duration=duration, clients=clients
+        )
         outcome = attempt(plan, tmp_path / str(seed))
         assert outcome.verdict is Verdict.VALID, outcome
         done += answered(tmp_path / str(seed))
         if wanted <= done.keys():
             return
-    pytest.fail(f"only {done} in {seed} runs")
+    pytest.fail(f"only {done} in {len(seeds)} runs")
 
 
 @pytest.mark.nightly
 def test_processes_join_a_cluster(tmp_path: Path) -> None:
     """By a seed that starts the members it adds, at once. A slow machine takes its time to start one."""
-    seed = next(seed for seed in count(1) if at_once(Swarm(seed)) and not in_vain(Swarm(seed)))
+    seed = STARTING_AT_ONCE[0]
     for seconds in (12.0, 24.0, 48.0):
         if seconds > 12:
             tiers.retried(f"for {seconds:g} s")
