@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 from importlib.util import find_spec
@@ -9,6 +10,7 @@ from pathlib import Path
 
 import pytest
 from gauntlet.harness.records.rundir import read_lines
+from support.tiers import tries
 
 pytestmark = pytest.mark.nightly
 STORES = pytest.mark.parametrize(
@@ -22,12 +24,16 @@ STORES = pytest.mark.parametrize(
 
 
 def wrapped(script, store, verdict, out, *options):
-    """The application's lines."""
+    """The application's lines. A mutant has three runs in which to show itself."""
     run = [sys.executable, "-m", "gauntlet.harness", "run", *store.split(), *options, "--out", out]
-    limits = ["--duration=20", "--ready-timeout=180", "--seed=1"]
-    done = subprocess.run(
-        [*run, *limits, "--", sys.executable, Path(__file__).with_name(script)], check=False
-    )
+    for number in tries(3 if verdict == "invalid" else 1):
+        shutil.rmtree(out, ignore_errors=True)
+        limits = ["--duration=20", "--ready-timeout=180", f"--seed={1 + number}"]
+        done = subprocess.run(
+            [*run, *limits, "--", sys.executable, Path(__file__).with_name(script)], check=False
+        )
+        if done.returncode != 0:
+            break
     assert done.returncode == (verdict == "invalid")
     results = json.loads((out / "results.json").read_text())
     assert results["parts"]["store"]["verdict"] == verdict

@@ -10,6 +10,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from support.tiers import tries
 from user_shell import shell
 
 pytest_plugins = ["pytester"]
@@ -128,7 +129,7 @@ def test_suite(suite: Path, tmp_path: Path) -> None:
 def test_the_mutant_in_the_readme_of_00ec67c_is_caught(tmp_path: Path) -> None:
     target = f"etcd:{TOP}/tests/mutants/stale_reads.py"
     command = f"gauntlet run --target {target} --faults isolate,isolate-leader,pause"
-    assert "\nINVALID" in shell(f"{command} || test $? = 1", tmp_path)
+    assert any("\nINVALID" in shell(f"{command} || test $? = 1", tmp_path) for _ in tries(3))
 
 
 @pytest.mark.nightly

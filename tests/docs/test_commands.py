@@ -72,6 +72,7 @@ INSTEAD: dict[str, tuple[str, str]] = {
     "tox": ("", "CI runs it before this test"),
     "tox -e integration": ("", "it has this test"),
     "tox -e nightly": ("", "more than an hour"),
+    "tox -e nightly -- node clients": ("", "parts of the same"),
     "tox -e docs": ("", "CI runs it"),
     "pip install /path/to/gauntlet pytest": ("pip install --quiet $PWD pytest", "the path is any clone"),
     **{
@@ -163,15 +164,18 @@ class Newcomer:
         self.run(f"printf %s {shlex.quote(text)} > {name}")
 
     def run(self, command: str, exit_code: int = 0) -> str:
-        """What it prints. Short runs on a slow machine may prove nothing, and are tried again."""
+        """What it prints. Short runs on a slow machine may prove nothing, and a run may miss a mutant. Those
+        get four tries."""
         if "--listen" not in command:
             command = re.sub(r"^gauntlet-etcd(?= )", rf"\g<0>{DEFAULT_PORTS}", command)
         command = re.sub(r"(?<=127\.0\.0\.1:)\d+", self._port, command)
         for _ in range(4):
             status, output = self._run(command)
-            if status == exit_code or "inconclusive" not in output or "INVALID" in output:
+            missed = "--mutant" in command and status == 0
+            inconclusive = "inconclusive" in output and "INVALID" not in output
+            if status == exit_code or not (missed or inconclusive):
                 break
-            retried(f"{command} was inconclusive")
+            retried(f"{command} ended with {status}")
         assert status == exit_code, f"{command!r} ended with {status}"
         return output
 

@@ -310,11 +310,18 @@ def test_wrong_needs_are_refused(run, monkeypatch, wrong):
         run(NeedyReader)
 
 
-def test_errors_are_not_excused_by_another_members_fault(run, monkeypatch):
+def test_errors_are_not_excused_by_another_members_fault(run, monkeypatch, tmp_path):
     real, count = Node.read, itertools.count(1)
     monkeypatch.setattr(
         Node, "read", lambda self, done: real(self, done) if next(count) % 20 else done(errors.LEADER_CHANGED)
     )
-    result = run("register", faults="client-latency", nodes=2, duration=12, rate=60)
-    assert "error-without-cause" in codes(result)
+    phases = tmp_path / "plan.toml"
+    fault = 'name = "client-latency"\nmembers = ["m1"]\nlatency_ms = 10\nseconds = 8'
+    phases.write_text(f"[[phase]]\nquiet = 0\n[[phase.fault]]\n{fault}\n")
+    result = run("register", phases=str(phases), nodes=2, duration=8, rate=60)
     assert guarantee(result, "liveness", "responds")["excused"]
+    findings = [finding for check in result.record.checks for finding in check.findings]
+    (first,) = [finding for finding in findings if finding["code"] == "error-without-cause"]
+    (delayed,) = result.directory.faults()
+    assert first["text"].startswith("m2 failed ")
+    assert delayed["start_ns"] < first["at_ns"] < delayed["end_ns"]

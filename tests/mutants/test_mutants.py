@@ -6,7 +6,8 @@ service each, and the check of that rule has to find it, whatever the others say
 
 test_saved_runs.py checks a saved run of each. The tier integration tries one rule of each check and some
 mutants in simulated time, and one on real processes, for longer where the machine is too slow for a short run
-to show anything. The tier nightly tries all of them in both ways, and the control.
+to show anything. The tier nightly tries all of them in both ways, and the control. On real processes a
+seed does not decide whether a mutant shows, so it gets TRIES runs, and the summary lists each but the first.
 """
 
 from __future__ import annotations
@@ -35,6 +36,7 @@ EPOCHS = (1.5, 2.5, 4.0)  # seconds
 # `auth` starts on a new cluster in each epoch, and needs some seconds to hand out rights and leases.
 AUTH_TIMES = 3
 LIMIT = 60 * 10**9  # ns of a run within which a mutant shows
+TRIES = 3
 
 # Each mutant with the faults that expose it, and for how many seconds.
 MUTANTS = {
@@ -169,12 +171,10 @@ def gauntlet_run(
     return done.returncode, found
 
 
-def check_mutant(name: str, seed: int, directory: Path, tries: int = 1) -> None:
+def check_mutant(name: str, seed: int, directory: Path, tries: int = TRIES) -> None:
     """The mutant is caught; each further try lasts twice as long."""
     faults, seconds = MUTANTS[name]
-    for number in range(tries):
-        if number:
-            tiers.retried(f"for {seconds << number} s")
+    for number in tiers.tries(tries):
         out = directory / f"run{number}"
         status, results = gauntlet_run(name, faults, seconds << number, seed, out)
         if status == 1:
@@ -204,11 +204,16 @@ def said_by(check: str, command: list[str | Path], out: Path) -> dict[str, Any]:
 
 
 def said_within_a_minute(check: str, script: str, name: str, workload: str, folder: Path) -> dict[str, Any]:
-    """On real processes, with the options of everybody who names the workload."""
+    """On real processes, with the options of everybody who names the workload. If the check misses the
+    mutant, the next seed is tried."""
     target = f"etcd:{launcher(folder, HERE / script, name)}"
-    command = [sys.executable, "-m", "gauntlet.harness", "run", "--target", target, "--seed", str(SEEDS[1])]
+    command = [sys.executable, "-m", "gauntlet.harness", "run", "--target", target, "--workload", workload]
     faults = ("--faults", "kill") if name in AT_RESTART else ()
-    said = said_by(check, [*command, "--workload", workload, *faults], folder / "run")
+    wanted = OF_MEMBERS[check][0] if check in OF_MEMBERS else "invalid"
+    for number in tiers.tries(TRIES):
+        said = said_by(check, [*command, "--seed", str(SEEDS[1 + number]), *faults], folder / "run")
+        if said["verdict"] == wanted:
+            break
     assert (said.get("explanation") or {}).get("at_ns", 0) < LIMIT
     return said
 

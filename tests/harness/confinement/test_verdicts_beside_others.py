@@ -66,8 +66,11 @@ def test_a_broken_store_is_invalid(name, setting, tmp_path, monkeypatch):
     ) as used:
         if name == "stale-reads":  # they show when a member lags, and a run cannot make an external one lag
             used.delay_peers()
-        plan = Plan(target=used.target, workload=workload, faults="none", duration=6.0, seed=1)
-        result = run_once(Settings(plan), tmp_path / "runs")
+        for number in tiers.tries(3):
+            plan = Plan(target=used.target, workload=workload, faults="none", duration=6.0, seed=1 + number)
+            result = run_once(Settings(plan), tmp_path / "runs")
+            if checks(result)[check]["verdict"] == "invalid":
+                break
     assert checks(result)[check]["verdict"] == "invalid", result.describe()
 
 

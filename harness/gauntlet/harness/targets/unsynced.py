@@ -83,8 +83,7 @@ class File(Changes):
     def read(self, offset: int = 0, length: int | None = None) -> bytes:
         """So many bytes from an offset on, or up to the end."""
         end = self.size if length is None else min(offset + length, self.size)
-        data = bytes(self.data[offset:end])
-        return data + bytes(max(end - offset - len(data), 0))
+        return bytes(self.data[offset:end]).ljust(end - offset, b"\0")
 
     def lose_power(self, random: Random, fates: Counter[str]) -> None:
         super().lose_power(random, fates)
