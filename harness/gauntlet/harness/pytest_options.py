@@ -202,28 +202,58 @@ def _not_carried_over(permission: str, target: str) -> str:
 def _target_beside(config: pytest.Config, name: str) -> str | None:
     """Returns the target that is named in the place where this switch is turned on.
 
-    pytest joins the file's `addopts`, PYTEST_ADDOPTS and the arguments into one command line, and lets `-o`
-    replace single settings of the file. So the target that it ends up with may be from another place.
+    pytest joins the file's `addopts`, PYTEST_ADDOPTS, the arguments and any @FILE among them into one command
+    line, and lets `-o` replace single settings of the file. So the target that it ends up with may be from
+    another place.
     """
-    option, addopts = option_name(name), config.getini("addopts")
-    if not config.getoption(f"gauntlet_{name}"):
-        if any(text.startswith(f"gauntlet_{name}=") for text in config.getoption("override_ini") or ()):
-            return _own_target(config)
-        return _target_of_the_file(config) or _target_among(addopts) or _own_target(config)
-    if option in config.invocation_params.args:
+    by_option = config.getoption(f"gauntlet_{name}")
+    typed = list(map(str, config.invocation_params.args))
+    addopts = _expanded(config, config.getini("addopts"))
+
+    def turned_on_in(arguments: Sequence[str]) -> bool:
+        if by_option:
+            return option_name(name) in arguments
+        return any(f"gauntlet_{name}=" in argument for argument in arguments)
+
+    without_a_target = None if by_option else _own_target(config)
+    if turned_on_in(typed):
+        return without_a_target
+    for place in (
+        [argument for argument in typed if argument.startswith("@")],
+        shlex.split(os.environ.get("PYTEST_ADDOPTS", "")),
+    ):
+        if turned_on_in(arguments := _expanded(config, place)):
+            return _target_among(config, arguments) or without_a_target
+    if turned_on_in(addopts):
+        return _target_among(config, addopts) or _target_of_the_file(config) or without_a_target
+    if by_option:
         return None
-    if option in (from_environment := shlex.split(os.environ.get("PYTEST_ADDOPTS", ""))):
-        return _target_among(from_environment)
-    if option in addopts:
-        return _target_among(addopts) or _target_of_the_file(config)
-    return None
+    return _target_of_the_file(config) or _target_among(config, addopts) or without_a_target
 
 
-def _target_among(arguments: Sequence[str]) -> str | None:
+def _expanded(config: pytest.Config, arguments: Sequence[str]) -> list[str]:
+    """Returns the arguments with the lines of each @FILE in its place."""
+    expanded = []
+    for argument in arguments:
+        if argument.startswith("@") and (file := config.invocation_params.dir / argument[1:]).is_file():
+            expanded += _expanded(config, os.fsdecode(file.read_bytes()).splitlines())
+        else:
+            expanded.append(argument)
+    return expanded
+
+
+def _target_among(config: pytest.Config, arguments: Sequence[str]) -> str | None:
+    """Returns the target of --gauntlet-target, or else of `-o gauntlet_target=`."""
+    from gauntlet.harness.project import target_from
+
     parser = ArgumentParser(add_help=False, allow_abbrev=False)
     parser.add_argument(option_name("target"), dest="target")
-    target: str | None = parser.parse_known_args(arguments)[0].target
-    return target
+    parser.add_argument("-o", "--override-ini", dest="settings", action="append", default=[])
+    given = parser.parse_known_args(arguments)[0]
+    settings = dict(text.partition("=")[::2] for text in given.settings)
+    if not given.target and (target := settings.get("gauntlet_target")):
+        return target_from(config.rootpath, target)
+    return str(given.target) if given.target else None
 
 
 def _target_of_the_file(config: pytest.Config) -> str | None:

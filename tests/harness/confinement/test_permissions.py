@@ -143,6 +143,8 @@ def run_pytest(pytester, monkeypatch, permission, places, fixture="gauntlet_run"
         text = text.replace("OPTION", f"--gauntlet-{permission.replace('_', '-')}")
         return text.replace("MARK", f"{permission}={'login.toml' if permission == 'credentials' else True!r}")
 
+    if "file" in places:
+        pytester.makefile(".args", extra="\n".join(spelled("file").split()))
     pytester.makeini(f"[pytest]\n{spelled('ini')}\naddopts = {spelled('addopts')}")
     if "store" in places:
         pytester.makepyprojecttoml(f'[tool.gauntlet]\nstore = "{places["store"]}"')
@@ -181,6 +183,12 @@ OF_THE_SESSION = [
 OF_TESTS = [
     ({"ini": INI_FOR_A, "args": f"-o gauntlet_target={B}"}, False),
     ({"ini": INI_FOR_A, "args": f"-o gauntlet_target={B} -o INI"}, True),
+    ({"addopts": f"-o gauntlet_target={A} -o INI", "args": f"-o gauntlet_target={B}"}, False),
+    ({"addopts": f"-o gauntlet_target={A} OPTION", "args": f"-o gauntlet_target={B}"}, False),
+    ({"addopts": f"-o gauntlet_target={B} -o INI", "ini": f"gauntlet_target = {A}"}, True),
+    ({"file": f"{TO_A} OPTION", "addopts": "@extra.args", "args": TO_B}, False),
+    ({"file": f"{TO_A} OPTION", "args": f"@extra.args {TO_B}"}, False),
+    ({"file": f"{TO_B} OPTION", "args": "@extra.args"}, True),
     ({"ini": INI_FOR_A, "mark": MARKED_B}, False),
     ({"ini": INI_FOR_A, "mark": MARKED_B, "args": OVERRIDE}, False),
     ({"ini": "INI", "mark": MARKED_B, "args": TO_A}, False),
