@@ -19,7 +19,7 @@ A private name needs no view if it begins with two underscores or with `_gauntle
 from __future__ import annotations
 
 import inspect
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Hashable, Mapping
 from enum import EnumType
 from functools import cache, cached_property, lru_cache, partial
 from types import UnionType
@@ -135,8 +135,8 @@ def _fits(value: Any, declared: Any) -> bool:
     if origin is tuple:
         if not isinstance(value, tuple | list):
             return False
-        if parts[-1] is ...:
-            return all(_fits(item, parts[0]) for item in value)
+        if parts[-1] is ...:  # a model's state is long, and comes here at every step
+            return parts[0] is Hashable or all(_fits(item, parts[0]) for item in value)
         return len(value) == len(parts) and all(map(_fits, value, parts))
     if isinstance(declared, EnumType):
         return value in list(declared)

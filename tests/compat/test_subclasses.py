@@ -15,6 +15,7 @@ import sys
 from functools import cache
 from pathlib import Path
 from pkgutil import resolve_name
+from unittest.mock import Mock
 
 import pytest
 from gauntlet.checkers import Check
@@ -29,7 +30,7 @@ from gauntlet.workloads.auth import Auth
 from gauntlet.workloads.kubernetes import Kubernetes
 from gauntlet.workloads.leases import Lease
 from gauntlet.workloads.workload import declared_needs
-from porcupine import Model, Operation, Shortcut, check, checking
+from porcupine import Model, Operation, Shortcut, check, checking, subclasses
 from porcupine.history import with_call
 from porcupine.models import Queue
 from porcupine.models.keyed import Keyed, On
@@ -263,6 +264,15 @@ def test_a_model_gives_the_same_verdict(colliding, monkeypatch, taken, verdict):
     assert check(history, model).verdict == verdict
     by_key = [with_call(operation, On("a", operation.call)) for operation in history]
     assert check(by_key, Keyed(model)).verdict == verdict
+
+
+def test_the_view_costs_a_step_the_same_whatever_the_length_of_the_queue(subclass, monkeypatch):
+    model = subclass(Queue, with_it=lambda self, state, element: (*state, element)[-500:])()
+    put, _, take = queue_history(0)
+    model.step((), put)
+    monkeypatch.setattr(subclasses, "_fits", fits := Mock(wraps=subclasses._fits))
+    assert len(model.step(model.step(tuple(range(500)), take), put)) == 500
+    assert fits.call_count <= 2
 
 
 @pytest.mark.parametrize(

@@ -11,6 +11,7 @@ from abc import ABC, abstractmethod
 from bisect import insort
 from collections import Counter
 from collections.abc import Collection, Hashable, Sequence
+from functools import cached_property
 from typing import Any
 
 from porcupine.history import Operation
@@ -38,12 +39,18 @@ class _Container(Model[Elements], ABC):
     def with_it(self, state: Elements, element: Hashable) -> Elements:
         """The elements in the order in which they will be taken."""
 
-    def step(self, state: Elements, operation: Operation) -> Elements | Rejected:
+    @cached_property
+    def __names(self) -> tuple[str, str]:
+        """`puts` and `takes`, read once: the view costs several times as much as a step."""
         meant = as_meant(self)
+        return meant.puts, meant.takes
+
+    def step(self, state: Elements, operation: Operation) -> Elements | Rejected:
+        puts, takes = self.__names
         match operation.call:
-            case (name, element) if name == meant.puts:
-                return meant.with_it(state, element)
-            case (name,) if name == meant.takes:
+            case (name, element) if name == puts:
+                return as_meant(self).with_it(state, element)
+            case (name,) if name == takes:
                 first = state[0] if state else None
                 if operation.is_unknown or operation.response == first:
                     return state[1:]
@@ -58,7 +65,7 @@ class _Container(Model[Elements], ABC):
         unknown outcome, unless an element stays that it may have taken."""
         gone = {_element(operation) for operation in chunk} - {None}
         staying = [operation for operation in operations if _element(operation) not in gone]
-        take = (as_meant(self).takes,)
+        take = (self.__names[1],)
         put = Counter(_element(each) for each in staying if each.call != take)
         taken = Counter(each.response for each in staying if each.call == take and each.is_ok)
         unaccounted = put - taken
@@ -66,7 +73,7 @@ class _Container(Model[Elements], ABC):
         return [(operation, operation) for operation in staying if operation not in alone]
 
     def is_read(self, operation: Operation) -> bool:
-        return operation.call == (as_meant(self).takes,) and operation.is_ok and operation.response is None
+        return operation.call == (self.__names[1],) and operation.is_ok and operation.response is None
 
 
 class Queue(_Container):
