@@ -12,7 +12,8 @@ depends on whether the same characters could be there by chance:
 1. One that looks like nothing else is removed wherever it occurs.
 2. One that reads like a name is removed where it stands alone, and so not from a path, a URL, a key or a
    longer name.
-3. A number, or a word that Gauntlet itself uses, is removed like that from logs only.
+3. A number, or a word that Gauntlet itself uses, is removed like that from logs only. Such a word stays in
+   members' logs, because checks read them: without `leader` they would miss every election.
 4. A short secret or a well-known default, such as `postgres`, is not remembered.
 
 Logs are long, and `re` is fast only where a pattern begins with a literal. So a keyword is looked for first,
@@ -28,6 +29,7 @@ import sys
 import threading
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
+from enum import Flag, auto
 from functools import cache, lru_cache
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -153,10 +155,16 @@ _BEGINS_ALONE: Final = r"(?<![\w/])(?<!\w[-.])|(?<=\\[nt])|(?<=%[0-9A-F]{2})|(?<
 _ENDS_ALONE: Final = r"(?![\w/]|[-.]\w|://)"
 
 
+class _Place(Flag):
+    TEXT = auto()  # whatever is no log
+    COMMAND_LOG = auto()
+    MEMBER_LOG = auto()
+
+
 class _Secret(NamedTuple):
     text: str
     only_alone: bool
-    only_in_logs: bool
+    places: _Place = _Place.TEXT | _Place.COMMAND_LOG | _Place.MEMBER_LOG
 
 
 _known: frozenset[_Secret] = frozenset()
@@ -192,9 +200,9 @@ def _by_form(text: str) -> Iterator[Span]:
             yield found.span(found.lastindex)
 
 
-def _remembered(text: str, is_log: bool) -> Iterator[Span]:
+def _remembered(text: str, place: _Place) -> Iterator[Span]:
     for secret in _known:
-        if secret.text in text and (is_log or not secret.only_in_logs):
+        if place in secret.places and secret.text in text:
             for found in re.finditer(re.escape(secret.text), text):
                 if not secret.only_alone or _stands_alone(text, *found.span()):
                     yield found.span()
@@ -204,9 +212,9 @@ def _stands_alone(text: str, start: int, end: int) -> bool:
     return bool(_pattern(_BEGINS_ALONE).match(text, start) and _pattern(_ENDS_ALONE).match(text, end))
 
 
-def _pieces(text: str, is_log: bool = False) -> Iterator[tuple[str, str]]:
+def _pieces(text: str, place: _Place = _Place.TEXT) -> Iterator[tuple[str, str]]:
     """The text as pairs of what stays, and the secret that follows it; the last has none."""
-    spans = [*_by_form(text), *_remembered(text, is_log)]
+    spans = [*_by_form(text), *_remembered(text, place)]
     done = 0
     for start, end in sorted(spans, key=lambda span: (span[0], -span[1])):
         if end > done:
@@ -234,9 +242,13 @@ def _spellings(secret: str) -> set[str]:
 
 
 def _classified(secret: str) -> _Secret:
-    if _pattern(_READS_LIKE_A_NAME).fullmatch(secret):
-        return _Secret(secret, only_alone=True, only_in_logs=secret.isdigit() or _is_our_word(secret))
-    return _Secret(secret, only_alone=_names_a_directory_in_use(secret), only_in_logs=False)
+    if not _pattern(_READS_LIKE_A_NAME).fullmatch(secret):
+        return _Secret(secret, only_alone=_names_a_directory_in_use(secret))
+    if secret.isdigit():
+        return _Secret(secret, only_alone=True, places=_Place.COMMAND_LOG | _Place.MEMBER_LOG)
+    if _is_our_word(secret):
+        return _Secret(secret, only_alone=True, places=_Place.COMMAND_LOG)
+    return _Secret(secret, only_alone=True)
 
 
 @cache
@@ -334,19 +346,23 @@ def _is_secret(field: object, value: object) -> bool:
 
 
 def redact_logs(paths: Iterable[Path]) -> None:
-    """Overwrites the secrets in files with asterisks. Nothing moves, so a program may still be appending."""
+    """Overwrites the secrets in members' logs with asterisks. Nothing moves, so one may still be writing."""
     for path in paths:
         with suppress(FileNotFoundError), path.open("r+b") as file:
             while chunk := file.read(_CHUNK) + file.readline(_CHUNK):
-                if (masked := redact_bytes(chunk)) != chunk:
+                if (masked := _masked(chunk, _Place.MEMBER_LOG)) != chunk:
                     file.seek(-len(chunk), 1)
                     file.write(masked)
 
 
 def redact_bytes(data: bytes) -> bytes:
-    """Of the same length, with the same lines."""
+    """Returns a command's output with asterisks for its secrets, and so with the same length and lines."""
+    return _masked(data, _Place.COMMAND_LOG)
+
+
+def _masked(data: bytes, place: _Place) -> bytes:
     return b"".join(
         kept.encode(errors="surrogateescape")
         + re.sub(rb"[^\n]", b"*", secret.encode(errors="surrogateescape"))
-        for kept, secret in _pieces(data.decode(errors="surrogateescape"), is_log=True)
+        for kept, secret in _pieces(data.decode(errors="surrogateescape"), place)
     )

@@ -184,8 +184,8 @@ class Command(Fault):
             return None, f"{what} had not ended for {name} after {SECONDS:.0f} s"
         finally:
             await asyncio.shield(child.stop(grace=0.0))
-        said = tail(log, 1, start=before)
-        _redact_from(log, before)
+            said = tail(log, 1, start=before)
+            _redact_from(log, before)
         return code, ": ".join((f"{what} ended with {code} for {name}", *said))
 
 
