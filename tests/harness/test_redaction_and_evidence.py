@@ -2,7 +2,7 @@
 
 import pytest
 from gauntlet.harness.analysis.member_logs import findings
-from gauntlet.harness.redaction import redact_logs, remember_arguments
+from gauntlet.harness.redaction import redact, redact_arguments, redact_logs, remember_arguments
 
 ELECTION = '{"level":"info","msg":"8e9e05c52164694d became leader at term 2"}\n'
 RACE = "WARNING: DATA RACE\n"
@@ -27,3 +27,16 @@ def test_other_passwords_leave_a_members_log(monkeypatch, tmp_path, password):
     (log := tmp_path / "m1.log").write_text(f"it is {password}\n")
     redact_logs([log])
     assert password not in log.read_text()
+
+
+@pytest.mark.parametrize(
+    "text", ["stale fencing token: 4711 < 4712", "fencing_token=123456", '{"fencingToken": 123456}']
+)
+def test_a_fencing_token_is_no_secret(text):
+    assert redact(text) == text
+
+
+def test_the_password_of_a_new_user_of_etcd():
+    assert redact("etcdctl user add bob:Zq7xK9 && echo a:b") == "etcdctl user add bob:REDACTED && echo a:b"
+    assert redact_arguments(["etcdctl", "user", "add", "bob:a b"])[-1] == "bob:REDACTED"
+    assert redact(kept := "etcdctl user add bob --no-password") == kept

@@ -47,7 +47,7 @@ _LOOK_BACK: Final = 120  # characters before the end of a keyword that show how 
 _NAME_ENDS: Final = (
     r"pass(?:word|wd|phrase|code|(?<!bypass)(?<!compass))\d?",
     r"secret(?:[-_.]?(?:id|key|key[-_.]?base))?",
-    r"token(?<!cluster.token)",
+    r"token(?<!cluster.token)(?<!fencing.token)(?<!fencingtoken)",
     r"api[-_.]?key",
     r"acc(?:ess|ount)[-_.]?key",
     r"private[-_.]?key",
@@ -109,6 +109,7 @@ _AFTER_KEYWORDS: Final = {
     **dict.fromkeys((rf"{end}\b(?!{_AUTH_KIND})" for end in _NAME_ENDS), _ASSIGNMENTS),
     r"user(?:name)?\b": ((_USER, rf"(?:[= ]|{_QUOTE}, ?){_LOGIN}"),),
     r"-u(?<![^\s'\"]-u)": ((_USER, rf"(?:{_QUOTE},)? ?{_LOGIN}"),),
+    "user add ": (("", _LOGIN),),  # of etcdctl
     "sshpass -p": (("", rf" ?{_VALUE}"),),
     "authorization": tuple(("", _HEADER + value) for value in _AUTHORIZATION),
     "bearer ": (("", rf"(?!{_PLAIN_WORD})([\w.~+/=-]{{8,}})"),),
@@ -135,7 +136,7 @@ _OTHER_FORMS: Final = (
 _ARGUMENTS: Final = (
     rf"{_OPTION}{_NAME}(?!{_AUTH_KIND})\0(?!--)",
     rf"\0[\w:.=-]*?{_NAME}(?!{_AUTH_KIND})=",
-    rf"(?:{_USER}\0|\0{_USER}=){_ACCOUNT}",
+    rf"(?:{_USER}\0|\0{_USER}=|user\0add\0){_ACCOUNT}",
     r"sshpass\0-p\0",
 )
 _HARMLESS: Final = (
