@@ -33,6 +33,8 @@ class Scripted(Command):
 
     async def start(self):
         self.tries = self.params.get("tries", [])
+        if failure := self.params.get("failure"):
+            raise TargetError(failure)
 
     async def took_effect(self):
         return True
@@ -99,6 +101,15 @@ def test_after_the_schedule_has_broken_off_no_fault_begins_and_the_tries_go_on()
     phases = [(scripted("f1", back=70, tries=tries), scripted("f2", start=3)), (scripted("f3"),)]
     assert list(in_virtual_time(phases, story=story)) == ["f1"]
     assert tries[-2] < 70 <= tries[-1]
+
+
+def test_an_undo_that_fails_does_not_hide_that_the_do_failed():
+    async def story(schedule, running):
+        with pytest.raises(TargetError, match=r"^no such host; ssh is away$"):
+            await running
+        assert schedule.records[0]["evidence"]["error"] == "no such host; not healed: ssh is away"
+
+    in_virtual_time([(scripted("f1", back=900, failure="no such host"),)], story=story)
 
 
 @pytest.mark.parametrize("at", [1, 10], ids=["during the fault", "during the retries"])

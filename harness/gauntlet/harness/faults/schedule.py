@@ -278,7 +278,10 @@ class Schedule:
         try:
             await self._retry(fault, lambda: clock.ns() < deadline or (not cut_short and self.load_goes_on()))
         except HarnessError as error:
-            evidence["error"] = f"not healed: {error}"
+            earlier = evidence.get("error")  # why `do` failed, which may be why `undo` does
+            evidence["error"] = "; ".join(filter(None, [earlier, f"not healed: {error}"]))
+            if earlier:
+                raise TargetError(f"{earlier}; {error}") from error
             raise
         finally:
             self._close_record(fault, clock, start, evidence)
