@@ -9,19 +9,32 @@ names too, at the release in which each first appeared and without those of `Wor
 from __future__ import annotations
 
 import ast
+import asyncio
 import inspect
 import json
 import sys
+import time
 from functools import cache
 from pathlib import Path
 from pkgutil import resolve_name
-from unittest.mock import Mock
+from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from gauntlet.checkers import Check
 from gauntlet.checkers.check import of_class
 from gauntlet.harness.engine.epochs import count_epochs, needing_the_whole_run
-from gauntlet.harness.faults import Effect, Fault, FaultContext, make_plan
+from gauntlet.harness.engine.recorder import RunClock
+from gauntlet.harness.faults import (
+    Effect,
+    Fault,
+    FaultContext,
+    FaultPlan,
+    Phase,
+    PlannedFault,
+    Schedule,
+    make_plan,
+)
 from gauntlet.harness.faults.plan_file import read_plan
 from gauntlet.harness.faults.process import Kill, Restart
 from gauntlet.harness.testing import Plan, Settings, run_once
@@ -318,3 +331,17 @@ def test_a_method_of_the_same_kind_replaces_ours(subclass):
     assert as_meant(model).has_shortcut
     assert not as_meant(subclass(Queue, has_shortcut=property(lambda self: False))()).has_shortcut
     assert as_meant(model).shortcut([]) == Shortcut([])
+
+
+def test_a_users_schedule_runs_on_links_without_toxiproxy():
+    class OwnSchedule(Schedule):
+        def __init__(self, *arguments):
+            super().__init__(*arguments)
+            self.not_undone = self.keep_undoing = self.load_goes_on = OWN
+
+    links = SimpleNamespace(unclean=AsyncMock(return_value=[]))
+    target = SimpleNamespace(has_links=True, links=links, wait_healthy=AsyncMock(), members={})
+    plan = FaultPlan((Phase(0, (PlannedFault("f1", Idle, 0, 0, {}),)),))
+    schedule = OwnSchedule(plan, FaultContext(target), Mock())
+    asyncio.run(schedule.run(RunClock(time.monotonic)))
+    assert [record["id"] for record in schedule.records] == ["f1"]

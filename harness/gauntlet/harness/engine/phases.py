@@ -437,7 +437,7 @@ class Play:
                 if self._over and not self._application:
                     self._over.set()
         finally:
-            if schedule.not_undone:
+            if schedule.not_undone():
                 undoing = asyncio.create_task(schedule.keep_undoing(), name="undo")
                 self._stack.push_async_callback(self._stop_undoing, schedule, undoing)
 
@@ -447,7 +447,7 @@ class Play:
             await asyncio.wait([undoing], timeout=UNDO_SECONDS)
         finally:
             await ended(undoing)
-            self.members.not_undone = schedule.not_undone
+            self.members.not_undone = schedule.not_undone()
 
     async def _play_episodes(self, schedule: Schedule, context: FaultContext) -> None:
         audit = Audit(self.prepared, self._load, self._clients, self._durable, self._scope())

@@ -36,7 +36,8 @@ class Replacements:
 
     def _all(self) -> list[Replacement]:
         target, copy_links = self._context.target, self._context.copy_links
-        found = list(target.links.replacements) if target.has_links else []
+        # The links of a user's target may be an object that knows nothing of Toxiproxy.
+        found = list(getattr(target.links, "replacements", ())) if target.has_links else []
         if copy_links is not None:
             found += copy_links.replacements
         return found

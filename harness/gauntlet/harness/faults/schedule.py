@@ -97,9 +97,8 @@ class Schedule:
         """What is in force now, for people: `m1 and m2 cut apart`."""
         return [_words(fault) for fault in list(self._active.values())]  # displays ask from their thread
 
-    @property
     def not_undone(self) -> list[str]:
-        """A sentence for each member whose `undo` has not succeeded, with the command that repairs it."""
+        """Returns a sentence for each member whose `undo` has not succeeded, with its repair."""
         return [sentence for fault in self._undoing for sentence in not_undone(fault)]
 
     def unwritten(self, now: int) -> list[dict[str, Any]]:
