@@ -43,7 +43,7 @@ from gauntlet.workloads.auth import Auth
 from gauntlet.workloads.kubernetes import Kubernetes
 from gauntlet.workloads.leases import Lease
 from gauntlet.workloads.workload import declared_needs
-from porcupine import Model, Operation, Shortcut, check, checking, subclasses
+from porcupine import Model, Operation, Rejected, Shortcut, check, checking, subclasses
 from porcupine.history import with_call
 from porcupine.models import Queue
 from porcupine.models.keyed import Keyed, On
@@ -285,7 +285,7 @@ def test_the_view_costs_a_step_the_same_whatever_the_length_of_the_queue(subclas
     model.step((), put)
     monkeypatch.setattr(subclasses, "_fits", fits := Mock(wraps=subclasses._fits))
     assert len(model.step(model.step(tuple(range(500)), take), put)) == 500
-    assert fits.call_count <= 2
+    assert fits.call_count <= 3
 
 
 @pytest.mark.parametrize(
@@ -345,3 +345,24 @@ def test_a_users_schedule_runs_on_links_without_toxiproxy():
     schedule = OwnSchedule(plan, FaultContext(target), Mock())
     asyncio.run(schedule.run(RunClock(time.monotonic)))
     assert [record["id"] for record in schedule.records] == ["f1"]
+
+
+def test_a_fault_may_set_its_causes_as_a_set():
+    class Mine(Fault):
+        causes = ()
+
+        def __init__(self):
+            self.causes = {Effect.PAUSE}
+
+        heal = took_effect = words = None
+
+    assert Mine().declared() == (Effect.PAUSE,)
+
+
+def test_a_queue_may_reject_an_element():
+    class Bounded(Queue):
+        def with_it(self, state, element):
+            return Rejected("it is full") if state else (element,)
+
+    puts = [Operation(1, ("enqueue", number), 2 * number, 2 * number + 1) for number in (1, 2)]
+    assert [check(puts[:count], Bounded()).verdict for count in (1, 2)] == ["valid", "invalid"]

@@ -48,6 +48,7 @@ SECRET = "s3cr3t,Xy"
             'password = "{}"',
         ),
         *("etcdctl --user root:{} get a", "etcdctl --user=root:{}", "curl -u 'root:{}' x"),
+        *("curl -fsSu root:{} x", "http --auth root:{} x", "app --password $'{}'"),
         *("app --password {} --v", 'app --db-password "{}"', "app --api-key={}; true"),
         '{{"msg":"deleted a simple token","token":"{}"}}',
         '{{"body":"{{\\"password\\": \\"{}\\"}}"}}',

@@ -313,7 +313,7 @@ def test_wrong_needs_are_refused(run, monkeypatch, wrong):
 def test_errors_are_not_excused_by_another_members_fault(run, monkeypatch, tmp_path):
     real, count = Node.read, itertools.count(1)
     monkeypatch.setattr(
-        Node, "read", lambda self, done: real(self, done) if next(count) % 20 else done(errors.LEADER_CHANGED)
+        Node, "read", lambda self, done: real(self, done) if next(count) % 6 else done(errors.LEADER_CHANGED)
     )
     phases = tmp_path / "plan.toml"
     fault = 'name = "client-latency"\nmembers = ["m1"]\nlatency_ms = 10\nseconds = 8'

@@ -36,8 +36,8 @@ class _Container(Model[Elements], ABC):
         return ()
 
     @abstractmethod
-    def with_it(self, state: Elements, element: Hashable) -> Elements:
-        """The elements in the order in which they will be taken."""
+    def with_it(self, state: Elements, element: Hashable) -> Elements | Rejected:
+        """The elements in the order in which they will be taken, or why this one cannot be added."""
 
     @cached_property
     def __names(self) -> tuple[str, str]:
@@ -81,7 +81,7 @@ class Queue(_Container):
     about = "A first-in first-out queue."
     puts, takes = "enqueue", "dequeue"
 
-    def with_it(self, state: Elements, element: Hashable) -> Elements:
+    def with_it(self, state: Elements, element: Hashable) -> Elements | Rejected:
         return (*state, element)
 
     def shortcut(self, operations: Sequence[Operation]) -> Shortcut | None:
@@ -100,7 +100,7 @@ class Stack(_Container):
     name = "stack"
     about = "A last-in first-out stack."
 
-    def with_it(self, state: Elements, element: Hashable) -> Elements:
+    def with_it(self, state: Elements, element: Hashable) -> Elements | Rejected:
         return (element, *state)
 
 
@@ -108,7 +108,7 @@ class PriorityQueue(_Container):
     name = "priority-queue"
     about = "A queue from which the least element is taken first."
 
-    def with_it(self, state: Elements, element: Hashable) -> Elements:
+    def with_it(self, state: Elements, element: Hashable) -> Elements | Rejected:
         after: list[Any] = list(state)
         insort(after, element)
         return tuple(after)

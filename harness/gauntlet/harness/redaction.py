@@ -63,7 +63,7 @@ _FIELD: Final = r"(?<![/\w.-])[\w.-]*"  # a whole name that is not the end of a 
 _YAML_KEY: Final = r"(?m:^)[ \t-]*(?!(?-i:PASS)\b)[\w.-]+"  # `--- PASS: TestPut` is a line of Go's tests
 _NO_PLAIN_NOUN: Final = r"(?<!(?<![\w.-])pass)"  # not `second pass: 12ms`
 _QUOTE: Final = r"""\\?["']"""  # which is escaped inside a JSON string
-_QUOTED: Final = r"""b?(?:'((?:[^'\\\n]|\\.)*)'|"((?:[^"\\\n]|\\.)*)"|\\"(.*?)(?<!\\)\\")"""
+_QUOTED: Final = r"""[b$]?(?:'((?:[^'\\\n]|\\.)*)'|"((?:[^"\\\n]|\\.)*)"|\\"(.*?)(?<!\\)\\")"""
 _CHARACTER: Final = r"""(?:\\[^nt"'\n]|[^\s'"&;\\])"""  # of a value without quotes
 _REFERENCE: Final = r"""\\?"?\$[\w{(]"""  # $NAME, outside single quotes
 _STRING: Final = rf"(?:{_QUOTED}|{_QUOTE}({_CHARACTER}+))"  # whose end may have been cut off
@@ -93,7 +93,7 @@ _ASSIGNMENTS: Final = (
 # The NAME: of NAME:PASSWORD, which is not Docker's UID:GID.
 _ACCOUNT: Final = r"(?!(?:\d+|\$\w+):\d)[^\s:'\"]+:(?!//)"
 _LOGIN: Final = rf"""(?:'{_ACCOUNT}([^'\n]*)|"{_ACCOUNT}(?!\$)([^"\n]*)|{_ACCOUNT}{_VALUE})"""
-_USER: Final = rf"(?:{_OPTION}user(?:name)?|(?<![^\s\0'\"])(?-i:-u)|etcdctl_user)"
+_USER: Final = rf"(?:{_OPTION}user(?:name)?|(?<![^\s\0'\"])(?-i:-[fksLS]*u)|--auth|etcdctl_user)"
 _HEADER: Final = rf"(?:{_QUOTE}\]?)?(?: ?[:=] ?|, (?=b?{_QUOTE}))\[?(?:b?{_QUOTE})?"  # up to its value
 _PARAMETER: Final = r"""\w+=(?:\\?"[^"\n]*"|[^\s,"'\\]+)"""
 _CREDENTIAL: Final = r"""(?!\$)[^\s'"\\,\]}]"""
@@ -108,7 +108,8 @@ _AUTHORIZATION: Final = (
 _AFTER_KEYWORDS: Final = {
     **dict.fromkeys((rf"{end}\b(?!{_AUTH_KIND})" for end in _NAME_ENDS), _ASSIGNMENTS),
     r"user(?:name)?\b": ((_USER, rf"(?:[= ]|{_QUOTE}, ?){_LOGIN}"),),
-    r"-u(?<![^\s'\"]-u)": ((_USER, rf"(?:{_QUOTE},)? ?{_LOGIN}"),),
+    r"--auth\b": ((_USER, rf"(?:[= ]|{_QUOTE}, ?){_LOGIN}"),),
+    r"-(?<![^\s'\"]-)[fksl]*u": ((_USER, rf"(?:{_QUOTE},)? ?{_LOGIN}"),),  # curl's, also behind its switches
     "user add ": (("", _LOGIN),),  # of etcdctl
     "sshpass -p": (("", rf" ?{_VALUE}"),),
     "authorization": tuple(("", _HEADER + value) for value in _AUTHORIZATION),

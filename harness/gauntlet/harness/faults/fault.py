@@ -256,7 +256,14 @@ class Fault(ABC):
 
         declaring = next(kind for kind in type(self).__mro__ if "causes" in vars(kind))
         ours = [kind.__module__.startswith(f"{__package__}.") for kind in (declaring, type(self))]
-        return None if ours == [True, False] or is_users_own(self, "causes") else as_meant(self).causes
+        if ours == [True, False]:
+            return None
+        if not is_users_own(self, "causes"):
+            return as_meant(self).causes
+        causes = vars(self).get("causes")
+        if isinstance(causes, set | frozenset) and causes and causes <= set(Effect):
+            return tuple(sorted(causes))  # only a class's attribute has to be a tuple
+        return None
 
     @property
     def who(self) -> str:
