@@ -6,8 +6,9 @@ import asyncio
 import stat
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from distributed import KilledWorker, LocalCluster
@@ -81,3 +82,27 @@ def test_an_error_costs_a_run_and_a_lost_cluster_ends_the_hunt(lost, monkeypatch
                 await asyncio.wait_for(waiting, 60)
 
     asyncio.run(main())
+
+
+@pytest.mark.integration
+def test_the_machines_close_although_a_cancellation_is_swallowed(monkeypatch) -> None:
+    """On Python 3.11 that happens when the scheduler responds just as the hunt ends."""
+    asked = asyncio.Event()
+
+    async def swallowing(request, _seconds):
+        request.close()
+        if not asked.is_set():
+            asked.set()
+            with suppress(asyncio.CancelledError):
+                await asyncio.Event().wait()
+        return {"worker": 1}
+
+    async def open_and_close() -> None:
+        async with asyncio.timeout(20), Machines("tcp://127.0.0.1:1", size=1):
+            await asked.wait()
+
+    client = AsyncMock()
+    monkeypatch.setattr("gauntlet.harness.hunt.machines.Client", AsyncMock(return_value=client))
+    monkeypatch.setattr(asyncio, "wait_for", swallowing)
+    asyncio.run(open_and_close())
+    client.close.assert_awaited_once()

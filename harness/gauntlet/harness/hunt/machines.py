@@ -67,13 +67,15 @@ class Machines(Workers):
 
     async def _until_lost(self) -> str:
         """Says why the cluster can make no more runs. dask itself waits for new workers indefinitely."""
-        seen = time.monotonic()
+        seen, task = time.monotonic(), asyncio.current_task()
         while time.monotonic() - seen < ABSENT_SECONDS:
             try:
                 if await asyncio.wait_for(self._client.nthreads(), CONNECT_SECONDS):
                     seen = time.monotonic()
             except Exception:  # a client that is closing raises errors of many types
                 return f"the dask scheduler at {self._address} no longer responds"
+            if task is not None and task.cancelling():  # which `wait_for` hides if it comes with the result
+                raise asyncio.CancelledError
             await asyncio.sleep(ABSENT_SECONDS / 20)
         return f"the dask cluster at {self._address} has had no workers for {ABSENT_SECONDS:g} s"
 
