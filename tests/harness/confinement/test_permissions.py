@@ -26,6 +26,8 @@ pytest_plugins = ["pytester"]
 A, B = "endpoints:a.invalid:1,a.invalid:2", "endpoints:b.invalid:1"
 PART_OF_A, A_AND_B = "endpoints:a.invalid:2", f"{A},b.invalid:1"
 SWITCHES = ["disposable", "allow_used_prefix"]
+# Both follow one rule. The first tier has the second in the shorter tables.
+IN_LONG_TABLES = ["disposable", pytest.param("allow_used_prefix", marks=pytest.mark.nightly)]
 OVERRIDE = "--gauntlet-override-marks"
 CONFORMANCE = "--pyargs gauntlet.harness.conformance.test_cases::test_case"
 OPTIONS = ["-p", "no:cacheprovider", "-p", "no:hypothesispytest", "-p", "no:xdist", "--assert=plain"]
@@ -218,17 +220,17 @@ OF_CONFORMANCE = [
 ]
 
 
-@pytest.mark.parametrize(
-    ("permission", "places", "holds"),
-    [
-        *((name, *row) for name in SWITCHES for row in (*OF_THE_SESSION, *OF_TESTS, *OF_MARKS)),
-        *(("credentials", *row) for row in OF_MARKS),
-    ],
-)
+@pytest.mark.parametrize("permission", IN_LONG_TABLES)
+@pytest.mark.parametrize(("places", "holds"), [*OF_THE_SESSION, *OF_TESTS, *OF_MARKS])
 def test_a_test_on_b(arrived, pytester, monkeypatch, permission, places, holds):
     printed = run_pytest(pytester, monkeypatch, permission, places)
     assert outcome(arrived, permission) == (B, holds)
     assert (f"does not carry over to another target, {B}" in printed) is not holds
+
+
+@pytest.mark.parametrize(("places", "holds"), OF_MARKS)
+def test_credentials_of_a_mark(arrived, pytester, monkeypatch, places, holds):
+    test_a_test_on_b(arrived, pytester, monkeypatch, "credentials", places, holds)
 
 
 @pytest.mark.parametrize("fixture", ["gauntlet_cluster", "gauntlet_shared_run", "gauntlet_campaign"])
@@ -239,7 +241,7 @@ def test_the_other_fixtures(arrived, pytester, monkeypatch, permission, fixture)
     assert outcome(arrived, permission) == (B, False)
 
 
-@pytest.mark.parametrize("permission", SWITCHES)
+@pytest.mark.parametrize("permission", IN_LONG_TABLES)
 @pytest.mark.parametrize(("places", "holds"), [*OF_THE_SESSION, *OF_CONFORMANCE])
 def test_conformance_cases_on_b(arrived, pytester, monkeypatch, permission, places, holds):
     places = {

@@ -53,7 +53,7 @@ def run(folder, **changes):
     ],
 )
 def test_how_many_epochs_a_run_has(changes, epochs, tmp_path):
-    assert prepare(Plan(faults="isolate").changed(changes), tmp_path).epochs == epochs
+    assert prepare(Plan(faults="none").changed(changes), tmp_path).epochs == epochs
 
 
 def test_epochs_add_up_to_one_run(tmp_path, monkeypatch):
@@ -145,7 +145,7 @@ class ByEpochs(Register):
     ],
 )
 def test_a_users_classes_get_the_whole_run_unless_they_or_memory_say_otherwise(changes, epochs, tmp_path):
-    assert prepare(Plan(duration=121, faults="isolate").changed(changes), tmp_path).epochs == epochs
+    assert prepare(Plan(duration=121, faults="none").changed(changes), tmp_path).epochs == epochs
 
 
 def test_the_readers_of_a_short_run_take_a_long_one(tmp_path, capsys):
@@ -209,8 +209,8 @@ def test_a_workload_that_changes_users_gets_a_new_cluster_for_each_epoch(tmp_pat
 
 
 def test_an_epoch_ends_when_its_history_is_large(tmp_path, monkeypatch):
-    monkeypatch.setattr(borders, "EPOCH_BYTES", 30_000)
-    result = run(tmp_path, duration=8, epoch=4, rate=60, nodes=1)
+    monkeypatch.setattr(borders, "EPOCH_BYTES", 100_000)
+    result = run(tmp_path, duration=8, epoch=4, rate=200, nodes=1)
     result.check()
     assert len(result.record.epochs) > 2
     assert sum(each.seconds for each in result.record.epochs) > 7.5

@@ -47,7 +47,7 @@ _NOT_OF_LOST_ENTRIES: Final = (
 )
 _OF_LOST_ENTRIES: Final = frozenset(
     {
-        *(code.id for code in Code if code not in _NOT_OF_LOST_ENTRIES),
+        *(code.id for code in set(Code).difference(_NOT_OF_LOST_ENTRIES)),  # mypy takes 10 s for `not in`
         *forbidden(STRICT_SERIALIZABLE),
         NO_ORDER,
         WRONG_REVISION,
