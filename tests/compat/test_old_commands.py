@@ -51,9 +51,15 @@ def write(path: Path, records: list[dict[str, Any]]) -> Path:
     return path
 
 
-@pytest.mark.parametrize(
-    ("commit", "command"), [(commit, each) for commit in EXPECTED for each in EXPECTED[commit]["commands"]]
-)
+def recorded_commands():
+    """The first tier has the commands of one release, so that it does not grow with each."""
+    for commit in EXPECTED:
+        marks = [] if commit == "b9f4a6c" else [pytest.mark.integration]
+        for command in EXPECTED[commit]["commands"]:
+            yield pytest.param(commit, command, marks=marks)
+
+
+@pytest.mark.parametrize(("commit", "command"), list(recorded_commands()))
 def test_a_command_gives_what_it_gave(expected: Any, commit: str, command: str, capsys: Capture) -> None:
     then = expected[command]
     assert run(f"{command} --json") == then["exit"]

@@ -47,6 +47,7 @@ def borders_in_faults(directory):
     return sum(any(each["start_ns"] < at < each["end_ns"] for each in directory.faults()) for at in borders)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("seed", "rate", "epochs"),
     [(1, 10, (1.0, 1.2)), *(pytest.param(n, 20, EPOCHS, marks=pytest.mark.nightly) for n in range(1, 22))],

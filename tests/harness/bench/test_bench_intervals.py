@@ -53,6 +53,7 @@ def comparisons(count, noise, speed):
     return asyncio.run(every())
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("noise", NOISES)
 @pytest.mark.parametrize("count", [150, pytest.param(500, marks=pytest.mark.nightly)])
 def test_at_most_one_in_twenty_comparisons_of_a_target_with_itself_claims_any_difference(noise, count):

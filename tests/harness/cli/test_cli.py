@@ -19,7 +19,7 @@ Operation = Callable[..., dict[str, Any]]
 WriteRun = Callable[..., Path]
 
 QUICK = ["--target", "fake", "--workload", "register", "--faults", "none"]
-QUICK += ["--duration", "0.5", "--rate", "400", "--seed", "5"]
+QUICK += ["--duration", "0.5", "--clients", "4", "--rate", "120", "--seed", "5"]
 
 
 @pytest.fixture(autouse=True)

@@ -20,6 +20,7 @@ MEMBERS = ["m1", "m2", "m3", "m4"]
 CHEAP = Options(segment_bytes=1 << 20, heartbeat_ms=200, commit_ms=2000, grid_ms=5)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("kind", ["recovery", "network", "client", "process", "machine", "admin"])
 @pytest.mark.parametrize(
     ("machines", "quiet", "seconds"),

@@ -246,6 +246,7 @@ def test_what_goes_beyond_the_budget_is_deleted_in_ranges_that_spare_other_keys(
     assert left == sorted([b"/other", b"/p/e1x", b"/p/marker", *ours[:8], *ours[50:58]])
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("changes", "verdict"),
     [

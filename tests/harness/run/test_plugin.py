@@ -12,7 +12,7 @@ import pytest
 pytest_plugins = ["pytester"]
 
 OPTIONS = ["-p", "no:cacheprovider", "-p", "no:hypothesispytest", "-p", "no:xdist"]
-QUICK = "target='fake', workload='register', faults='none', duration=0.5, rate=400"
+QUICK = "target='fake', workload='register', faults='none', duration=0.5, clients=4, rate=120"
 # Half a second of a slow load may be too little evidence, and an UNKNOWN that nobody reads is an error.
 READ_PLAN = "assert gauntlet_run.verdict != 'invalid'\nplan = gauntlet_run.directory.read_plan()\n"
 
@@ -57,7 +57,8 @@ def test_what_is_not_valid_fails_and_says_why_first(
     result = pytester.runpytest_inprocess(*OPTIONS)
     result.assert_outcomes(failed=1)
     command = (
-        f"gauntlet run --target {target} --workload register --faults none --duration 0.5 --rate 400 --seed 8"
+        f"gauntlet run --target {target} --workload register --faults none --duration 0.5"
+        " --rate 120 --clients 4 --seed 8"
     )
     if "gauntlet_cluster" in body:
         command += " --shared"
@@ -334,7 +335,7 @@ def test_the_test_rules_then_the_command_line_then_the_file(
     pytester.makeini(f"[pytest]\ngauntlet_target = {ini[0]}\ngauntlet_seed = {ini[1]}\n")
     make(
         pytester,
-        f"workload='register', faults='none', duration=0.5, {mark}",
+        f"workload='register', faults='none', duration=0.5, clients=4, rate=120, {mark}",
         f"{READ_PLAN}assert (plan['target'], plan['seed']) == ('{target}', {seed})",
     )
     pytester.runpytest_inprocess(*OPTIONS, *options).assert_outcomes(passed=1)
@@ -380,7 +381,7 @@ def test_the_closest_mark_wins(pytester: pytest.Pytester, fakes: list[Any]) -> N
         """
         import pytest
         pytestmark = pytest.mark.gauntlet(
-            target="fake", workload="register", faults="none", duration=0.5, seed=1, nodes=2
+            target="fake", workload="register", faults="none", duration=0.5, rate=120, seed=1, nodes=2
         )
 
         @pytest.mark.gauntlet(seed=2)

@@ -15,7 +15,7 @@ from gauntlet.harness.unseen import Ledger, watch
 pytest_plugins = ["pytester"]
 
 OPTIONS = ["-p", "no:cacheprovider", "-p", "no:hypothesispytest", "-p", "no:xdist", "-W", "default"]
-LOAD = "workload='register', faults='none', duration=0.5, rate=400"
+LOAD = "workload='register', faults='none', duration=0.5, clients=4, rate=120"
 WARNING = "*UnseenVerdictWarning: INVALID on fake:stale*"
 
 

@@ -27,7 +27,7 @@ from gauntlet.harness.tools.cache import ToolError
 from porcupine.search import Verdict
 from support import pass_time, run_with_clock
 
-QUICK = Plan(target="fake", workload="register", faults="none", duration=0.5, rate=400.0, seed=5)
+QUICK = Plan(target="fake", workload="register", faults="none", duration=0.5, clients=4, rate=120.0, seed=5)
 
 
 class StopsAfter(Observer):

@@ -11,7 +11,14 @@ from gauntlet.harness.records.runs import find_runs
 from gauntlet.harness.targets import TargetError
 from gauntlet.harness.testing import ClusterUnderTest, Settings
 
-QUICK = {"target": "fake", "workload": "register", "faults": "none", "duration": 0.5, "rate": 400.0}
+QUICK = {
+    "target": "fake",
+    "workload": "register",
+    "faults": "none",
+    "duration": 0.5,
+    "clients": 4,
+    "rate": 120.0,
+}
 
 
 def left(folder: Path) -> bool:
