@@ -1,7 +1,7 @@
 """The pytest plugin that gives every test one tier, and accounts for what was skipped or tried again.
 
     unit          no mark. It may start no process, unless it has the mark `smoke`.
-    integration   processes, clusters and other programs
+    integration   processes, clusters and other programs, and whatever takes seconds of CPU
     nightly       whatever takes long, or needs programs that CI does not install
 
 The closest mark counts: a parameter's, the function's, then the module's. Two tiers in one place fail the

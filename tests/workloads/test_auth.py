@@ -17,6 +17,7 @@ from gauntlet.workloads.workload import Swarm
 from porcupine.search import Verdict
 
 
+@pytest.mark.integration
 def test_members_that_began_again_are_compared(tmp_path: Path) -> None:
     """They know no token of before."""
     plan = replace(SIMULATED, workload="auth", faults="peer,process", duration=8.0, seed=6004)

@@ -3,6 +3,7 @@
 import asyncio
 import shutil
 import threading
+import time
 from dataclasses import replace
 
 import pytest
@@ -92,7 +93,7 @@ def test_a_check_that_never_ends_is_stopped(in_a_thread):
             try:
                 while True:
                     tally.saw("nothing")
-                    stopped.wait(0.001)  # spares the CPU
+                    time.sleep(0.001)  # stands for work, without its CPU
             finally:
                 stopped.set()
 

@@ -26,7 +26,7 @@ pytest_plugins = ["pytester"]
 A, B = "endpoints:a.invalid:1,a.invalid:2", "endpoints:b.invalid:1"
 PART_OF_A, A_AND_B = "endpoints:a.invalid:2", f"{A},b.invalid:1"
 SWITCHES = ["disposable", "allow_used_prefix"]
-# Both follow one rule. The first tier has the second in the shorter tables.
+# Both follow one rule. CI has the second in the shorter tables.
 IN_LONG_TABLES = ["disposable", pytest.param("allow_used_prefix", marks=pytest.mark.nightly)]
 OVERRIDE = "--gauntlet-override-marks"
 CONFORMANCE = "--pyargs gauntlet.harness.conformance.test_cases::test_case"
@@ -241,6 +241,7 @@ def test_the_other_fixtures(arrived, pytester, monkeypatch, permission, fixture)
     assert outcome(arrived, permission) == (B, False)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("permission", IN_LONG_TABLES)
 @pytest.mark.parametrize(("places", "holds"), [*OF_THE_SESSION, *OF_CONFORMANCE])
 def test_conformance_cases_on_b(arrived, pytester, monkeypatch, permission, places, holds):

@@ -81,6 +81,7 @@ def test_a_newcomer_that_ends_is_no_pass(tmp_path: Path, monkeypatch: pytest.Mon
     assert len(answered(result, "Cluster/MemberList")[-1]["response"]["members"]) == 3
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("nodes", "after", "does", "said"),
     [
@@ -160,6 +161,7 @@ def test_no_plan_has_two_faults_change_the_members_at_once() -> None:
     assert {len(phase.faults) for phase in plan.phases} == {0, 1}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seeds", [(1, 2), pytest.param((1, 2, 3, 4), marks=pytest.mark.nightly)])
 def test_a_shared_cluster_serves_every_seed(seeds: tuple[int, ...], tmp_path: Path) -> None:
     plan = replace(QUIET, faults="grow,compact", rate=4.0)

@@ -151,6 +151,7 @@ def simulated(spares: int = 0) -> SimulatedTarget:
     )
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("quiet", "seconds", "every_seconds"),
     [(0.1, 0.7, 0.2), pytest.param(0.5, 3.5, 0.7, marks=pytest.mark.nightly)],
@@ -319,6 +320,7 @@ class Distinct(set[object]):
         return len(self - {None})
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", SIMULATED)
 def test_faults_of_a_simulated_member(
     name: str, lines: Any, carried_out: Any, monkeypatch: pytest.MonkeyPatch
@@ -364,6 +366,7 @@ def test_faults_of_a_simulated_member(
     asyncio.run(main())
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", ADMIN)
 def test_faults_of_administrators(
     name: str, lines: Any, carried_out: Any, monkeypatch: pytest.MonkeyPatch
@@ -403,6 +406,7 @@ def test_faults_of_administrators(
     asyncio.run(main())
 
 
+@pytest.mark.integration
 def test_slow_members_make_a_recovery_take_longer(lines: Any, carried_out: Any) -> None:
     """It once gave up after 30 s, when the others had not written enough."""
 

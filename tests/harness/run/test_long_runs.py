@@ -56,6 +56,7 @@ def test_how_many_epochs_a_run_has(changes, epochs, tmp_path):
     assert prepare(Plan(faults="none").changed(changes), tmp_path).epochs == epochs
 
 
+@pytest.mark.integration
 def test_epochs_add_up_to_one_run(tmp_path, monkeypatch):
     monkeypatch.setattr(old_keys, "KEPT_KEYS", 3)
     changes = {"workload": "set,lease,watch", "faults": "kill,isolate", "rate": 10, "unattended": False}

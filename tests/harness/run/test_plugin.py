@@ -35,6 +35,7 @@ def test_a_valid_run_passes(pytester: pytest.Pytester, fakes: list[Any]) -> None
     result.stdout.no_fnmatch_line("*gauntlet run --target*")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("target", "verdict", "words"),
     [
@@ -201,6 +202,7 @@ def test_a_cluster_where_nothing_ran_is_no_pass(pytester: pytest.Pytester, fakes
     assert fakes[-1].stopped
 
 
+@pytest.mark.integration
 def test_tests_share_a_cluster_where_that_is_sound(
     pytester: pytest.Pytester, fakes: list[Any], tmp_path: Path
 ) -> None:
@@ -354,6 +356,7 @@ def test_the_load_can_be_set_for_all_tests(pytester: pytest.Pytester, fakes: lis
     refused.stdout.fnmatch_lines(["gauntlet_rate takes a number, not 'fast'"])
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("policy", "passes", "stays"),
     [("all", True, True), ("failed", True, False), ("failed", False, True), ("none", False, False)],
