@@ -64,11 +64,11 @@ def slow_cells(nodes: int, loads: set[str], folder: Path) -> dict[tuple[str, int
 
 
 @pytest.mark.parametrize("nodes", [1, 3])
-def test_nothing_has_collapsed(nodes: int, tmp_path: Path) -> None:
+def test_nothing_has_collapsed(nodes: int, tmp_path_factory: pytest.TempPathFactory) -> None:
     """A collapse shows in all three rounds, and a hiccup of the machine in one."""
     doubtful = {(load, callers) for members, load, callers in RECORDED if members == nodes}
-    for number in tries(3):
-        slow = slow_cells(nodes, {load for load, _ in doubtful}, tmp_path / str(number))
+    for _ in tries(3):
+        slow = slow_cells(nodes, {load for load, _ in doubtful}, tmp_path_factory.mktemp("round"))
         doubtful &= slow.keys()
         if not doubtful:
             return
