@@ -223,6 +223,8 @@ OF_CONFORMANCE = [
 @pytest.mark.parametrize("permission", IN_LONG_TABLES)
 @pytest.mark.parametrize(("places", "holds"), [*OF_THE_SESSION, *OF_TESTS, *OF_MARKS])
 def test_a_test_on_b(arrived, pytester, monkeypatch, permission, places, holds):
+    if "-o INI" in places.get("addopts", "") and pytest.version_tuple < (9,):
+        pytest.skip("pytest reads -o in addopts since version 9")
     printed = run_pytest(pytester, monkeypatch, permission, places)
     assert outcome(arrived, permission) == (B, holds)
     assert (f"does not carry over to another target, {B}" in printed) is not holds
