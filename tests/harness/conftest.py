@@ -94,8 +94,6 @@ class FakeMember(Member):
 class NoLinks:
     """Nothing is ever broken here."""
 
-    replacements = ()
-
     async def unclean(self) -> list[str]:
         return []
 
