@@ -30,8 +30,8 @@ from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
 
 import psutil
-from gauntlet.harness import apart
 from gauntlet.harness.bench.intervals import Spread
+from gauntlet.harness.runner import apart
 from gauntlet.workloads.registry import BUILT_IN, MIXED
 
 TOP = Path(__file__).resolve().parent.parent

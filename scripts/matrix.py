@@ -31,7 +31,7 @@ from gauntlet.harness.conformance.probes import probes
 from gauntlet.harness.conformance.report import cause_of
 from gauntlet.harness.conformance.runner import Result, Status, run_suite
 from gauntlet.harness.plan import NotPossible
-from gauntlet.harness.profile import Profile
+from gauntlet.harness.settings.profile import Profile
 from gauntlet.harness.testing import Settings, SharedCluster
 from gauntlet.harness.tools.cache import building, cached
 from gauntlet.workloads.registry import BUILT_IN

@@ -32,7 +32,7 @@ from gauntlet.harness.hunt.sitting import counts
 from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.hunt.workers import Workers
 from gauntlet.harness.records.rundir import RUNS, read_lines
-from gauntlet.harness.spec import Version
+from gauntlet.harness.settings.spec import Version
 
 MINUTES = 10
 # Older bugs mask newer ones: 13766 and 14370 look like 17780, and 18089 like 19179. Only 3.5.5 has 14571.

@@ -9,7 +9,7 @@ import signal
 from importlib.util import find_spec
 
 import pytest
-from gauntlet.harness import redaction
+from gauntlet.harness.text import redaction
 from hypothesis import HealthCheck, settings
 from porcupine.kernel import MODULE, VARIABLE
 

@@ -286,7 +286,7 @@ def test_a_package_has_the_layers_of_the_manual(package):
 
 def test_the_harness_has_no_import_cycle():
     order = list(TopologicalSorter(imports_within("harness")).static_order())
-    assert order.index("spec") < order.index("plan") < order.index("run")
+    assert order.index("settings.spec") < order.index("plan") < order.index("run")
 
 
 def test_only_entry_points_import_the_adapters_for_earlier_releases():

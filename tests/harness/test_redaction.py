@@ -15,7 +15,7 @@ from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.plan import Plan, PlanError
 from gauntlet.harness.records.lines import LineWriter
-from gauntlet.harness.redaction import (
+from gauntlet.harness.text.redaction import (
     redact,
     redact_arguments,
     redact_bytes,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from gauntlet.harness.redaction import redact
+from gauntlet.harness.text.redaction import redact
 
 
 class HarnessError(Exception):

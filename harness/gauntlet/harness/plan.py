@@ -11,12 +11,12 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Self
 
-from gauntlet.harness.config import applies_here, seconds
-from gauntlet.harness.confinement.terms import PREFIX, WRITE_BUDGET, Terms, as_typed, chosen_prefix
 from gauntlet.harness.errors import HarnessError, unknown
-from gauntlet.harness.instrumented.settings import NONE, valid_delays
-from gauntlet.harness.redaction import REDACTED, redact, redact_arguments, remember_arguments
-from gauntlet.harness.spec import Kind, TargetSpec, Version
+from gauntlet.harness.settings.config import applies_here, seconds
+from gauntlet.harness.settings.instrumentation import NONE, valid_delays
+from gauntlet.harness.settings.spec import Kind, TargetSpec, Version
+from gauntlet.harness.settings.terms import PREFIX, WRITE_BUDGET, Terms, as_typed, chosen_prefix
+from gauntlet.harness.text.redaction import REDACTED, redact, redact_arguments, remember_arguments
 
 if TYPE_CHECKING:
     from gauntlet.workloads.workload import Workload

@@ -41,7 +41,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from gauntlet.harness.pytest_options import (
+from gauntlet.harness.runner.unseen import Ledger, watch
+from gauntlet.harness.settings.pytest_options import (
     NUMBERS,
     OPTIONS,
     SWITCHES,
@@ -55,7 +56,6 @@ from gauntlet.harness.pytest_options import (
     project_table,
     setting,
 )
-from gauntlet.harness.unseen import Ledger, watch
 
 if TYPE_CHECKING:
     from gauntlet.harness.hunt.findings import Findings
@@ -197,7 +197,7 @@ def gauntlet_campaign(request: pytest.FixtureRequest) -> Findings:
     from gauntlet.harness.errors import counted
     from gauntlet.harness.hunt.simulate import campaign
     from gauntlet.harness.plan import SIMULATED
-    from gauntlet.harness.project import simulated_store, store_of
+    from gauntlet.harness.settings.project import simulated_store, store_of
     from gauntlet.harness.testing import plan_values
 
     mark = request.node.get_closest_marker("gauntlet_seeds")
@@ -260,7 +260,7 @@ def pytest_runtest_teardown(item: pytest.Item) -> None:
     replaced += [entry.summary for entry in entries if failed or not entry.seen]
     if failed or not problems:
         return
-    from gauntlet.harness.project import fails_unseen
+    from gauntlet.harness.settings.project import fails_unseen
 
     if setting(item.config, "fail_unseen") or fails_unseen(project_table(item.config)):
         pytest.fail("\n".join(problems), pytrace=False)
@@ -470,6 +470,6 @@ def _tidy(request: pytest.FixtureRequest, members: Path) -> None:
 
 def profile_workload(config: pytest.Config) -> str:
     """The only workload that the store's profile has; empty if it has all. The suites ask for it."""
-    from gauntlet.harness.profile import read_profile
+    from gauntlet.harness.settings.profile import read_profile
 
     return read_profile(configured(config).get("profile", "")).workload

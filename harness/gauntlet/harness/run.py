@@ -28,16 +28,16 @@ from gauntlet.harness.engine.recording import discard as discard
 from gauntlet.harness.engine.recording import recording as recording
 from gauntlet.harness.errors import RunFailed, printable
 from gauntlet.harness.instrumented.coverage import collect
-from gauntlet.harness.instrumented.settings import delayed_sites
 from gauntlet.harness.plan import Plan, tested_of
 from gauntlet.harness.records.rundir import INTERRUPTED, RUNS, RunDirectory
 from gauntlet.harness.records.schema import Results, members_of
 from gauntlet.harness.report import write_report
 from gauntlet.harness.report.data import Log
-from gauntlet.harness.soak import Soak
+from gauntlet.harness.runner.soak import Soak
+from gauntlet.harness.runner.unseen import Watched, note_seen
+from gauntlet.harness.settings.instrumentation import delayed_sites
 from gauntlet.harness.targets.data import remove_data
 from gauntlet.harness.tools.signal_errors import cancelled_by_signal_errors, interrupted_by_signal_errors
-from gauntlet.harness.unseen import Watched, note_seen
 from porcupine.gc_paused import gc_paused
 from porcupine.search import Verdict
 

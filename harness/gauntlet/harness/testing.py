@@ -26,20 +26,20 @@ from types import TracebackType
 from typing import Any, Self, TypeVar
 
 from gauntlet.harness.application.process import ENDPOINTS
-from gauntlet.harness.confinement.terms import withheld
 from gauntlet.harness.engine.observer import Observer, Stop
 from gauntlet.harness.engine.prepare import PreparedRun, prepare, standing_target
 from gauntlet.harness.errors import HarnessError, RunFailed
 from gauntlet.harness.plan import DEFAULT, DEFAULT_FAULTS, NotPossible, Plan, PlanError, for_applications
 from gauntlet.harness.records.rundir import RunDirectory
-from gauntlet.harness.redaction import redact_logs
 from gauntlet.harness.run import RunResult, conclude, default_directory, discard, record, recording, tidy
-from gauntlet.harness.soak import NewLogs, Soak
+from gauntlet.harness.runner.soak import NewLogs, Soak
+from gauntlet.harness.runner.unseen import note_seen, watch
+from gauntlet.harness.settings.terms import withheld
 from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.data import remove_data
-from gauntlet.harness.tasks import run_until_interrupted, shielded
+from gauntlet.harness.text.redaction import redact_logs
 from gauntlet.harness.tools.runner import Runner
-from gauntlet.harness.unseen import note_seen, watch
+from gauntlet.harness.tools.tasks import run_until_interrupted, shielded
 from porcupine.search import Verdict
 
 __all__ = [

@@ -16,7 +16,6 @@ from datetime import UTC, datetime
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.formats import RUN_FORMAT
 from gauntlet.harness.records.rundir import SIMULATION
-from gauntlet.harness.redaction import redact_arguments
 from gauntlet.harness.targets.base import (
     CLOCK,
     DISK,
@@ -32,6 +31,7 @@ from gauntlet.harness.targets.base import (
     TargetOptions,
     TargetSpecError,
 )
+from gauntlet.harness.text.redaction import redact_arguments
 from gauntlet.harness.transport.channel import Dial, wire_channel
 from gauntlet.reference.mutants import mutated
 from gauntlet.reference.server.flags import UsageError

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from gauntlet.harness import cli
 from gauntlet.harness.cli.commands import run as cli_run
-from gauntlet.harness.config import read_config
 from gauntlet.harness.plan import Plan
+from gauntlet.harness.settings.config import read_config
 
 TABLE = """
 [project]

@@ -4,8 +4,8 @@ from dataclasses import fields
 
 import pytest
 from gauntlet.harness import cli
-from gauntlet.harness.config import seconds
 from gauntlet.harness.plan import DEFAULT, SIMULATED, Plan
+from gauntlet.harness.settings.config import seconds
 
 
 @pytest.fixture(autouse=True)

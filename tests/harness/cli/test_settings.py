@@ -8,11 +8,11 @@ import pytest
 from gauntlet.harness.cli import call
 from gauntlet.harness.cli.commands import run as run_command
 from gauntlet.harness.cli.settings import notes
-from gauntlet.harness.config import read_config
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults.plan_file import read_plan
 from gauntlet.harness.plan import Plan, describe_target
-from gauntlet.harness.project import KEYS, target_from
+from gauntlet.harness.settings.config import read_config
+from gauntlet.harness.settings.project import KEYS, target_from
 from gauntlet.harness.transport.credentials import Credentials
 
 GONE = "etcd:./gone/etcd"

@@ -6,12 +6,12 @@ from urllib.parse import urlsplit
 
 import pytest
 from gauntlet.harness.cli import call
-from gauntlet.harness.confinement.terms import MIB
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.budget import Budget, Spent
 from gauntlet.harness.hunt.draw import drawn
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import read_lines
+from gauntlet.harness.settings.terms import MIB
 from gauntlet.harness.testing import ClusterUnderTest, Settings
 from support import free_port
 

@@ -30,7 +30,7 @@ from gauntlet.harness.conformance.runner import Outcome, Result, Status, compare
 from gauntlet.harness.conformance.talk import Exchange, Place, Talk
 from gauntlet.harness.known_bugs.matching import failing
 from gauntlet.harness.known_bugs.table import KNOWN_BUGS
-from gauntlet.harness.spec import Version
+from gauntlet.harness.settings.spec import Version
 from gauntlet.harness.transport.http import HttpAnswer
 
 assert cases.__name__

@@ -4,9 +4,9 @@ import pytest
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.checkers.traits import MEANINGS, Trait
 from gauntlet.harness import cli
-from gauntlet.harness.config import ConfigError
-from gauntlet.harness.profile import Profile, read_profile
 from gauntlet.harness.run import conclude
+from gauntlet.harness.settings.config import ConfigError
+from gauntlet.harness.settings.profile import Profile, read_profile
 from gauntlet.harness.testing import Plan, Settings, run_once
 from gauntlet.reference.services.kv import KvService
 from gauntlet.reference.services.watch import WatchStream

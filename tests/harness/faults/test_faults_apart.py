@@ -31,7 +31,7 @@ from gauntlet.harness.targets.data import DATABASE, data_of
 from gauntlet.harness.targets.links import PEER, Link
 from gauntlet.harness.targets.packets import can_lose_packets
 from gauntlet.harness.targets.unsynced import File
-from gauntlet.harness.tasks import ended
+from gauntlet.harness.tools.tasks import ended
 from gauntlet.harness.transport import http
 from gauntlet.reference.server.database import MemberDatabase
 from gauntlet.simulation.options import Options

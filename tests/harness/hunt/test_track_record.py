@@ -14,7 +14,7 @@ from gauntlet.harness.hunt.repeat import Has, Repeatable, Tried
 from gauntlet.harness.hunt.symptoms import DAMAGE, Symptom
 from gauntlet.harness.known_bugs.table import BY_REFERENCE
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.spec import Version
+from gauntlet.harness.settings.spec import Version
 
 SCRIPT = runpy.run_path(str(Path(__file__).parents[3] / "scripts" / "track_record.py"))
 LOST = Symptom(DAMAGE, "a member loses revisions after a crash")

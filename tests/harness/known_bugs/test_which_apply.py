@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from gauntlet.harness.known_bugs.matching import affecting, failing
 from gauntlet.harness.records import earlier
-from gauntlet.harness.spec import TargetSpec
+from gauntlet.harness.settings.spec import TargetSpec
 from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.harness.tools.find import etcd_version
 from support.needs import need

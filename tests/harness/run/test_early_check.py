@@ -3,12 +3,12 @@
 import asyncio
 
 import pytest
-from gauntlet.harness import soak
 from gauntlet.harness.engine import phases
 from gauntlet.harness.engine.observer import Observer
 from gauntlet.harness.engine.phases import Play
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.run import run
+from gauntlet.harness.runner import soak
 from porcupine.search import Verdict
 from support import until
 

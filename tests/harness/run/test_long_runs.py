@@ -15,7 +15,7 @@ from gauntlet.api.messages import mvccpb
 from gauntlet.checkers import Check
 from gauntlet.checkers.etcd.calls import Put, Range
 from gauntlet.checkers.responses import raft
-from gauntlet.harness import cli, soak
+from gauntlet.harness import cli
 from gauntlet.harness.analysis import pipeline
 from gauntlet.harness.engine import borders, old_keys, recorder
 from gauntlet.harness.engine.prepare import prepare
@@ -26,6 +26,7 @@ from gauntlet.harness.records.rundir import RunDirectory, RunDirectoryError
 from gauntlet.harness.records.runs import find_runs
 from gauntlet.harness.report.words import epoch_words
 from gauntlet.harness.run import conclude
+from gauntlet.harness.runner import soak
 from gauntlet.harness.testing import ClusterUnderTest, Settings, run_once
 from gauntlet.reference.apply import StateMachine
 from gauntlet.reference.mvcc import keyindex

@@ -408,7 +408,7 @@ def test_sessions_without_a_cluster_load_nothing_else(pytester: pytest.Pytester)
         """
         import sys
 
-        PLUGIN = {"pytest_plugin", "pytest_options", "unseen"}
+        PLUGIN = {"pytest_plugin", "settings", "settings.pytest_options", "runner", "runner.unseen"}
 
         def loaded():
             ours = {name for name in sys.modules if name.startswith("gauntlet.")} - {"gauntlet.harness"}
@@ -420,7 +420,7 @@ def test_sessions_without_a_cluster_load_nothing_else(pytester: pytest.Pytester)
             assert False
 
         def test_after_it():
-            assert (before, loaded()) == (PLUGIN, PLUGIN | {"errors", "redaction"})
+            assert (before, loaded()) == (PLUGIN, PLUGIN | {"errors", "text", "text.redaction"})
         """
     )
     result = pytester.runpytest_subprocess("-p", "no:cacheprovider")

@@ -10,7 +10,7 @@ from gauntlet.harness import testing
 from gauntlet.harness.cli import call
 from gauntlet.harness.hunt.findings import Findings
 from gauntlet.harness.records.rundir import RunDirectory
-from gauntlet.harness.unseen import Ledger, watch
+from gauntlet.harness.runner.unseen import Ledger, watch
 
 pytest_plugins = ["pytester"]
 

@@ -13,7 +13,7 @@ from gauntlet.harness.targets.base import TargetOptions
 from gauntlet.harness.targets.cluster import LocalCluster, LocalMember
 from gauntlet.harness.targets.programs import MemberPlan, Reference
 from gauntlet.harness.targets.switchboard_client import SwitchboardClient
-from gauntlet.harness.tasks import shielded
+from gauntlet.harness.tools.tasks import shielded
 
 Run = Callable[[Coroutine[Any, Any, None]], None]
 

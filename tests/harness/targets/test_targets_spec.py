@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from gauntlet.harness.spec import TargetSpec
+from gauntlet.harness.settings.spec import TargetSpec
 from gauntlet.harness.targets import (
     NETWORK,
     PEER_NETWORK,

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from gauntlet.harness.spec import NEWEST
+from gauntlet.harness.settings.spec import NEWEST
 from gauntlet.harness.tools import build, cache
 from gauntlet.harness.tools.cache import ToolError
 from gauntlet.harness.tools.find import find_etcd, find_toxiproxy, known_programs

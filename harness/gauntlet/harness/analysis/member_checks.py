@@ -12,11 +12,11 @@ from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.analysis.cluster import Cluster
 from gauntlet.harness.analysis.liveness import check_liveness
 from gauntlet.harness.analysis.member_logs import check_logs
-from gauntlet.harness.confinement.terms import in_mib
 from gauntlet.harness.faults.episode import TRAP
 from gauntlet.harness.faults.triggered import NEVER_AROSE
 from gauntlet.harness.records import earlier
 from gauntlet.harness.records.schema import FaultRecord
+from gauntlet.harness.settings.terms import in_mib
 from msgspec import to_builtins
 from porcupine.search import Verdict
 

@@ -32,7 +32,6 @@ from gauntlet.harness.analysis.member_logs import (
 )
 from gauntlet.harness.analysis.parts import APPLICATION, COMMAND_FAILED, parts
 from gauntlet.harness.analysis.undecided import why_undecided
-from gauntlet.harness.instrumented.settings import named_in_vain
 from gauntlet.harness.known_bugs.matching import affecting, avoided, recognise
 from gauntlet.harness.known_bugs.table import SPOILS_THE_RUN
 from gauntlet.harness.plan import Plan
@@ -48,7 +47,8 @@ from gauntlet.harness.records.rundir import (
 )
 from gauntlet.harness.records.schema import FaultRecord, Results, Undecided, faults_of, members_of, results_of
 from gauntlet.harness.records.versions import gauntlet_version
-from gauntlet.harness.spec import Kind
+from gauntlet.harness.settings.instrumentation import named_in_vain
+from gauntlet.harness.settings.spec import Kind
 from gauntlet.harness.tools.signal_errors import interrupted_by_signal_errors
 from gauntlet.workloads.kubernetes import Kubernetes
 from gauntlet.workloads.registry import Judged, UnknownWorkload, judged_by

@@ -7,9 +7,9 @@ from collections.abc import Iterable
 from gauntlet.checkers.registry import FAILED
 from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.analysis.cluster import Cluster
-from gauntlet.harness.confinement.terms import DISPOSABLE
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.schema import Undecided
+from gauntlet.harness.settings.terms import DISPOSABLE
 from porcupine.search import Verdict
 
 # What hides the rest comes first: where a member ended by itself, few operations succeed.

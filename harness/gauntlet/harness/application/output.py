@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from gauntlet.harness.errors import printable
-from gauntlet.harness.redaction import redact_bytes
+from gauntlet.harness.text.redaction import redact_bytes
 from gauntlet.harness.tools.spawn import tail
 
 FOLDER: Final = "application"  # of a run directory

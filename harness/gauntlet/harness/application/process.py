@@ -15,8 +15,8 @@ from gauntlet.harness.application import supervisor
 from gauntlet.harness.application.output import Output
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.schema import Ending, Exit
-from gauntlet.harness.tasks import shielded
 from gauntlet.harness.tools.python import python_command
+from gauntlet.harness.tools.tasks import shielded
 
 GRACE_SECONDS: Final = 5.0  # between SIGTERM and SIGKILL
 _KILL_SECONDS: Final = 10.0  # only a process of another user survives that long

@@ -46,15 +46,15 @@ from gauntlet.harness.bench.timed import TIMED
 from gauntlet.harness.confinement.claim import Claim
 from gauntlet.harness.confinement.guard import Guard, put_cost
 from gauntlet.harness.confinement.room import affordable
-from gauntlet.harness.confinement.terms import MIB, disposable_warning, in_mib, new_run_prefix
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.versions import commit, versions
-from gauntlet.harness.redaction import redact_json
-from gauntlet.harness.spec import Kind
+from gauntlet.harness.settings.spec import Kind
+from gauntlet.harness.settings.terms import MIB, disposable_warning, in_mib, new_run_prefix
 from gauntlet.harness.targets import Member, Target, TargetOptions, TargetSpecError, create_target
 from gauntlet.harness.targets.foreign import not_offered
 from gauntlet.harness.targets.links import Toxic
 from gauntlet.harness.targets.proxies import LEASING
+from gauntlet.harness.text.redaction import redact_json
 from gauntlet.harness.tools.machine import machine
 from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
 

@@ -27,7 +27,7 @@ from gauntlet.harness.bench.job import GRACE, Job, Measured, measured
 from gauntlet.harness.bench.loads import LOADS, SETUP_SECONDS
 from gauntlet.harness.bench.loops import Loop, Window
 from gauntlet.harness.confinement.guard import Refused
-from gauntlet.harness.tasks import ended
+from gauntlet.harness.tools.tasks import ended
 from google.protobuf.message import Message
 
 FEW: Final = 500  # connections that `select` can wait for, which measures in microseconds; epoll does not

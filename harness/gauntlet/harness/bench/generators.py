@@ -22,9 +22,9 @@ from gauntlet.harness.bench.job import GRACE, Job, Measured, histogram
 from gauntlet.harness.bench.loads import SETUP_SECONDS, writes
 from gauntlet.harness.bench.loops import Window
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.tasks import readable, shielded
 from gauntlet.harness.tools.python import python_command
 from gauntlet.harness.tools.spawn import spawn, tail
+from gauntlet.harness.tools.tasks import readable, shielded
 
 MODULE: Final = "gauntlet.harness.bench.generator"
 WARM_UP: Final = 0.2  # of the time that counts, before it

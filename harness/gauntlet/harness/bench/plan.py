@@ -9,10 +9,10 @@ import shlex
 from dataclasses import dataclass
 from typing import Any
 
-from gauntlet.harness.confinement.terms import PREFIX, WRITE_BUDGET, Terms
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.redaction import redact
-from gauntlet.harness.spec import Kind, TargetSpec
+from gauntlet.harness.settings.spec import Kind, TargetSpec
+from gauntlet.harness.settings.terms import PREFIX, WRITE_BUDGET, Terms
+from gauntlet.harness.text.redaction import redact
 
 AUTO, NONE, ALL = "auto", "none", "all"
 LEADER, SPREAD = "leader", "spread"

@@ -27,7 +27,7 @@ from gauntlet.harness.bench.job import histogram
 from gauntlet.harness.bench.loads import Sizes
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.formats import BASELINE_FORMAT, FIELD
-from gauntlet.harness.redaction import redact
+from gauntlet.harness.text.redaction import redact
 from porcupine.files import read_document
 from porcupine.history import HistoryError
 

@@ -20,7 +20,7 @@ from gauntlet.harness.bench.loops import Tally, Window
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.channel import guarded
 from gauntlet.harness.confinement.guard import Guard
-from gauntlet.harness.confinement.terms import PREFIX, probe_key
+from gauntlet.harness.settings.terms import PREFIX, probe_key
 from gauntlet.harness.transport.channel import wire_channel
 from gauntlet.workloads.client import Client
 from gauntlet.workloads.registry import find

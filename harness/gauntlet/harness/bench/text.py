@@ -14,7 +14,7 @@ from gauntlet.harness.bench.intervals import ERROR_RATE
 from gauntlet.harness.bench.results import FIGURES, Results
 from gauntlet.harness.plan import describe_target
 from gauntlet.harness.report import markdown
-from gauntlet.harness.spec import Kind, TargetSpec
+from gauntlet.harness.settings.spec import Kind, TargetSpec
 
 COLUMNS: Final = (
     "rate",

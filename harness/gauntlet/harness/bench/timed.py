@@ -23,8 +23,8 @@ from gauntlet.harness.bench.meter import process_cost
 from gauntlet.harness.confinement.guard import Guard
 from gauntlet.harness.targets import PROCESS, Member, Target, TargetError
 from gauntlet.harness.targets.cluster import LocalMember
-from gauntlet.harness.tasks import ended
 from gauntlet.harness.tools.spawn import spawn, tail
+from gauntlet.harness.tools.tasks import ended
 from gauntlet.workloads.membership import cluster
 from google.protobuf.message import Message
 

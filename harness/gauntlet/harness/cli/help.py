@@ -11,7 +11,7 @@ from gauntlet.harness.cli.first_day import COMMANDS, FIRST_DAY, TARGET, FirstDay
 from gauntlet.harness.cli.other_words import unknown_command
 from gauntlet.harness.cli.terminal.layout import folded, width_of
 from gauntlet.harness.errors import unknown
-from gauntlet.harness.redaction import redact
+from gauntlet.harness.text.redaction import redact
 from gauntlet.harness.tools.interrupt import EXIT_CODE
 
 PROGRAM = "gauntlet"

@@ -13,8 +13,8 @@ from gauntlet.harness.cli import completion, settings
 from gauntlet.harness.cli.help import option
 from gauntlet.harness.cli.settings import F as F
 from gauntlet.harness.cli.values import Duration, joined, split
-from gauntlet.harness.confinement.terms import as_typed
 from gauntlet.harness.plan import DEFAULT, MUTANTS, TIMES, Plan, for_applications, option_of
+from gauntlet.harness.settings.terms import as_typed
 
 CLUSTER, EXTERNAL, LOAD, FAULTS = "Cluster", "External cluster (endpoints:)", "Load", "Faults"
 APPLICATION = "Application"

@@ -17,8 +17,8 @@ from click.core import ParameterSource
 from gauntlet.harness.cli.first_day import COMMANDS
 from gauntlet.harness.cli.help import COMPLETE, PROGRAM, Group, fail
 from gauntlet.harness.cli.other_words import unknown_option
-from gauntlet.harness.config import read_config
 from gauntlet.harness.engine.blame import in_a_line
+from gauntlet.harness.settings.config import read_config
 from gauntlet.harness.tools.interrupt import EXIT_CODE
 
 _NAMES = [name for commands in COMMANDS.values() for name in commands]

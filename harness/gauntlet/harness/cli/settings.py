@@ -11,11 +11,10 @@ from click.core import ParameterSource
 from gauntlet.harness.cli.help import option
 from gauntlet.harness.cli.terminal.layout import folded, say, width_of
 from gauntlet.harness.cli.values import Duration, joined
-from gauntlet.harness.config import Config, command_from, path_from, read_config
-from gauntlet.harness.confinement.terms import withheld
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.plan import DEFAULT, OF_A_COMMAND, OF_THE_RELAY, Plan, option_of
-from gauntlet.harness.project import (
+from gauntlet.harness.settings.config import Config, command_from, path_from, read_config
+from gauntlet.harness.settings.project import (
     FAIL_UNSEEN,
     ONLY_RUNS,
     PROFILE,
@@ -28,6 +27,7 @@ from gauntlet.harness.project import (
     store_of,
     target_from,
 )
+from gauntlet.harness.settings.terms import withheld
 
 F = TypeVar("F", bound=Callable[..., Any])
 Callback = Callable[[click.Context, click.Parameter, bool], None]

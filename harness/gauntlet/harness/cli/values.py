@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import click
-from gauntlet.harness.config import seconds
+from gauntlet.harness.settings.config import seconds
 
 a_file = click.Path(path_type=Path)
 _ALONE = ("none", "auto")  # values that cannot be part of a list

@@ -24,11 +24,11 @@ from gauntlet.harness.confinement.marker import LOOK_SECONDS, Marker
 from gauntlet.harness.confinement.neighbours import look_at_prefix
 from gauntlet.harness.confinement.room import Room
 from gauntlet.harness.confinement.session import Session
-from gauntlet.harness.confinement.terms import MIB, chosen_prefix, disposable_warning, in_mib, probe_key
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.schema import Account
+from gauntlet.harness.settings.terms import MIB, chosen_prefix, disposable_warning, in_mib, probe_key
 from gauntlet.harness.targets.base import Target, TargetError
-from gauntlet.harness.tasks import ended, shielded
+from gauntlet.harness.tools.tasks import ended, shielded
 
 MEASURED_EVERY: Final = 1.0  # seconds
 _LOST: Final = "the run's marker vanished: the store lost it, or another client deleted keys of the run"

@@ -23,10 +23,10 @@ from typing import Any, Final, Self
 from gauntlet.api.keys import prefix_end
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
-from gauntlet.harness.confinement.terms import DISPOSABLE
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.known_bugs.matching import meets
 from gauntlet.harness.known_bugs.table import KNOWN_BUGS
+from gauntlet.harness.settings.terms import DISPOSABLE
 from gauntlet.workloads.client import PATHS, Avoided
 from google.protobuf.message import DecodeError
 

@@ -21,7 +21,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb
 from gauntlet.harness.confinement.guard import lease_ids
 from gauntlet.harness.confinement.session import Session
-from gauntlet.harness.confinement.terms import RUN, chosen_prefix
+from gauntlet.harness.settings.terms import RUN, chosen_prefix
 from gauntlet.harness.targets.base import TargetError
 from gauntlet.workloads.client import compare, get, put
 

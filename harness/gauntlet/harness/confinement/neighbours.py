@@ -18,8 +18,8 @@ from gauntlet.api.keys import prefix_end
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb
 from gauntlet.harness.confinement.session import Session
-from gauntlet.harness.confinement.terms import ALLOW_USED_PREFIX, chosen_prefix
 from gauntlet.harness.errors import counted
+from gauntlet.harness.settings.terms import ALLOW_USED_PREFIX, chosen_prefix
 from gauntlet.harness.targets.base import TargetError
 from gauntlet.harness.targets.foreign import not_offered
 

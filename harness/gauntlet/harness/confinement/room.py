@@ -17,8 +17,8 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.neighbours import look_at_prefix
 from gauntlet.harness.confinement.session import Session
-from gauntlet.harness.confinement.terms import MIB, Terms
-from gauntlet.harness.spec import TargetSpec
+from gauntlet.harness.settings.spec import TargetSpec
+from gauntlet.harness.settings.terms import MIB, Terms
 from gauntlet.harness.targets.base import Member, Target, TargetError, TargetOptions
 from gauntlet.harness.targets.endpoints import EndpointsTarget
 

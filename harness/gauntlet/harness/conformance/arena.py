@@ -29,10 +29,10 @@ from gauntlet.api.errors import AUTH_NOT_ENABLED, LEASE_NOT_FOUND, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.claim import Claim
-from gauntlet.harness.confinement.terms import Terms, disposable_warning, new_run_prefix, probe_key
 from gauntlet.harness.conformance.case import Needs
 from gauntlet.harness.conformance.talk import Place
-from gauntlet.harness.spec import Kind, TargetSpec, Version
+from gauntlet.harness.settings.spec import Kind, TargetSpec, Version
+from gauntlet.harness.settings.terms import Terms, disposable_warning, new_run_prefix, probe_key
 from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.base import MemberDied, TargetError, TargetSpecError
 from gauntlet.harness.targets.identity import identified_versions

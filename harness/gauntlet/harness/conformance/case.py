@@ -17,7 +17,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from gauntlet.harness.spec import Version
+from gauntlet.harness.settings.spec import Version
 
 if TYPE_CHECKING:
     from gauntlet.harness.conformance.talk import Talk

@@ -9,7 +9,7 @@ from gauntlet.checkers.traits import Trait
 from gauntlet.harness.conformance.case import Case
 from gauntlet.harness.conformance.probes import AREA, PROBED_CALLS, probes
 from gauntlet.harness.conformance.runner import Outcome, Status, as_profiled
-from gauntlet.harness.profile import APIS, Profile
+from gauntlet.harness.settings.profile import APIS, Profile
 from msgspec.structs import replace as replace_fields
 
 LONGEST_REASON = 200  # characters

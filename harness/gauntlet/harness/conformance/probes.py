@@ -15,7 +15,7 @@ from gauntlet.harness.conformance.case import Case, Needs
 from gauntlet.harness.conformance.cases.kubernetes import objects, unchanged, update
 from gauntlet.harness.conformance.expect import Mismatch, expect, expect_that
 from gauntlet.harness.conformance.talk import Talk
-from gauntlet.harness.spec import Version
+from gauntlet.harness.settings.spec import Version
 from gauntlet.harness.targets.foreign import not_offered
 from gauntlet.workloads.client import PATHS
 from gauntlet.workloads.workload import together

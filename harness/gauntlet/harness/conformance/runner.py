@@ -15,7 +15,6 @@ from pathlib import Path
 
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.confinement.guard import LEAST_LEASES, OverBudget, Refused, lease_ids
-from gauntlet.harness.confinement.terms import DISPOSABLE, Terms, new_run_prefix
 from gauntlet.harness.conformance import probes
 from gauntlet.harness.conformance.arena import Arena, NotPossible
 from gauntlet.harness.conformance.case import Case, Needs
@@ -24,11 +23,12 @@ from gauntlet.harness.conformance.external import needs_disposable, needs_quiet,
 from gauntlet.harness.conformance.interference import compacted_since, written_since, written_while_idle
 from gauntlet.harness.conformance.talk import Exchange, Place, Talk
 from gauntlet.harness.known_bugs.matching import failing
-from gauntlet.harness.profile import Profile
-from gauntlet.harness.redaction import redact
-from gauntlet.harness.spec import TargetSpec
+from gauntlet.harness.settings.profile import Profile
+from gauntlet.harness.settings.spec import TargetSpec
+from gauntlet.harness.settings.terms import DISPOSABLE, Terms, new_run_prefix
 from gauntlet.harness.targets.base import TargetError
-from gauntlet.harness.tasks import shielded
+from gauntlet.harness.text.redaction import redact
+from gauntlet.harness.tools.tasks import shielded
 from gauntlet.harness.tools.watchdog import scratch
 from gauntlet.workloads.workload import together
 

@@ -21,7 +21,7 @@ from gauntlet.harness.confinement.channel import admit_http
 from gauntlet.harness.confinement.guard import Guard
 from gauntlet.harness.conformance.expect import Mismatch, expect_error
 from gauntlet.harness.conformance.normalise import Normaliser
-from gauntlet.harness.spec import Version
+from gauntlet.harness.settings.spec import Version
 from gauntlet.harness.targets.base import TargetError
 from gauntlet.harness.targets.foreign import not_offered
 from gauntlet.harness.transport import http as http1

@@ -45,7 +45,7 @@ from gauntlet.harness.relay.server import Relay, Route
 from gauntlet.harness.targets.base import TargetError
 from gauntlet.harness.targets.dialer import Address
 from gauntlet.harness.targets.links import Links
-from gauntlet.harness.tasks import ended, shielded
+from gauntlet.harness.tools.tasks import ended, shielded
 from gauntlet.harness.transport.credentials import Credentials
 from gauntlet.workloads.client import ALL, Client
 

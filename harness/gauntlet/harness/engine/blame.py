@@ -9,7 +9,7 @@ from pathlib import Path
 
 from gauntlet.harness.errors import HarnessError, printable
 from gauntlet.harness.records.rundir import RunDirectory
-from gauntlet.harness.redaction import redact
+from gauntlet.harness.text.redaction import redact
 
 LOGS = "members"  # of a run directory
 

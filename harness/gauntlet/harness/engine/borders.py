@@ -33,8 +33,8 @@ from gauntlet.harness.engine.recorder import Recorder
 from gauntlet.harness.engine.store_watch import StoreWatch
 from gauntlet.harness.faults import Phase, Schedule
 from gauntlet.harness.records.schema import Border, Members
-from gauntlet.harness.redaction import redact_json
-from gauntlet.harness.tasks import ended
+from gauntlet.harness.text.redaction import redact_json
+from gauntlet.harness.tools.tasks import ended
 from gauntlet.workloads.client import Avoided, Client
 
 EPOCH_BYTES = 50_000_000  # of history, at which an epoch ends early: its checks need four times that

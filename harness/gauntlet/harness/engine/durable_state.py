@@ -13,7 +13,7 @@ from gauntlet.checkers.environment.effects import Effect, causes_of
 from gauntlet.harness.engine.clients import ClientPool
 from gauntlet.harness.engine.load import Load
 from gauntlet.harness.engine.prepare import PreparedRun
-from gauntlet.harness.tasks import ended
+from gauntlet.harness.tools.tasks import ended
 from gauntlet.workloads.client import Avoided, Client
 from gauntlet.workloads.registry import checks
 

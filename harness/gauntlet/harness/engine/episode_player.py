@@ -30,7 +30,7 @@ from gauntlet.harness.faults.process import Kill, Pause, Restart, until_it_serve
 from gauntlet.harness.faults.recovery import SnapshotRecovery
 from gauntlet.harness.faults.schedule import Inject
 from gauntlet.harness.records.schema import Played
-from gauntlet.harness.tasks import ended, raise_errors
+from gauntlet.harness.tools.tasks import ended, raise_errors
 from gauntlet.workloads.maintenance import Maintenance
 from gauntlet.workloads.workload import has_begun, steps_of, take_step
 

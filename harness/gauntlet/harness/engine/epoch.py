@@ -16,13 +16,13 @@ from typing import Any
 
 from gauntlet.harness.engine.epochs import needing_the_whole_run
 from gauntlet.harness.engine.prepare import PreparedRun
-from gauntlet.harness.instrumented.settings import delayed_sites
 from gauntlet.harness.records.formats import LONG_RUN_FORMAT
 from gauntlet.harness.records.lines import COMPRESSED, LineWriter
 from gauntlet.harness.records.rundir import CARRIED, COMPLETE, EPOCH_OF, EPOCHS, RUNNING, RunDirectory
 from gauntlet.harness.records.schema import Members
-from gauntlet.harness.redaction import redact_logs
+from gauntlet.harness.settings.instrumentation import delayed_sites
 from gauntlet.harness.targets import Target
+from gauntlet.harness.text.redaction import redact_logs
 
 Record = Mapping[str, Any]
 

@@ -23,15 +23,15 @@ from gauntlet.checkers.guarantees import Finding
 from gauntlet.checkers.service.silence import LOSSES
 from gauntlet.checkers.service.stats import FAILURES
 from gauntlet.harness.client import EtcdClient
-from gauntlet.harness.confinement.terms import probe_key
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import RunClock
 from gauntlet.harness.engine.services import Service, Services
 from gauntlet.harness.known_bugs.matching import affecting
 from gauntlet.harness.known_bugs.shows import NO_RESPONSE
 from gauntlet.harness.records.schema import EARLIER_SPEED, Trial
+from gauntlet.harness.settings.terms import probe_key
 from gauntlet.harness.targets.foreign import not_offered
-from gauntlet.harness.tasks import ended
+from gauntlet.harness.tools.tasks import ended
 from gauntlet.workloads.client import Avoided
 from msgspec import to_builtins
 

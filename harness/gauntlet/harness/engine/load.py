@@ -19,7 +19,7 @@ from gauntlet.harness.engine.usage import Usage
 from gauntlet.harness.faults.fault import MEMBERS, USERS
 from gauntlet.harness.records.schema import Clients
 from gauntlet.harness.targets import PROCESS
-from gauntlet.harness.tasks import ended, raise_errors
+from gauntlet.harness.tools.tasks import ended, raise_errors
 from gauntlet.workloads.client import Client
 from gauntlet.workloads.long_lived import LongLived
 from gauntlet.workloads.maintenance import Maintenance

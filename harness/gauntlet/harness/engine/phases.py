@@ -24,7 +24,6 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.channel import guarded
 from gauntlet.harness.confinement.claim import Claim, claimed
-from gauntlet.harness.confinement.terms import probe_key
 from gauntlet.harness.engine.aftermath import (
     HASH_SECONDS,
     READ_ATTEMPTS,
@@ -56,12 +55,13 @@ from gauntlet.harness.faults import FaultContext, LeaderObserver, Schedule
 from gauntlet.harness.records.rundir import COMPLETE, INTERRUPTED
 from gauntlet.harness.records.schema import Border, Incident, Machine, Members
 from gauntlet.harness.records.versions import versions
-from gauntlet.harness.redaction import redact_json
+from gauntlet.harness.settings.terms import probe_key
 from gauntlet.harness.targets import PROCESS, MemberDied, TargetError
 from gauntlet.harness.targets.base import NotServing
 from gauntlet.harness.targets.identity import identified_versions
-from gauntlet.harness.tasks import ended, raise_errors
+from gauntlet.harness.text.redaction import redact_json
 from gauntlet.harness.tools.machine import machine
+from gauntlet.harness.tools.tasks import ended, raise_errors
 from gauntlet.workloads.client import ALL, Client
 from msgspec.structs import replace as replace_fields
 

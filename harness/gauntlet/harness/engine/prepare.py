@@ -13,7 +13,6 @@ from gauntlet.checkers.registry import CHECKERS, UnknownCheck
 from gauntlet.checkers.registry import find as find_check
 from gauntlet.checkers.txn.anomalies import NO_ORDER, STRICT_SERIALIZABLE, WRONG_REVISION, forbidden
 from gauntlet.harness.application.readiness import Readiness
-from gauntlet.harness.confinement.terms import DISPOSABLE, new_run_prefix
 from gauntlet.harness.engine.epochs import count_epochs, has_own_classes, needs_new_clusters, plan_of
 from gauntlet.harness.engine.fault_choice import choose, possible
 from gauntlet.harness.engine.observer import Observer
@@ -37,12 +36,13 @@ from gauntlet.harness.plan import (
     PlanError,
     option_of,
 )
-from gauntlet.harness.profile import Profile, read_profile
-from gauntlet.harness.redaction import REDACTED
+from gauntlet.harness.settings.profile import Profile, read_profile
+from gauntlet.harness.settings.terms import DISPOSABLE, new_run_prefix
 from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.base import NETWORK, PACKETS, PEER_NETWORK, PEER_PACKETS
 from gauntlet.harness.targets.links import CLIENT, PEER
 from gauntlet.harness.targets.proxies import LEASING
+from gauntlet.harness.text.redaction import REDACTED
 from gauntlet.harness.tools.machine import require_linux
 from gauntlet.workloads.client import PATHS
 from gauntlet.workloads.registry import UnknownWorkload, checks

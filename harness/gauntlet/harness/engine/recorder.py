@@ -16,7 +16,7 @@ from typing import Any, Final
 import msgspec
 from gauntlet.harness.records.lines import LineWriter, encode
 from gauntlet.harness.records.rundir import CARRIED
-from gauntlet.harness.redaction import remember_token
+from gauntlet.harness.text.redaction import remember_token
 
 CHECKPOINT_SECONDS: Final = 1.0
 VERY_LONG: Final = 512  # bytes of a value

@@ -24,7 +24,7 @@ from gauntlet.harness.records.rundir import (
     RunDirectoryError,
 )
 from gauntlet.harness.records.versions import versions
-from gauntlet.harness.redaction import redact, redact_json, redact_logs
+from gauntlet.harness.text.redaction import redact, redact_json, redact_logs
 from gauntlet.workloads.long_lived import LongLived
 from gauntlet.workloads.registry import judged_by
 

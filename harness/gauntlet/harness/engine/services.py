@@ -13,14 +13,14 @@ from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import v3electionpb
 from gauntlet.checkers.service.stats import FAILURES
-from gauntlet.harness.config import seconds
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.store_watch import StoreWatch
 from gauntlet.harness.engine.usage import CANCEL, NOTIFY, PROGRESS, Usage
 from gauntlet.harness.known_bugs.shows import ABANDONED, NEXT_CANDIDATE, NEXT_WAITER, OBSERVED
 from gauntlet.harness.known_bugs.table import KEEPS_ABANDONED_KEY
 from gauntlet.harness.records.schema import EARLIER_SPEED
-from gauntlet.harness.tasks import ended
+from gauntlet.harness.settings.config import seconds
+from gauntlet.harness.tools.tasks import ended
 from gauntlet.workloads.client import Avoided, Client, Stream, compare, put
 from gauntlet.workloads.recipes import ByService
 from gauntlet.workloads.workload import together

@@ -17,7 +17,7 @@ from gauntlet.harness.faults.administrator import Administrator, NotYet
 from gauntlet.harness.faults.fault import MEMBERS, ROOT, USERS, Fault, FaultContext, Params, Refused
 from gauntlet.harness.faults.membership import Newcomer
 from gauntlet.harness.targets.base import FILES, PROCESS, NotServing
-from gauntlet.harness.tasks import ended
+from gauntlet.harness.tools.tasks import ended
 
 KEY: Final = "/gauntlet/admin"
 ASK_SECONDS: Final = 5.0

@@ -23,8 +23,8 @@ from tempfile import gettempdir
 from typing import Any, ClassVar, Final
 
 from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused
-from gauntlet.harness.redaction import redact, redact_bytes, remember_arguments
 from gauntlet.harness.targets.base import COMMANDS, TargetError
+from gauntlet.harness.text.redaction import redact, redact_bytes, remember_arguments
 from gauntlet.harness.tools.spawn import spawn, tail
 from gauntlet.harness.tools.undo import Note, Undo, needing_repair, new_path, notes_folder
 

@@ -35,8 +35,8 @@ from gauntlet.harness.targets.base import LOCAL_FILES, RESTORED, NotServing, Tar
 from gauntlet.harness.targets.data import DATABASE
 from gauntlet.harness.targets.links import PEER
 from gauntlet.harness.targets.programs import MemberPlan, release
-from gauntlet.harness.tasks import shielded
 from gauntlet.harness.tools.spawn import spawn, tail
+from gauntlet.harness.tools.tasks import shielded
 
 if TYPE_CHECKING:
     from gauntlet.harness.targets.cluster import LocalMember

@@ -14,7 +14,7 @@ from gauntlet.harness.targets import packets
 from gauntlet.harness.targets.base import PACKETS, PEER_PACKETS, TargetError
 from gauntlet.harness.targets.links import CLIENT, PEER, Link
 from gauntlet.harness.targets.packets import End
-from gauntlet.harness.tasks import ended, shielded
+from gauntlet.harness.tools.tasks import ended, shielded
 
 T = TypeVar("T")
 

@@ -32,7 +32,7 @@ from gauntlet.harness.targets.base import (
     Member,
     TargetError,
 )
-from gauntlet.harness.tasks import shielded
+from gauntlet.harness.tools.tasks import shielded
 
 DECIDED_SECONDS: Final = 15.0  # until a member with damaged files serves or has ended
 HURRIED_SECONDS: Final = 3.0  # the same for a last look, as in a run that is cancelled

@@ -25,7 +25,7 @@ from gauntlet.harness.faults.fault import (
 from gauntlet.harness.faults.process import wake
 from gauntlet.harness.targets.base import NETWORK, PEER_NETWORK
 from gauntlet.harness.targets.links import HELD_MS, PEER, SWALLOW_DOWN, SWALLOW_UP, Link, Toxic
-from gauntlet.harness.tasks import ended
+from gauntlet.harness.tools.tasks import ended
 from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
 
 PROBED = 2  # links that are asked something, before and after

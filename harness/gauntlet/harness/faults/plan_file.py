@@ -25,13 +25,13 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from gauntlet.harness.config import command_from, read_toml, seconds
 from gauntlet.harness.errors import unknown
 from gauntlet.harness.faults.command import Command
 from gauntlet.harness.faults.fault import LEADER, Fault, as_meant
 from gauntlet.harness.faults.legacy import for_cluster_of
 from gauntlet.harness.faults.plan import FaultPlan, Phase, PlannedFault
 from gauntlet.harness.faults.registry import FaultSpecError, parse_faults
+from gauntlet.harness.settings.config import command_from, read_toml, seconds
 
 QUIET = 1.0  # seconds
 DRAWS = 500

@@ -15,7 +15,7 @@ from gauntlet.api.errors import RpcError
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.administrator import Administrator, NotYet
 from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused, as_meant
-from gauntlet.harness.spec import Version
+from gauntlet.harness.settings.spec import Version
 from gauntlet.harness.targets.base import PROCESS, PROGRAMS, Member, TargetError
 from gauntlet.harness.targets.programs import FOLLOWS, REFERENCE
 

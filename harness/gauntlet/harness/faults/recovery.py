@@ -17,7 +17,7 @@ from gauntlet.harness.faults.fault import Causes, Fault, FaultContext, Params, R
 from gauntlet.harness.faults.process import wake
 from gauntlet.harness.targets.base import PATIENCE, PEER_NETWORK, Member
 from gauntlet.harness.targets.links import PEER
-from gauntlet.harness.tasks import ended
+from gauntlet.harness.tools.tasks import ended
 
 if TYPE_CHECKING:
     from gauntlet.workloads.client import Client

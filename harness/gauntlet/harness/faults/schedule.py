@@ -33,9 +33,9 @@ from gauntlet.harness.faults.fault import Fault, FaultContext, Refused, as_meant
 from gauntlet.harness.faults.legacy import also_with_target
 from gauntlet.harness.faults.plan import FaultPlan, Phase, PlannedFault
 from gauntlet.harness.faults.replacements import Replacements
-from gauntlet.harness.redaction import redact_json
 from gauntlet.harness.targets.base import TargetError
-from gauntlet.harness.tasks import ended, shielded
+from gauntlet.harness.text.redaction import redact_json
+from gauntlet.harness.tools.tasks import ended, shielded
 from gauntlet.harness.tools.watchdog import retry_pauses
 
 _HEALING = 2.0  # seconds that it may take

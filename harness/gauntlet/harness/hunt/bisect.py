@@ -20,7 +20,7 @@ from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.hunt.workers import Workers
 from gauntlet.harness.records.formats import HUNT_FORMAT
 from gauntlet.harness.records.rundir import RunDirectory, write_lines
-from gauntlet.harness.spec import NEWEST, Version
+from gauntlet.harness.settings.spec import NEWEST, Version
 from porcupine.files import read_document
 
 MEASURED: Final = "bisect.json"  # in the finding's folder, for `git bisect run`: its checkout moves

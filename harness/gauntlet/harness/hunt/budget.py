@@ -7,9 +7,9 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import Final
 
-from gauntlet.harness.confinement.terms import MIB
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.plan import Plan
+from gauntlet.harness.settings.terms import MIB
 
 LEAST_PARTS: Final = 8  # a run gets at most one of so many parts
 FOR_SHRINKING: Final = 0.25  # of the budget, which the search leaves once it has a finding to shrink

@@ -24,10 +24,10 @@ from gauntlet.harness.faults import Command, known_faults, make_plan, parse_faul
 from gauntlet.harness.faults.episode import Episode
 from gauntlet.harness.faults.recovery import SnapshotRecovery
 from gauntlet.harness.faults.registry import TRAFFIC
-from gauntlet.harness.instrumented.settings import drawn_delays
 from gauntlet.harness.plan import DEFAULT, NO_WORKLOAD, SIMULATED, Plan
-from gauntlet.harness.profile import read_profile
-from gauntlet.harness.spec import Kind, TargetSpec
+from gauntlet.harness.settings.instrumentation import drawn_delays
+from gauntlet.harness.settings.profile import read_profile
+from gauntlet.harness.settings.spec import Kind, TargetSpec
 from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.base import FAILPOINTS, TargetSpecError
 from gauntlet.harness.targets.programs import Program, programs_of, respelled

@@ -23,7 +23,7 @@ from gauntlet.harness.errors import printable
 from gauntlet.harness.hunt.attempt import Outcome, tested_in
 from gauntlet.harness.hunt.symptoms import DAMAGE, Symptom
 from gauntlet.harness.known_bugs.table import BY_REFERENCE, KNOWN_BUGS, SPOILING, KnownBug
-from gauntlet.harness.unseen import Watched, note_access, note_seen
+from gauntlet.harness.runner.unseen import Watched, note_access, note_seen
 from porcupine.search import Verdict
 
 FREQUENT = 3  # runs of a finding, after which it is known what comes with it

@@ -24,8 +24,8 @@ from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.workers import LONGEST, Workers, WorkersLost
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.targets.base import PATIENCE
-from gauntlet.harness.tasks import ended
 from gauntlet.harness.tools.python import python_command
+from gauntlet.harness.tools.tasks import ended
 from gauntlet.harness.tools.watchdog import scratch
 
 try:

@@ -36,9 +36,9 @@ from gauntlet.harness.records.rundir import RunDirectory, read_lines
 from gauntlet.harness.targets import TargetError, TargetOptions, create_target
 from gauntlet.harness.targets.cluster import LocalCluster
 from gauntlet.harness.targets.programs import MemberPlan
-from gauntlet.harness.tasks import ended
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.spawn import Child, spawn
+from gauntlet.harness.tools.tasks import ended
 from gauntlet.workloads.client import ALL, Client, Stream
 from google.protobuf.message import Message
 

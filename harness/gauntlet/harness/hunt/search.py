@@ -21,7 +21,7 @@ from gauntlet.harness.hunt.shrink import Repeats, showing, shrink
 from gauntlet.harness.hunt.symptoms import DAMAGE
 from gauntlet.harness.hunt.workers import Workers
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.tasks import ended
+from gauntlet.harness.tools.tasks import ended
 
 TRIES: Final = 10  # of the smallest run, to say how often it shows the finding
 

@@ -14,7 +14,6 @@ from typing import Any
 from gauntlet.harness.confinement import cleanup
 from gauntlet.harness.confinement.claim import announcement
 from gauntlet.harness.confinement.room import affordable
-from gauntlet.harness.confinement.terms import MIB, disposable_warning
 from gauntlet.harness.engine.observer import Stop, Stopped
 from gauntlet.harness.engine.prepare import prepare
 from gauntlet.harness.errors import HarnessError, counted
@@ -37,6 +36,7 @@ from gauntlet.harness.hunt.workers import Workers, WorkersLost
 from gauntlet.harness.instrumented.build import can_build
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RUNS
+from gauntlet.harness.settings.terms import MIB, disposable_warning
 from gauntlet.harness.tools.cache import ToolError
 from gauntlet.harness.tools.interrupt import answered_by
 from gauntlet.harness.tools.machine import cores, require_linux

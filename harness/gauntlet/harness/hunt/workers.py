@@ -29,10 +29,10 @@ from gauntlet.harness.hunt.report import write_report
 from gauntlet.harness.hunt.script import MEMBERS, write_script
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.targets.base import PATIENCE
-from gauntlet.harness.tasks import readable, shielded
 from gauntlet.harness.tools.launcher import end_with
 from gauntlet.harness.tools.machine import cores
 from gauntlet.harness.tools.python import restore_environment, start_fork_server
+from gauntlet.harness.tools.tasks import readable, shielded
 from gauntlet.harness.tools.watchdog import scratch
 
 LONGEST: Final = 300.0  # seconds that a run may take beside its load, unless members are slow

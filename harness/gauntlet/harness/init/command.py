@@ -10,11 +10,11 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from gauntlet.harness.config import FILE, Config, read_config
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.init import wheel
 from gauntlet.harness.init.settings import with_settings
-from gauntlet.harness.project import (
+from gauntlet.harness.settings.config import FILE, Config, read_config
+from gauntlet.harness.settings.project import (
     FAIL_UNSEEN,
     STORE,
     USE_STORE,
@@ -22,9 +22,9 @@ from gauntlet.harness.project import (
     passed_over,
     store_of,
 )
-from gauntlet.harness.redaction import redact
-from gauntlet.harness.spec import Kind, TargetSpec
+from gauntlet.harness.settings.spec import Kind, TargetSpec
 from gauntlet.harness.targets import TargetOptions, create_target
+from gauntlet.harness.text.redaction import redact
 
 TEMPLATES = Path(__file__).with_name("templates")
 JOBS = {"github": ".github/workflows/gauntlet.yml", "gitlab": ".gitlab/gauntlet.yml"}

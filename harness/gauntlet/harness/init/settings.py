@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from gauntlet.harness.config import FILE, TABLE, Config
 from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.settings.config import FILE, TABLE, Config
 
 _HEADER = re.compile(rf"(?m)^\ufeff?[ \t]*\[ *tool\.{TABLE} *\][^\n]*\n")
 

@@ -16,7 +16,7 @@ from gauntlet.harness.known_bugs import asks, shows, triggers
 from gauntlet.harness.known_bugs.asks import Asks
 from gauntlet.harness.known_bugs.shows import Shows
 from gauntlet.harness.known_bugs.triggers import Trigger
-from gauntlet.harness.spec import Version
+from gauntlet.harness.settings.spec import Version
 
 
 @dataclass(frozen=True, slots=True)

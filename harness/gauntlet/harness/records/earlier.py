@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from gauntlet.harness.records.formats import FIELD
-from gauntlet.harness.spec import Kind, TargetSpec
+from gauntlet.harness.settings.spec import Kind, TargetSpec
 
 CHECKS: Final = ("linearizable", "revisions", "etcd")  # of its only workload, register
 KUBERNETES_CHECKS: Final = ("etcd", "watch")  # of that workload, also in format 2 until plans had `judged_by`

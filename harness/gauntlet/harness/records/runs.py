@@ -24,7 +24,7 @@ from gauntlet.harness.records.rundir import (
     RunFormatError,
 )
 from gauntlet.harness.records.schema import Results, results_of
-from gauntlet.harness.spec import TargetSpec
+from gauntlet.harness.settings.spec import TargetSpec
 
 BROKEN, NOT_JUDGED = "broken", "not judged"
 A_HUNT, HUNT_FILE = "hunt", "hunt.json"  # the state of such a folder, and what marks it

@@ -29,7 +29,7 @@ from gauntlet.harness.relay.calls import Caller, Undecodable
 from gauntlet.harness.relay.exchanges import UNREADABLE
 from gauntlet.harness.relay.http1 import Http1
 from gauntlet.harness.relay.http2 import Http2
-from gauntlet.harness.tasks import ended
+from gauntlet.harness.tools.tasks import ended
 from gauntlet.harness.transport.tls import Tls
 from gauntlet.workloads.client import History
 

@@ -14,8 +14,8 @@ from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Protocol, Self
 
-from gauntlet.harness.confinement.terms import PREFIX
-from gauntlet.harness.spec import Kind, TargetSpec
+from gauntlet.harness.settings.spec import Kind, TargetSpec
+from gauntlet.harness.settings.terms import PREFIX
 from gauntlet.harness.targets.failpoints import Failpoints
 from gauntlet.harness.targets.links import Links
 from gauntlet.harness.tools.cache import ToolError

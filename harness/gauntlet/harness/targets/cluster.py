@@ -28,7 +28,7 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from gauntlet.harness.instrumented.build import Binary
-from gauntlet.harness.instrumented.settings import COUNTERS, SWITCH, counters_file, delay_environment
+from gauntlet.harness.settings.instrumentation import COUNTERS, SWITCH, counters_file, delay_environment
 from gauntlet.harness.targets.base import (
     CLOCK,
     DAMAGED,
@@ -81,10 +81,10 @@ from gauntlet.harness.targets.programs import (
 )
 from gauntlet.harness.targets.short_log import short_log
 from gauntlet.harness.targets.switchboard_client import SwitchboardClient
-from gauntlet.harness.tasks import shielded
 from gauntlet.harness.tools.machine import require_linux
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.spawn import Child, spawn, tail
+from gauntlet.harness.tools.tasks import shielded
 from gauntlet.harness.tools.watchdog import guard_directory
 from gauntlet.harness.toxiproxy.launch import OURS, ToxiproxyServer, ToxiproxySpecError, start_toxiproxy
 from gauntlet.harness.toxiproxy.launch import check_spec as check_toxiproxy

@@ -27,7 +27,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from gauntlet.harness.spec import TargetSpec
+from gauntlet.harness.settings.spec import TargetSpec
 from gauntlet.harness.targets.base import FILES, LOCAL_FILES, TargetOptions, TargetSpecError
 from gauntlet.harness.targets.cluster import LocalCluster, LocalMember
 from gauntlet.harness.targets.foreign import Foreign

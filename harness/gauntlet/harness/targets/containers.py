@@ -43,10 +43,10 @@ from gauntlet.harness.targets.base import (
 from gauntlet.harness.targets.links import CLIENT, PEER, REPLACING, Links
 from gauntlet.harness.targets.programs import MemberPlan, as_spelled, release
 from gauntlet.harness.targets.short_log import short_log
-from gauntlet.harness.tasks import shielded
 from gauntlet.harness.tools.cache import is_program
 from gauntlet.harness.tools.find import etcd_version_in, find_toxiproxy
 from gauntlet.harness.tools.ports import PortPool
+from gauntlet.harness.tools.tasks import shielded
 from gauntlet.harness.toxiproxy.adapter import Toxiproxy, ToxiproxyUnreachable
 
 T = TypeVar("T")

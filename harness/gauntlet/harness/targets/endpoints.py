@@ -25,8 +25,8 @@ from gauntlet.harness.targets.base import (
 from gauntlet.harness.targets.foreign import Foreign
 from gauntlet.harness.targets.links import CLIENT, links_through
 from gauntlet.harness.targets.packets import can_lose_packets
-from gauntlet.harness.tasks import shielded
 from gauntlet.harness.tools.ports import PortPool
+from gauntlet.harness.tools.tasks import shielded
 from gauntlet.harness.tools.undo import needing_repair
 from gauntlet.harness.toxiproxy.launch import OURS, ToxiproxyServer, start_toxiproxy
 from gauntlet.harness.toxiproxy.launch import check_spec as check_toxiproxy

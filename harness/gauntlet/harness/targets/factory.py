@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pkgutil import resolve_name
 
-from gauntlet.harness.redaction import remember_arguments
-from gauntlet.harness.spec import Kind, TargetSpec
+from gauntlet.harness.settings.own_targets import load_own_target
+from gauntlet.harness.settings.spec import Kind, TargetSpec
 from gauntlet.harness.targets.base import Target, TargetOptions, TargetSpecError
 from gauntlet.harness.targets.cluster import LocalCluster
 from gauntlet.harness.targets.commands import CommandCluster
@@ -13,6 +13,7 @@ from gauntlet.harness.targets.containers import ContainerCluster
 from gauntlet.harness.targets.endpoints import EndpointsTarget
 from gauntlet.harness.targets.programs import programs_of
 from gauntlet.harness.targets.proxies import ProxiedTarget
+from gauntlet.harness.text.redaction import remember_arguments
 
 
 def create_target(spec: str, options: TargetOptions) -> Target:
@@ -29,6 +30,12 @@ def create_target(spec: str, options: TargetOptions) -> Target:
         raise TargetSpecError(parsed.mistake)
     if parsed.proxy:
         return ProxiedTarget(spec, options, create_target(parsed.members, options))
+    if parsed.own_class:
+        try:
+            own: Target = load_own_target(parsed.own_class, Target)(spec, options)
+        except ValueError as error:
+            raise TargetSpecError(str(error)) from error
+        return own
     match parsed.kind:
         case Kind.SIMULATED:  # by name, because the simulator runs the node, which the harness does not know
             name = "etcd.target:SimulatedEtcd" if parsed.simulated_etcd else "target:SimulatedTarget"

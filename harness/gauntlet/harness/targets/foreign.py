@@ -10,7 +10,7 @@ import re
 from typing import Final
 
 from gauntlet.api.errors import Code, RpcError
-from gauntlet.harness.confinement.terms import PREFIX, probe_key
+from gauntlet.harness.settings.terms import PREFIX, probe_key
 from gauntlet.harness.targets.base import Member
 
 # What a member says that has been reached, and was refused by its users or its quota, not by its health.

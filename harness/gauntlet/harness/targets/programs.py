@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from gauntlet.harness.instrumented.build import Binary, Build, is_checkout
-from gauntlet.harness.spec import Kind, TargetSpec, Version
+from gauntlet.harness.settings.spec import Kind, TargetSpec, Version
 from gauntlet.harness.targets.base import TargetError, TargetOptions, TargetSpecError
 from gauntlet.harness.tools.build import WITH_FAILPOINTS, check_version, install_with_failpoints
 from gauntlet.harness.tools.cache import ToolError, cached

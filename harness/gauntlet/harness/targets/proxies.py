@@ -21,8 +21,8 @@ from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
 
 from gauntlet.api.errors import PERMISSION_DENIED, USER_EMPTY, RpcError
-from gauntlet.harness.confinement.terms import probe_key
 from gauntlet.harness.instrumented.build import Binary
+from gauntlet.harness.settings.terms import probe_key
 from gauntlet.harness.targets.base import (
     NETWORK,
     Member,
@@ -32,9 +32,9 @@ from gauntlet.harness.targets.base import (
     TargetOptions,
 )
 from gauntlet.harness.targets.programs import program
-from gauntlet.harness.tasks import shielded
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.spawn import Child, spawn, tail
+from gauntlet.harness.tools.tasks import shielded
 from gauntlet.harness.transport.tls import Tls
 
 if TYPE_CHECKING:

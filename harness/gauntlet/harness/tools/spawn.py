@@ -23,7 +23,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import ClassVar
 
-from gauntlet.harness.redaction import redact
+from gauntlet.harness.text.redaction import redact
 from gauntlet.harness.tools.python import python_command
 from gauntlet.harness.tools.watchdog import guard_group, signal_group
 

@@ -28,7 +28,7 @@ from typing import BinaryIO
 
 import msgspec
 from gauntlet.harness.errors import printable
-from gauntlet.harness.redaction import REDACTED, redact
+from gauntlet.harness.text.redaction import REDACTED, redact
 from gauntlet.harness.tools.watchdog import guard_undo
 
 _unreported: list[Undo] = []

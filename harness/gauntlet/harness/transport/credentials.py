@@ -18,9 +18,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, Self
 
-from gauntlet.harness.config import MAX_MIB, path_from, read_toml
 from gauntlet.harness.errors import HarnessError, unknown
-from gauntlet.harness.redaction import remember
+from gauntlet.harness.settings.config import MAX_MIB, path_from, read_toml
+from gauntlet.harness.text.redaction import remember
 from gauntlet.harness.transport.tls import Tls
 
 NAMES: Final = ("cacert", "cert", "key", "user", "password")

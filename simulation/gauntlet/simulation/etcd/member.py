@@ -7,7 +7,7 @@ import re
 from collections import Counter
 from collections.abc import Callable
 
-from gauntlet.harness.instrumented.settings import delay_environment
+from gauntlet.harness.settings.instrumentation import delay_environment
 from gauntlet.harness.targets.base import DAMAGED, MENDED, TargetError, TargetOptions
 from gauntlet.harness.targets.data import Damage, data_of, flip_bit
 from gauntlet.harness.targets.joining import ATTEMPT_LINES, was_turned_away

@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import cast
 
 from gauntlet.harness.instrumented.build import Binary
-from gauntlet.harness.instrumented.settings import goroutines_file
+from gauntlet.harness.settings.instrumentation import goroutines_file
 from gauntlet.harness.targets.base import (
     PROGRAMS,
     TRACED,

@@ -155,7 +155,7 @@ def bench(
     from gauntlet.harness.bench.results import Results
     from gauntlet.harness.bench.text import as_markdown, as_text
     from gauntlet.harness.bench.timed import TIMED
-    from gauntlet.harness.tasks import run_until_interrupted
+    from gauntlet.harness.tools.tasks import run_until_interrupted
     from gauntlet.harness.tools.watchdog import scratch
 
     if not (delay_ms := round(delay * 1000, 6)).is_integer():

@@ -15,7 +15,7 @@ from gauntlet.harness.cli.values import a_file
 from gauntlet.harness.engine.blame import in_a_line
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.formats import OUTPUT_FORMAT
-from gauntlet.harness.spec import Version
+from gauntlet.harness.settings.spec import Version
 
 if TYPE_CHECKING:
     from gauntlet.harness.hunt.bisect import Bisection

@@ -14,9 +14,9 @@ from gauntlet.harness.cli.commands.run import no_config
 from gauntlet.harness.cli.help import command
 from gauntlet.harness.cli.options import cluster, plan_options, result_as_json
 from gauntlet.harness.cli.terminal.as_json import print_json
-from gauntlet.harness.confinement.terms import Terms
 from gauntlet.harness.errors import HarnessError, printable
-from gauntlet.harness.spec import TargetSpec
+from gauntlet.harness.settings.spec import TargetSpec
+from gauntlet.harness.settings.terms import Terms
 
 if TYPE_CHECKING:
     from gauntlet.harness.targets.endpoints import EndpointsTarget
@@ -36,7 +36,7 @@ def cleanup(target: str, prefix: str, credentials: str, as_json: bool) -> int:
     from gauntlet.api.errors import RpcError
     from gauntlet.harness.targets import TargetOptions
     from gauntlet.harness.targets.endpoints import EndpointsTarget
-    from gauntlet.harness.tasks import run_until_interrupted
+    from gauntlet.harness.tools.tasks import run_until_interrupted
     from gauntlet.harness.tools.undo import needing_repair
 
     if not (spec := TargetSpec.parse(target)).external:

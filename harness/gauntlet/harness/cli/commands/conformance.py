@@ -18,16 +18,16 @@ from gauntlet.harness.cli.options import TERMS, plan_options, seed_option
 from gauntlet.harness.cli.terminal.as_json import print_json
 from gauntlet.harness.cli.terminal.layout import say
 from gauntlet.harness.cli.values import a_file, at_least_one
-from gauntlet.harness.confinement.terms import Terms, withheld
 from gauntlet.harness.errors import HarnessError, printable, unknown
 from gauntlet.harness.plan import option_of
-from gauntlet.harness.redaction import redact
-from gauntlet.harness.spec import TargetSpec
+from gauntlet.harness.settings.spec import TargetSpec
+from gauntlet.harness.settings.terms import Terms, withheld
+from gauntlet.harness.text.redaction import redact
 from gauntlet.harness.tools.interrupt import answered_by, interrupted
 
 if TYPE_CHECKING:
     from gauntlet.harness.conformance.case import Case
-    from gauntlet.harness.profile import Profile
+    from gauntlet.harness.settings.profile import Profile
 
 PRINTED = Path("-")  # as the file of --json
 
@@ -96,8 +96,8 @@ def conformance(
     from gauntlet.harness.conformance.page import as_html
     from gauntlet.harness.conformance.report import as_json, as_text
     from gauntlet.harness.conformance.runner import JOBS, Result, run_suite
-    from gauntlet.harness.profile import read_profile
-    from gauntlet.harness.tasks import run_until_interrupted
+    from gauntlet.harness.settings.profile import read_profile
+    from gauntlet.harness.tools.tasks import run_until_interrupted
     from rich.console import Console
 
     differences = read_profile(profile)

@@ -15,7 +15,7 @@ from gauntlet.harness.cli.options import FIELDS, output, plan_options, result_as
 from gauntlet.harness.cli.terminal.layout import near, say, width_of
 from gauntlet.harness.cli.values import Duration, a_file, at_least_one
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.spec import TargetSpec
+from gauntlet.harness.settings.spec import TargetSpec
 
 if TYPE_CHECKING:
     from gauntlet.harness.instrumented.patch import Patch

@@ -118,7 +118,7 @@ def execute(plan: Plan, out: Path | None, verbose: bool, as_json: bool, page: Li
     from rich.console import Console
 
     if plan.profile:  # the first line and the directory name its workload
-        from gauntlet.harness.profile import read_profile
+        from gauntlet.harness.settings.profile import read_profile
 
         plan = read_profile(plan.profile).applied_to(plan)
     keep_little_free_memory()

@@ -17,11 +17,11 @@ from gauntlet.harness.cli.terminal.as_json import print_json
 from gauntlet.harness.cli.terminal.layout import near, say
 from gauntlet.harness.cli.values import Duration, a_file
 from gauntlet.harness.errors import HarnessError, counted
-from gauntlet.harness.instrumented.settings import goroutines_file
 from gauntlet.harness.plan import SIMULATED, Plan, describe_target
-from gauntlet.harness.project import simulated_store
 from gauntlet.harness.records.rundir import RUNS, RunDirectory
-from gauntlet.harness.spec import Kind, TargetSpec
+from gauntlet.harness.settings.instrumentation import goroutines_file
+from gauntlet.harness.settings.project import simulated_store
+from gauntlet.harness.settings.spec import Kind, TargetSpec
 
 FOUND, UNDECIDED = 1, 2
 

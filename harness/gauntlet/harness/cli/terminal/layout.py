@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import IO
 
 from gauntlet.harness.errors import printable
-from gauntlet.harness.redaction import redact
+from gauntlet.harness.text.redaction import redact
 
 WIDEST = 100  # columns; longer lines are hard to read
 

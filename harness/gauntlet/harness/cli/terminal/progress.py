@@ -21,8 +21,8 @@ from gauntlet.harness.cli.terminal.layout import near
 from gauntlet.harness.engine.observer import Observer, View
 from gauntlet.harness.errors import printable
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.redaction import redact
-from gauntlet.harness.spec import Kind
+from gauntlet.harness.settings.spec import Kind
+from gauntlet.harness.text.redaction import redact
 from rich.console import Console, Group
 from rich.live import Live
 from rich.progress_bar import ProgressBar

@@ -13,10 +13,10 @@ from gauntlet.harness.cli.terminal.layout import command, folded, near, width_of
 from gauntlet.harness.errors import counted
 from gauntlet.harness.faults.triggered import NEVER_AROSE
 from gauntlet.harness.instrumented.coverage import PROFILE, Profile
-from gauntlet.harness.instrumented.settings import instrumentation
 from gauntlet.harness.records.schema import Results, faults_of, members_of
 from gauntlet.harness.report.words import all_valid, epoch_words
 from gauntlet.harness.run import RunResult
+from gauntlet.harness.settings.instrumentation import instrumentation
 from porcupine.search import Verdict
 from rich.console import Console
 from rich.text import Text

@@ -26,7 +26,7 @@ from gauntlet.harness.conformance.random.paste import case_source
 from gauntlet.harness.conformance.random.side import Side
 from gauntlet.harness.conformance.random.steps import AnyStep, is_compaction
 from gauntlet.harness.conformance.talk import ALL
-from gauntlet.harness.spec import TargetSpec
+from gauntlet.harness.settings.spec import TargetSpec
 from gauntlet.harness.targets.base import TargetSpecError
 from google.protobuf.message import Message
 from hypothesis import HealthCheck, Phase, Verbosity, seed, settings

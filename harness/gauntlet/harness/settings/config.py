@@ -24,7 +24,7 @@ from typing import Any
 
 from gauntlet.api.go_text import parse_duration
 from gauntlet.harness.errors import HarnessError, unknown
-from gauntlet.harness.redaction import redact
+from gauntlet.harness.text.redaction import redact
 
 FILE = "pyproject.toml"
 MAX_MIB = 16

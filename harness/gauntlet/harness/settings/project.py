@@ -14,7 +14,8 @@ from dataclasses import fields
 from pathlib import Path
 from typing import Any, Final
 
-from gauntlet.harness.config import (
+from gauntlet.harness.plan import Plan, option_of
+from gauntlet.harness.settings.config import (
     FILE,
     TABLE,
     Config,
@@ -25,8 +26,7 @@ from gauntlet.harness.config import (
     read_toml,
     shown,
 )
-from gauntlet.harness.plan import Plan, option_of
-from gauntlet.harness.spec import Kind, TargetSpec
+from gauntlet.harness.settings.spec import Kind, TargetSpec
 
 STORE: Final = "store"
 PROFILE: Final = "profile"

@@ -12,10 +12,10 @@ from collections.abc import Callable
 from pathlib import Path
 
 from gauntlet.checkers.explain.story import in_words
-from gauntlet.harness.apart import names_a_class, start_judging
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import results_of
-from gauntlet.harness.tasks import shielded
+from gauntlet.harness.runner.apart import names_a_class, start_judging
+from gauntlet.harness.tools.tasks import shielded
 from gauntlet.harness.tools.watchdog import scratch
 from porcupine.search import Verdict
 

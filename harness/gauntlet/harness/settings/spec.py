@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from difflib import get_close_matches
 from enum import StrEnum
 from functools import cache
 from typing import Final, NamedTuple
 
 from gauntlet.harness.errors import unknown
+from gauntlet.harness.settings.features import Features
+from gauntlet.harness.settings.own_targets import accepted_options, split_own_target
 
 # What `etcd:3.6` stands for: the newest patch releases that Gauntlet has been run against.
 NEWEST: Final = {"3.4": "3.4.23", "3.5": "3.5.36", "3.6": "3.6.17", "3.7": "3.7.4"}
@@ -50,6 +52,17 @@ class Kind(StrEnum):
     ENDPOINTS = "endpoints"
 
 
+_PROCESSES: Final = Features(local_processes=True, takes_flags=True, takes_env=True, takes_tls=True)
+_FEATURES: Final = {
+    Kind.REFERENCE: _PROCESSES,
+    Kind.ETCD: _PROCESSES,
+    Kind.SIMULATED: Features(virtual_time=True, takes_flags=True, takes_env=True),
+    Kind.COMMAND: Features(local_processes=True, any_program=True, takes_env=True),
+    Kind.DOCKER: Features(takes_flags=True, takes_env=True),
+    Kind.ENDPOINTS: Features(managed=False),
+}
+
+
 @dataclass(frozen=True, slots=True)
 class TargetSpec:
     """`[proxy:[PROXY[@PROGRAM]:]]KIND[:ARGUMENT]`. `members` is the text without the proxy."""
@@ -60,6 +73,7 @@ class TargetSpec:
     argument: str
     proxy: str  # grpc, gateway, or empty
     proxy_program: str
+    own_class: str = ""  # `module:Class` of a user's own target, which has no kind
 
     @staticmethod
     @cache
@@ -71,7 +85,30 @@ class TargetSpec:
         known = word in {*Kind} and bool(colon) != (word in (Kind.REFERENCE, Kind.SIMULATED))
         known = known or members.startswith("simulated:etcd:")
         proxy = (found[1] or "grpc", _program(found[2] or Kind.REFERENCE)) if found else ("", "")
+        if word not in {*Kind} and (own := split_own_target(members)):
+            return TargetSpec(text, members, None, own[1], *proxy, own_class=own[0])
         return TargetSpec(text, members, Kind(word) if known else None, argument, *proxy)
+
+    @property
+    def features(self) -> Features:
+        """What the rest of the harness needs to know of this kind of target."""
+        if self.kind is None:
+            accepted = accepted_options(self.own_class)
+            features = Features(
+                any_program=True,
+                takes_flags="flags" in accepted,
+                takes_env="env" in accepted,
+                takes_tls="tls" in accepted,
+            )
+        else:
+            features = _FEATURES[self.kind]
+        if self.kind is Kind.COMMAND:
+            features = replace(features, takes_flags=self.takes_flags)
+        if self.simulated_etcd:
+            features = replace(features, controls_goroutines=True)
+        if self.proxy:
+            features = replace(features, behind_proxy=True, forwards_progress=self.proxy != "grpc")
+        return features
 
     @property
     def simulated(self) -> bool:
@@ -169,7 +206,7 @@ class TargetSpec:
         word, rest = re.split("[:@]", self.members)[0], self.argument
         if self.proxy and self.simulated:
             return f"{self.text}: simulated members have no address that a proxy could dial"
-        if self.kind is not None:
+        if self.kind is not None or self.own_class:
             return None
         if self.proxy and word in ("", "proxy"):
             return (

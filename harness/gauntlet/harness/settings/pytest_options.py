@@ -4,7 +4,7 @@ The mark takes every field of a plan (plan.py). What it says counts, then the co
 and the others of `OPTIONS`), then the ini options of the same names, then the project's `store` (project.py).
 --gauntlet-override-marks puts the command line first. The summary names every setting that did not apply.
 
-A permission (confinement/terms.py) is the exception: it holds only for the target that was named beside it.
+A permission (settings/terms.py) is the exception: it holds only for the target that was named beside it.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 if TYPE_CHECKING:
-    from gauntlet.harness.config import Config
+    from gauntlet.harness.settings.config import Config
 
 
 def _duration(text: str) -> float:
-    from gauntlet.harness.config import seconds
+    from gauntlet.harness.settings.config import seconds
 
     try:
         return seconds(text)
@@ -85,8 +85,8 @@ def passed_over_by(
     request: pytest.FixtureRequest, target: str | None, named: bool = False, ini_counts: bool = True
 ) -> list[str]:
     """The project's settings that do not apply to a test of this target. named: by the test or its caller."""
-    from gauntlet.harness import project
-    from gauntlet.harness.config import read_config
+    from gauntlet.harness.settings import project
+    from gauntlet.harness.settings.config import read_config
 
     config, table, target = request.config, project_table(request.config), target or "reference"
     notes, read = [], (project.STORE, project.PROFILE, project.FAIL_UNSEEN, "target")
@@ -114,7 +114,7 @@ def passed_over_by(
 def merged(config: pytest.Config, marks: Sequence[Mapping[str, Any]]) -> tuple[dict[str, Any], list[str]]:
     """The values for a test with these marks, and a sentence for each setting that does not apply to it.
     The closest mark comes last."""
-    from gauntlet.harness.confinement.terms import withheld
+    from gauntlet.harness.settings.terms import withheld
 
     overrides = setting(config, "override_marks")
     typed_target, own_target = config.getoption("gauntlet_target"), _own_target(config)
@@ -149,8 +149,8 @@ def merged(config: pytest.Config, marks: Sequence[Mapping[str, Any]]) -> tuple[d
 def for_conformance(config: pytest.Config) -> tuple[dict[str, Any], list[str]]:
     """The values for the conformance cases, and a sentence for each setting that does not apply to them.
     Their target is --gauntlet-target, the variable GAUNTLET_TARGET, the project's `store` or the node."""
-    from gauntlet.harness import project
-    from gauntlet.harness.config import read_config
+    from gauntlet.harness.settings import project
+    from gauntlet.harness.settings.config import read_config
 
     named = config.getoption("gauntlet_target", None) or os.environ.get("GAUNTLET_TARGET")
     table = project.check_table(read_config(config.invocation_params.dir))
@@ -182,7 +182,7 @@ def _configured_for(
 ) -> tuple[dict[str, Any], list[str]]:
     """Returns the settings without the permissions that are not for `target`, and a sentence for each of
     those. A permission without a target beside it is for `default_target`."""
-    from gauntlet.harness.confinement.terms import PERMISSIONS, withheld
+    from gauntlet.harness.settings.terms import PERMISSIONS, withheld
 
     given, ignored = _all_settings(config), []
     for name in PERMISSIONS:
@@ -194,7 +194,7 @@ def _configured_for(
 
 
 def _not_carried_over(permission: str, target: str) -> str:
-    from gauntlet.harness.redaction import redact
+    from gauntlet.harness.text.redaction import redact
 
     return f"{permission} does not carry over to another target, {redact(target)}"
 
@@ -244,7 +244,7 @@ def _expanded(config: pytest.Config, arguments: Sequence[str]) -> list[str]:
 
 def _target_among(config: pytest.Config, arguments: Sequence[str]) -> str | None:
     """Returns the target of --gauntlet-target, or else of `-o gauntlet_target=`."""
-    from gauntlet.harness.project import target_from
+    from gauntlet.harness.settings.project import target_from
 
     parser = ArgumentParser(add_help=False, allow_abbrev=False)
     parser.add_argument(option_name("target"), dest="target")
@@ -258,7 +258,7 @@ def _target_among(config: pytest.Config, arguments: Sequence[str]) -> str | None
 
 def _target_of_the_file(config: pytest.Config) -> str | None:
     """Returns what `_own_target` would if no `-o` replaced it."""
-    from gauntlet.harness.project import pytest_settings, store_of, target_from
+    from gauntlet.harness.settings.project import pytest_settings, store_of, target_from
 
     if config.inipath and (target := pytest_settings(config.inipath).get("gauntlet_target")):
         return target_from(config.inipath.parent, str(target))
@@ -272,7 +272,7 @@ def _all_settings(config: pytest.Config) -> dict[str, Any]:
             try:
                 given[name] = NUMBERS.get(name, str)(value)
             except (ValueError, ArgumentTypeError):
-                from gauntlet.harness.config import ConfigError
+                from gauntlet.harness.settings.config import ConfigError
 
                 raise ConfigError(f"gauntlet_{name} takes {_KINDS[NUMBERS[name]]}, not {value!r}") from None
     if target := config.getoption("gauntlet_target") or _own_target(config):
@@ -287,7 +287,7 @@ def _all_settings(config: pytest.Config) -> dict[str, Any]:
 
 def _own_target(config: pytest.Config) -> str | None:
     """That of the ini file, or else the project's store. HarnessError."""
-    from gauntlet.harness.project import store_of, target_from
+    from gauntlet.harness.settings.project import store_of, target_from
 
     if target := _ini(config, "target"):
         return target_from(config.inipath.parent, target) if config.inipath else str(target)
@@ -296,7 +296,7 @@ def _own_target(config: pytest.Config) -> str | None:
 
 def _own_profile(config: pytest.Config) -> str | None:
     """That of the ini file, or else the project's."""
-    from gauntlet.harness.project import profile_of
+    from gauntlet.harness.settings.project import profile_of
 
     if name := _ini(config, "profile"):
         beside = config.inipath.parent / name if config.inipath else Path(name)
@@ -306,8 +306,8 @@ def _own_profile(config: pytest.Config) -> str | None:
 
 def project_table(config: pytest.Config) -> Config:
     """[tool.gauntlet], from pytest's root upwards, or else from where it was started. HarnessError."""
-    from gauntlet.harness.config import read_config
-    from gauntlet.harness.project import check_table
+    from gauntlet.harness.settings.config import read_config
+    from gauntlet.harness.settings.project import check_table
 
     found = read_config(config.rootpath)
     return check_table(found if found.path else read_config(config.invocation_params.dir))
@@ -327,7 +327,7 @@ def _ini(config: pytest.Config, name: str) -> Any:
     try:
         return config.getini(f"gauntlet_{name}")
     except (TypeError, pytest.UsageError):
-        from gauntlet.harness.project import pytest_settings
+        from gauntlet.harness.settings.project import pytest_settings
 
         if name in SWITCHES or config.inipath is None:
             raise

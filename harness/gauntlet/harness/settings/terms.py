@@ -15,8 +15,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from gauntlet.harness.redaction import redact
-from gauntlet.harness.spec import TargetSpec
+from gauntlet.harness.settings.spec import TargetSpec
+from gauntlet.harness.text.redaction import redact
 
 PREFIX: Final = "/gauntlet"
 WRITE_BUDGET: Final = 64.0  # MiB

@@ -1,7 +1,7 @@
 """Checks a run in a process of its own. A history is millions of small objects, and a process that has held
 many histories in turn keeps more and more of their memory.
 
-    python -m gauntlet.harness.apart DIRECTORY [--no-report]
+    python -m gauntlet.harness.runner.apart DIRECTORY [--no-report]
 """
 
 from __future__ import annotations

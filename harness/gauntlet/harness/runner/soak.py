@@ -13,8 +13,6 @@ from functools import partial
 
 from gauntlet.api.memory import return_free_memory
 from gauntlet.harness.analysis.pipeline import judge
-from gauntlet.harness.apart import judge_apart, names_a_class
-from gauntlet.harness.early_check import check_early
 from gauntlet.harness.engine.epoch import Epoch, Epochs
 from gauntlet.harness.engine.epoch import NewLogs as NewLogs
 from gauntlet.harness.engine.epochs import needs_new_clusters
@@ -24,9 +22,11 @@ from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.known_bugs.table import LASTING
 from gauntlet.harness.records.rundir import INTERRUPTED, SPOILED_BY, RunDirectory
 from gauntlet.harness.records.schema import members_of, results_of
+from gauntlet.harness.runner.apart import judge_apart, names_a_class
+from gauntlet.harness.runner.early_check import check_early
 from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.data import remove_data
-from gauntlet.harness.tasks import ended, shielded
+from gauntlet.harness.tools.tasks import ended, shielded
 from porcupine.search import Verdict
 
 CHECKED_EARLY = 10.0  # seconds of load, from which on a second check is worth its cost

@@ -22,9 +22,9 @@ from typing import Final, NamedTuple
 
 import msgspec
 from gauntlet.checkers.traits import MEANINGS, Trait
-from gauntlet.harness.config import ConfigError, read_toml
 from gauntlet.harness.errors import unknown
 from gauntlet.harness.plan import Plan
+from gauntlet.harness.settings.config import ConfigError, read_toml
 
 
 class Api(NamedTuple):

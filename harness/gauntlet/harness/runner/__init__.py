@@ -1,0 +1,1 @@
+"""Takes a run through its clusters and epochs, and checks it as it goes."""
