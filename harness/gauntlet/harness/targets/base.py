@@ -161,7 +161,15 @@ class Member:
 
     @property
     def pid(self) -> int | None:
-        """The process ID, or None if the member has no local process."""
+        """A number that differs after each restart, or None while the member is down or has no process.
+
+        Containers and simulated members count their starts here, so never signal it: see `host_pid`.
+        """
+        return None
+
+    @property
+    def host_pid(self) -> int | None:
+        """The ID of the member's process on this machine, or None if it has none here."""
         return None
 
     @property

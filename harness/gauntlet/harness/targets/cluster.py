@@ -81,7 +81,6 @@ from gauntlet.harness.targets.programs import (
 )
 from gauntlet.harness.targets.short_log import short_log
 from gauntlet.harness.targets.switchboard_client import SwitchboardClient
-from gauntlet.harness.tools.machine import require_linux
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.spawn import Child, spawn, tail
 from gauntlet.harness.tools.tasks import shielded
@@ -137,6 +136,10 @@ class LocalMember(Member):
     @property
     def pid(self) -> int | None:
         return self._child.pid if self._child is not None and self._child.returncode is None else None
+
+    @property
+    def host_pid(self) -> int | None:
+        return self.pid
 
     @property
     def running(self) -> bool:
@@ -467,8 +470,6 @@ class LocalCluster(Target):
                 raise MemberDied(member.died, detail="\n".join(member.log_tail()))
 
     async def start(self) -> None:
-        if self.options.proxied:  # the switchboard asks Linux which member has dialed
-            require_linux(self.name)
         self.options.directory.mkdir(parents=True, exist_ok=True)
         await asyncio.to_thread(self.prepare)
         self._unguard = guard_directory(self.options.directory, shorten_data)
