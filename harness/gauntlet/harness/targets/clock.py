@@ -31,7 +31,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from gauntlet.harness.targets.base import TargetError
-from gauntlet.harness.targets.proc import may_trace_children
+from gauntlet.harness.targets.proc import missing_for_attaching
 
 # Machine code, of which tests/harness/targets/clock.s is the source. Before it come four numbers (_SETTING).
 _CODE: Final = bytes.fromhex(
@@ -60,8 +60,6 @@ class _Vdso(NamedTuple):
 @cache
 def _vdso() -> _Vdso | None:
     """None where ours does not fit it, or may not be written."""
-    if sys.platform != "linux" or platform.machine() != "x86_64" or sys.maxsize < 1 << 32:
-        return None
     try:
         library = ctypes.CDLL("linux-vdso.so.1")
         start, end = _place(os.getpid())
@@ -82,9 +80,19 @@ def _vdso() -> _Vdso | None:
     return _Vdso(functions, {at: content[at : at + _JUMP.size] for at in functions}, room)
 
 
+def missing_for_clocks() -> str | None:
+    """Returns what this machine lacks to change the clocks of a member, or None."""
+    if sys.platform != "linux" or platform.machine() != "x86_64" or sys.maxsize < 1 << 32:
+        return "Linux on x86-64"
+    if missing := missing_for_attaching():
+        return missing
+    if _vdso() is None:
+        return "a kernel that lets Gauntlet patch a member's vDSO"
+    return None
+
+
 def can_set_clock() -> bool:
-    """Of processes that we have started."""
-    return may_trace_children() and _vdso() is not None
+    return missing_for_clocks() is None
 
 
 class Clock:
@@ -101,9 +109,10 @@ class Clock:
     async def show(self, pid: int, paused: Callable[[], bool] = lambda: False) -> None:
         """Makes the process read it; TargetError when that is gone. It stands still meanwhile, and afterwards
         if somebody has it `paused` then."""
+        if missing := missing_for_clocks():
+            raise TargetError(f"changing a clock needs {missing}")
         vdso = _vdso()
-        if vdso is None:
-            raise TargetError("clocks cannot be changed here")
+        assert vdso is not None
         try:
             try:
                 await _until_outside(pid, vdso, rewritten=not self.right)

@@ -2,7 +2,7 @@
 knows what was not synced when the power fails.
 
 Nothing else of the machine notices, and it needs neither root nor another kernel. Where strace may not do it
-(`can_trace`) the target does not offer it.
+(`missing_for_tracing`) the target does not offer it.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from random import Random
 from gauntlet.harness.targets import trace
 from gauntlet.harness.targets.base import DiskCounts, TargetError
 from gauntlet.harness.targets.clock import of_threads, stands
-from gauntlet.harness.targets.proc import may_trace_children
+from gauntlet.harness.targets.proc import missing_for_attaching
 from gauntlet.harness.targets.unsynced import in_words
 from gauntlet.harness.tools.spawn import Child, launching, spawn
 
@@ -31,9 +31,17 @@ _SECONDS = 20.0  # for anything
 _SOON = 2.0  # until a process without syncs loses its power
 
 
+def missing_for_tracing() -> str | None:
+    """Returns what this machine lacks to change a member's system calls with strace, or None."""
+    if missing := missing_for_attaching():
+        return missing
+    if shutil.which("strace") is None:
+        return "strace"
+    return None
+
+
 def can_trace() -> bool:
-    """Is strace there, and allowed to look at other processes of ours?"""
-    return shutil.which("strace") is not None and may_trace_children()
+    return missing_for_tracing() is None
 
 
 class Disk:

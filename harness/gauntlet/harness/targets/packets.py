@@ -77,16 +77,24 @@ def senders(processes: Iterable[int], ends: Collection[End]) -> dict[int, Sender
 
 
 @cache
-def can_lose_packets() -> bool:
-    """It is tried: newer kernels let only root put a filter on TCP, and containers may lend no sockets."""
+def missing_for_packet_loss() -> str | None:
+    """Returns what this machine lacks to drop packets, or None.
+
+    It tries on a socket of its own: newer kernels let only root filter TCP, and a container may forbid
+    pidfd_getfd(2).
+    """
     if sys.platform != "linux":
-        return False
+        return "Linux"
     try:
         with socket.socket() as tried, _borrowed(os.getpid(), tried.fileno()) as again:
             _filter(again, 0)
     except OSError:
-        return False
-    return True
+        return "permission to filter TCP"
+    return None
+
+
+def can_lose_packets() -> bool:
+    return missing_for_packet_loss() is None
 
 
 def _filter(where: socket.socket, percent: float) -> None:

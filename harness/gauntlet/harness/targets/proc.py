@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -10,6 +11,18 @@ from pathlib import Path
 _PTRACE_SCOPE = Path("/proc/sys/kernel/yama/ptrace_scope")
 _OWN_STATUS = Path("/proc/self/status")
 _CAP_SYS_PTRACE = 1 << 19
+
+
+def missing_for_attaching() -> str | None:
+    """Returns what this machine lacks to attach to a member as a debugger does, or None.
+
+    Like every `missing_for_` function, it returns a noun phrase that completes "The fault needs ...".
+    """
+    if sys.platform != "linux":
+        return "Linux"
+    if not may_trace_children():
+        return "permission to trace the members (see kernel.yama.ptrace_scope)"
+    return None
 
 
 def may_trace_children() -> bool:
