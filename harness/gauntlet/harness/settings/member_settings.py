@@ -1,0 +1,303 @@
+"""Reads a member's etcd settings from its flags, its variables and its config file, as etcd does.
+
+The rules come from etcd's `etcdmain/config.go` and `pkg/flags`, and from Go's package `flag`:
+
+1. A flag has one or two dashes. Its value follows `=` or is the next word. A boolean takes no next word.
+2. The last of several flags wins. Feature gates add up.
+3. `ETCD_MAX_TXN_OPS` stands for `--max-txn-ops`, unless it is empty. etcd refuses to start with both.
+4. With a config file, etcd ignores all other flags and variables.
+
+A setting is named like its flag, without dashes in front and without `experimental-`. Nothing here rejects a
+value, because that is up to the member. A value that cannot be read is unknown, which is None.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, NamedTuple, TypeVar
+
+from gauntlet.api.go_text import parse_bool, parse_duration
+from gauntlet.harness.settings.spec import Kind, TargetSpec
+
+T = TypeVar("T")
+
+ELECTION_MS: Final = 1000  # etcd's default
+
+# These two sets cover etcd 3.4 to 3.7.
+_BOOLEANS: Final = frozenset(
+    """
+    auto-tls client-cert-auth compact-hash-check-enabled debug discovery-insecure-skip-tls-verify
+    discovery-insecure-transport enable-distributed-tracing enable-grpc-gateway enable-lease-checkpoint
+    enable-lease-checkpoint-persist enable-log-rotation enable-pprof enable-v2 force-new-cluster
+    initial-corrupt-check initial-election-tick-advance memory-mlock next-cluster-version-compatible
+    peer-auto-tls peer-client-cert-auth peer-skip-client-san-verification pre-vote socket-reuse-address
+    socket-reuse-port stop-grpc-service-on-defrag strict-reconfig-check txn-mode-write-with-shared-buffer
+    unsafe-no-fsync version
+    """.split()  # noqa: SIM905
+)
+_ONCE_EXPERIMENTAL: Final = frozenset(
+    """
+    backend-bbolt-freelist-type bootstrap-defrag-threshold-megabytes compact-hash-check-enabled
+    compact-hash-check-time compaction-batch-limit compaction-sleep-interval corrupt-check-time
+    distributed-tracing-address distributed-tracing-instance-id distributed-tracing-sampling-rate
+    distributed-tracing-service-name downgrade-check-time enable-distributed-tracing enable-lease-checkpoint
+    enable-lease-checkpoint-persist enable-v2v3 initial-corrupt-check max-learners memory-mlock
+    peer-skip-client-san-verification snapshot-catchup-entries stop-grpc-service-on-defrag
+    txn-mode-write-with-shared-buffer warning-apply-duration warning-unary-request-duration
+    watch-progress-notify-interval
+    """.split()  # noqa: SIM905
+)
+_FLAG: Final = re.compile(r"--?([A-Za-z][\w.-]*)(?:=(.*))?", re.DOTALL)
+_VARIABLE: Final = re.compile(r"ETCD_([A-Z0-9_]+)")
+_FOR_ONE_MEMBER: Final = re.compile(r"(m\d+):(.*)", re.DOTALL)
+_TLS_SECTIONS: Final = {"client-transport-security": "", "peer-transport-security": "peer-"}
+
+
+class Flag(NamedTuple):
+    """One flag of a command line. `words` are the one or two words in which it was written."""
+
+    setting: str
+    value: str
+    words: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class MemberSettings:
+    """The settings that one member is seen to get. `values` has their texts, which may hold secrets.
+
+    The typed readers return their default for a setting that is not given, and None for an unknown one.
+    """
+
+    values: Mapping[str, str]
+    config_file: str = ""
+    unreadable: bool = False
+    """The config file could not be read, so every setting is unknown."""
+
+    def integer(self, setting: str, default: int | None = None) -> int | None:
+        return self._read(setting, _parse_integer, default)
+
+    def boolean(self, setting: str, default: bool | None = None) -> bool | None:
+        return self._read(setting, parse_bool, default)
+
+    def seconds(self, setting: str, default: float | None = None) -> float | None:
+        """Reads a duration. In a config file, a plain number counts nanoseconds."""
+        if self.config_file and (nanoseconds := self.integer(setting)) is not None:
+            return nanoseconds / 1e9
+        return self._read(setting, _parse_seconds, default)
+
+    def feature(self, gate: str, default: bool | None = None) -> bool | None:
+        """Reads one gate of `--feature-gates`, such as CompactHashCheck."""
+        pairs = (pair.partition("=") for pair in self.values.get("feature-gates", "").split(","))
+        gates = {name.strip(): value.strip() for name, _, value in pairs}
+        return MemberSettings(gates, unreadable=self.unreadable).boolean(gate, default)
+
+    def compacts(self, default: bool | None = False) -> bool | None:
+        """Returns whether the member compacts its store by itself."""
+        return self._read("auto-compaction-retention", _is_a_retention, default)
+
+    def _read(self, setting: str, parse: Callable[[str], T], default: T | None) -> T | None:
+        if self.unreadable:
+            return None
+        if setting not in self.values:
+            return default
+        try:
+            return parse(self.values[setting])
+        except ValueError:
+            return None
+
+
+def parse_flags(words: Iterable[str]) -> list[Flag]:
+    """Returns the flags among the words, in their order. Other words are skipped.
+
+    A flag that is followed by another flag counts as a boolean, because other stores have their own.
+    """
+    flags = []
+    remaining = deque(words)
+    while remaining:
+        word = remaining.popleft()
+        if not (found := _FLAG.fullmatch(word)):
+            continue
+        setting = _setting_named(found[1])
+        if found[2] is not None:
+            flags.append(Flag(setting, found[2], (word,)))
+        elif setting in _BOOLEANS or not remaining or _FLAG.fullmatch(remaining[0]):
+            flags.append(Flag(setting, "true", (word,)))
+        else:
+            value = remaining.popleft()
+            flags.append(Flag(setting, value, (word, value)))
+    return flags
+
+
+def setting_of_variable(variable: str) -> str | None:
+    """Returns `max-txn-ops` for ETCD_MAX_TXN_OPS, and None for a variable such as TZ."""
+    found = _VARIABLE.fullmatch(variable)
+    return _setting_named(found[1].lower().replace("_", "-")) if found else None
+
+
+def variable_of(setting: str) -> str:
+    return "ETCD_" + setting.upper().replace("-", "_")
+
+
+def same_value(one: str, other: str) -> bool:
+    """Returns whether two texts of a setting mean the same, as `0x10` and `16` or `1s` and `1000ms` do."""
+    for parse in (_parse_integer, _parse_seconds, parse_bool):
+        try:
+            return parse(one) == parse(other)
+        except ValueError:
+            continue
+    return one == other
+
+
+def read_settings(
+    flags: Iterable[str] = (),
+    env: Mapping[str, str] | None = None,
+    *,
+    command: str = "",
+    directory: Path | None = None,
+) -> MemberSettings:
+    """Returns the settings of a member that is started with these flags and variables.
+
+    `command` is the line of a `command:` target, which comes before the flags. `directory` is the member's
+    working directory on this machine. Without it, a config file is not read.
+    """
+    variables = dict(env or {})
+    words = []
+    for word in _visible_words(command):
+        name, equals, value = word.partition("=")
+        if equals and setting_of_variable(name):
+            variables[name] = value
+        else:
+            words.append(word)
+
+    values = {}
+    for name, value in variables.items():
+        if value and (setting := setting_of_variable(name)):
+            values[setting] = value
+    for setting, value, _ in (*parse_flags(words), *parse_flags(flags)):
+        if setting == "feature-gates" and setting in values:
+            values[setting] += f",{value}"
+        else:
+            values[setting] = value
+
+    config_file = values.get("config-file") or variables.get("ETCD_CONFIG_FILE")
+    if not config_file:
+        return MemberSettings(values)
+    in_file = _read_config_file(directory / config_file) if directory else None
+    return MemberSettings(in_file or {}, config_file, unreadable=in_file is None)
+
+
+def command_of(spec: TargetSpec) -> str:
+    """Returns the command line of a `command:` target that takes etcd's flags, or else an empty text."""
+    return spec.argument if spec.kind is Kind.COMMAND and spec.features.takes_flags else ""
+
+
+class PlannedSettings:
+    """What a plan alone shows of its members' settings. Flags and variables may begin with `MEMBER:`."""
+
+    def __init__(self, spec: TargetSpec, flags: Sequence[str], env: Sequence[str]) -> None:
+        named = {found[1] for text in (*flags, *env) if (found := _FOR_ONE_MEMBER.fullmatch(text))}
+        self._takes_flags = spec.features.takes_flags
+        self.members: dict[str, MemberSettings] = {}
+        """The settings of each member that has its own. The empty name stands for all other members."""
+        for member in ("", *sorted(named)):
+            variables = dict(text.partition("=")[::2] for text in _given_to(member, env))
+            self.members[member] = read_settings(
+                _given_to(member, flags), variables, command=command_of(spec)
+            )
+
+    @property
+    def configured_elsewhere(self) -> bool:
+        """Whether the cluster's owner, a config file or a store without etcd's flags decides the settings."""
+        return not self._takes_flags or any(member.config_file for member in self.members.values())
+
+    @property
+    def may_compact(self) -> bool:
+        """Whether a member may compact its store by itself."""
+        if self.configured_elsewhere:
+            return True
+        return any(member.compacts() is not False for member in self.members.values())
+
+    @property
+    def election_ms(self) -> int | None:
+        """The longest election timeout of a member, or None if one is unknown."""
+        timeouts = [member.integer("election-timeout", ELECTION_MS) for member in self.members.values()]
+        if self.configured_elsewhere or not all(timeouts):
+            return None
+        return max(filter(None, timeouts))
+
+
+def _given_to(member: str, texts: Sequence[str]) -> list[str]:
+    """Returns the flags or variables of all members, followed by those of this one."""
+    common = [text for text in texts if not _FOR_ONE_MEMBER.fullmatch(text)]
+    return common + [text.partition(":")[2] for text in texts if text.startswith(f"{member}:")]
+
+
+def _setting_named(name: str) -> str:
+    plain = name.removeprefix("experimental-")
+    return plain if plain in _ONCE_EXPERIMENTAL else name
+
+
+def _visible_words(command: str) -> list[str]:
+    """Splits a command line, and also a script within it such as that of `sh -c "etcd {flags}"`."""
+    lexer = shlex.shlex(command, posix=True, punctuation_chars=True)
+    lexer.whitespace_split = True
+    lexer.commenters = ""
+    try:
+        outer = list(lexer)
+    except ValueError:
+        return command.split()
+    words = []
+    for word in outer:
+        if "{flags}" in word and word != command:
+            words += _visible_words(word)
+        else:
+            words.append(word)
+    return words
+
+
+def _read_config_file(path: Path) -> dict[str, str] | None:
+    """Returns the settings in a YAML file, or None if it cannot be read."""
+    import yaml  # It is slow to import, and few runs have a config file.
+
+    try:
+        if not path.is_file():  # Reading a pipe would block, or take the content from the member.
+            return None
+        document = yaml.safe_load(path.read_bytes()) or {}
+    except (OSError, ValueError, RecursionError, yaml.YAMLError):
+        return None
+    if not isinstance(document, dict):
+        return None
+    entries = {str(key).lower(): value for key, value in document.items()}
+    for section, prefix in _TLS_SECTIONS.items():
+        if isinstance(inner := entries.pop(section, None), dict):
+            entries |= {f"{prefix}{key}".lower(): value for key, value in inner.items()}
+    values = {}
+    for key, value in entries.items():
+        if isinstance(value, list):
+            values[_setting_named(key)] = ",".join(item for item in value if isinstance(item, str))
+        elif isinstance(value, str | int | float):
+            values[_setting_named(key)] = str(value)
+    return values
+
+
+def _parse_integer(text: str) -> int:
+    """Go's notation is Python's, except that a leading zero means octal."""
+    return int(re.sub(r"^([-+]?)0(?=[0-9_])", r"\g<1>0o", text), 0)
+
+
+def _parse_seconds(text: str) -> float:
+    if text.startswith("-"):
+        return -_parse_seconds(text[1:])
+    return round(parse_duration(text.removeprefix("+")), 9)
+
+
+def _is_a_retention(text: str) -> bool:
+    """A retention is a decimal number of hours or revisions, or a duration. Zero turns compaction off."""
+    if text.removeprefix("+").isdecimal():
+        return int(text) != 0
+    return bool(text) and _parse_seconds(text) != 0
