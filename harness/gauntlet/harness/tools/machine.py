@@ -9,6 +9,8 @@ from typing import Any
 
 from gauntlet.harness.errors import HarnessError
 
+_USUAL_FILE_LIMIT = 1024
+
 
 def machine(now: datetime.datetime | None = None) -> dict[str, Any]:
     """Of this moment: wall-clock time (UTC), cores we may use, load averages of 1, 5 and 15 minutes."""
@@ -21,6 +23,21 @@ def cores() -> int:
     """How many this process may use."""
     affinity = getattr(os, "sched_getaffinity", None)  # Linux only
     return len(affinity(0)) if affinity is not None else os.cpu_count() or 1
+
+
+def require_posix() -> None:
+    """Raises HarnessError on Windows, where Gauntlet can be installed and imported but not used."""
+    if sys.platform == "win32":
+        raise HarnessError("Gauntlet needs Linux or macOS; on Windows, run it in WSL 2 or a container")
+
+
+def raise_file_limit() -> None:
+    """Lets this process and its children open as many files as is usual on Linux. macOS starts with 256."""
+    import resource  # Windows lacks it, and must be able to import this module.
+
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if soft < _USUAL_FILE_LIMIT:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (min(_USUAL_FILE_LIMIT, hard), hard))
 
 
 def require_linux(target: str) -> None:
