@@ -33,8 +33,6 @@ def main(arguments: Sequence[str] | None = None) -> int:
             return say(version_text())
         if given.get("help") == "true":
             return say(usage())
-        if sys.platform != "linux":
-            raise UsageError("a member needs Linux; run it in a container or a virtual machine")
         _end_at_ctrl_c()
         # Until the member has loaded its store (life.py).
         gc.disable()

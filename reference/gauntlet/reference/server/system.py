@@ -15,6 +15,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import PurePath
 from queue import SimpleQueue
 from typing import TYPE_CHECKING
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
 
 _DIR_MODE = 0o700
 _FILE_MODE = 0o600
+_MACOS_OPEN_MAX = 10240
 # struct flock: F_WRLCK, SEEK_SET, from 0 to the end, no process.
 _WHOLE_FILE = struct.pack("hhqqi4x", fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
 
@@ -36,11 +38,10 @@ Work = Callable[[], None]
 def real_host() -> Host:
     """Lets the process open as many files as the system allows it: each connection is one."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if soft != hard:
-        try:
-            resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-        except (OSError, ValueError):
-            pass  # some systems name a limit that they do not grant
+    for limit in (hard, max(soft, _MACOS_OPEN_MAX)):
+        with suppress(OSError, ValueError):  # macOS may name a hard limit that it does not grant
+            resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
+            break
     clock = Clock(time.monotonic, time.time)
     return Host(
         clock, SystemFiles(), random.SystemRandom(), Thread, open_socket, PatientLookup(), _describe_process
@@ -61,6 +62,18 @@ def _describe_process(registry: CollectorRegistry) -> None:
     describe_process(registry)
 
 
+def _full_sync(fd: int, /) -> None:
+    """Makes a file durable. fsync on macOS leaves it in the drive's cache, so etcd uses F_FULLFSYNC there."""
+    if hasattr(fcntl, "F_FULLFSYNC"):
+        try:
+            fcntl.fcntl(fd, fcntl.F_FULLFSYNC)
+            return
+        except OSError as error:
+            if error.errno != errno.ENOTSUP:  # as on an SMB mount
+                raise
+    os.fsync(fd)
+
+
 class SystemFiles:
     """Implements host.Files."""
 
@@ -68,8 +81,8 @@ class SystemFiles:
     pread = staticmethod(os.pread)
     pwrite = staticmethod(os.pwrite)
     ftruncate = staticmethod(os.ftruncate)
-    fdatasync = staticmethod(getattr(os, "fdatasync", os.fsync))  # `gauntlet utl` also runs on macOS
-    fsync = staticmethod(os.fsync)
+    fdatasync = staticmethod(os.fdatasync if sys.platform == "linux" else _full_sync)
+    fsync = staticmethod(_full_sync)
     rename = staticmethod(os.rename)
     unlink = staticmethod(os.unlink)
     listdir = staticmethod(os.listdir)

@@ -75,7 +75,7 @@ class DatabaseFile:
     def fill(self, page_bytes: int, buckets: Mapping[str, Iterable[Pair]]) -> None:
         """Makes an empty file a database with these buckets, and syncs it."""
         fill(_FILES, self._fd, page_bytes, buckets)
-        os.fsync(self._fd)
+        _FILES.fsync(self._fd)
 
 
 def whole(path: Path, file: DatabaseFile) -> Reader:
@@ -101,6 +101,6 @@ def complain(path: Path, reader: Reader) -> None:
 def sync_directory(path: Path) -> None:
     fd = os.open(path, os.O_RDONLY)
     try:
-        os.fsync(fd)
+        _FILES.fsync(fd)
     finally:
         os.close(fd)
