@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Sequence
 from contextlib import suppress
 from itertools import product
+from pathlib import Path
 from typing import Any, Final
 
 from gauntlet.api.errors import INVALID_AUTH_TOKEN, RpcError
@@ -21,8 +23,18 @@ FORGETFUL: Final = "dora"  # does nothing but get new passwords
 RETRYING: Final = "erin"  # has only the role of this name, and tries each right again once it is revoked
 ROLES: Final = ("keeper", "reader", "writer")  # where they are kept apart, one for each of the users
 ONLY: Final = {"reader": authpb.Permission.READ, "writer": authpb.Permission.WRITE}
-# Any file does as the secret. This one is the same on every machine, and in every container.
-SIGNED_TOKENS: Final = "--auth-token=jwt,sign-method=HS256,priv-key=/proc/sys/kernel/ostype"
+# Any file does as the secret. This one is the same on every Linux machine, and in every container.
+_LINUX_KEY: Final = Path("/proc/sys/kernel/ostype")
+# Other machines use a file with the same content, so that a seed gives the same tokens everywhere.
+_PACKAGED_KEY: Final = Path(__file__).with_name("signing_key.txt")
+SIGNED_TOKENS: Final = f"--auth-token=jwt,sign-method=HS256,priv-key={_LINUX_KEY}"
+
+
+def signed_tokens_flag() -> str:
+    """Returns SIGNED_TOKENS with a key file that this machine has."""
+    if sys.platform == "linux" and _LINUX_KEY.exists():
+        return SIGNED_TOKENS
+    return SIGNED_TOKENS.replace(str(_LINUX_KEY), str(_PACKAGED_KEY))
 
 
 def signed(swarm: Swarm) -> bool:
@@ -42,7 +54,10 @@ class Auth(Workload):
 
     @classmethod
     def flags(cls, swarm: Swarm) -> Sequence[str]:
-        return [*super().flags(swarm), *[SIGNED_TOKENS] * signed(swarm)]
+        flags = list(super().flags(swarm))
+        if signed(swarm):
+            flags.append(signed_tokens_flag())
+        return flags
 
     async def begin(self) -> None:
         """The first client administers, as root; the others are users, whom it makes first."""
