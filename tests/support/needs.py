@@ -13,7 +13,7 @@ from functools import cache, partial
 from pathlib import Path
 
 import pytest
-from gauntlet.harness.targets.disk import can_trace
+from gauntlet.harness.targets.disk import missing_for_tracing
 from gauntlet.harness.tools.build import H2SPEC_VERSION, WITH_FAILPOINTS
 from gauntlet.harness.tools.cache import cached, versions
 from gauntlet.harness.tools.find import etcd_version, find_toxiproxy
@@ -58,7 +58,10 @@ PROGRAMS: dict[str, tuple[Callable[[], object], str]] = {
         f"gauntlet tools install {WITH_FAILPOINTS}@3.7.4",
     ),
     "toxiproxy": (lambda: (found := find_toxiproxy()) and found.path, "gauntlet tools install toxiproxy"),
-    "strace": (lambda: can_trace() and _on_path("strace"), "apt-get install strace, and allow ptrace"),
+    "strace": (
+        lambda: not missing_for_tracing() and _on_path("strace"),
+        "apt-get install strace, and allow ptrace",
+    ),
     "chromium": _debian("chromium", "chromium", "chromium-browser", "google-chrome", "chrome"),
     "h2load": _debian("nghttp2-client", "h2load"),
     "postgresql": _debian("postgresql libpq-dev", "pg_config"),

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import re
+import shlex
 import subprocess
 import sys
 import time
@@ -108,8 +109,8 @@ def test_pause_kill_and_stop_reach_daemons_that_ignore_sigterm(started):
 
 
 def test_nothing_outlives_a_killed_harness():
-    script = '"$0" -I -S "$1" $$ 60 sh -c "$2"; exit'
-    command = ["sh", "-c", script, sys.executable, process.supervisor.__file__, f"{DAEMON} sleep 60"]
+    supervisor = shlex.join([sys.executable, *process.supervisor.python_arguments()])
+    command = ["sh", "-c", f'{supervisor} $$ 60 sh -c "$0"; exit', f"{DAEMON} sleep 60"]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as harness:
         daemon = int(harness.stdout.readline().split()[1])
         harness.kill()

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 from gauntlet.harness.targets import clock
-from gauntlet.harness.targets.clock import Clock, can_set_clock
+from gauntlet.harness.targets.clock import Clock, missing_for_clocks
 from gauntlet.harness.targets.disk import Disk
 from gauntlet.harness.tools.spawn import spawn
 from support.needs import need
@@ -35,7 +35,7 @@ while True:
 
 
 @pytest.mark.integration
-@pytest.mark.skipif(not can_set_clock(), reason="the clocks of processes cannot be changed here")
+@pytest.mark.skipif(missing_for_clocks() is not None, reason="the clocks of processes cannot be changed here")
 @pytest.mark.parametrize("disk_fault", [False, True])
 def test_a_clock_jumps_and_runs_slow_for_one_process(tmp_path: Path, disk_fault: bool) -> None:
     if disk_fault:
@@ -82,7 +82,8 @@ def test_a_clock_jumps_and_runs_slow_for_one_process(tmp_path: Path, disk_fault:
 
 @pytest.mark.integration
 @pytest.mark.skipif(
-    not (can_set_clock() and shutil.which("as") and shutil.which("objcopy")), reason="there is no assembler"
+    not (missing_for_clocks() is None and shutil.which("as") and shutil.which("objcopy")),
+    reason="there is no assembler",
 )
 def test_the_code_is_what_its_source_says(tmp_path: Path) -> None:
     made, code = tmp_path / "clock.o", tmp_path / "clock"

@@ -1,7 +1,6 @@
 """Machines that differ from ours: Yama, macOS, other Toxiproxy servers, Docker elsewhere."""
 
 import asyncio
-import subprocess
 import sys
 import threading
 from unittest.mock import Mock
@@ -10,30 +9,11 @@ import pytest
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.targets import TargetOptions, containers, create_target, proc
 from gauntlet.harness.toxiproxy import start_toxiproxy
-
-# Libraries load first: they are built for this machine.
-MACOS = """
-import asyncio, ctypes, os, requests, socket, sys
-sys.platform = "darwin"
-for name in ("sched_getaffinity", "fdatasync", "pidfd_open", "posix_fallocate"):
-    vars(os).pop(name, None)
-del socket.AF_NETLINK, socket.TCP_INFO
-from gauntlet.harness.__main__ import main
-main()
-"""
+from support.platforms import MACOS, python_on
 
 
 def on_macos(folder, line):
-    command = [sys.executable, "-c", MACOS, *line.split()]
-    return subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=120)
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize("command", ["run", "hunt"])
-def test_what_needs_linux_says_so(command, tmp_path):
-    done = on_macos(tmp_path, command)
-    assert done.returncode == 3
-    assert "needs Linux" in done.stderr.splitlines()[-1]
+    python_on(MACOS, folder, "-m", "gauntlet.harness", *line.split())
 
 
 @pytest.mark.integration
@@ -43,12 +23,11 @@ def test_endpoints_and_check_need_no_linux(tmp_path):
             "reference", TargetOptions(tmp_path / "m", nodes=1, proxied=False)
         ) as target:
             line = f"run --target endpoints:{target.endpoints['m1']} -w register --faults none --duration 2"
-            return on_macos(tmp_path, f"{line} --rate 100")
+            on_macos(tmp_path, f"{line} --rate 100")
 
-    done = asyncio.run(main())
-    assert done.returncode == 0, done
+    asyncio.run(main())
     history = next(tmp_path.glob("gauntlet-runs/*/history.jsonl"))
-    assert on_macos(tmp_path, f"check {history} --model etcd").returncode == 0
+    on_macos(tmp_path, f"check {history} --model etcd")
 
 
 @pytest.mark.parametrize(("capabilities", "highest"), [("0", 1), ("a80425fb", 1), ("1ffffffffff", 2)])

@@ -8,9 +8,11 @@ import socket
 
 import pytest
 import support
-from gauntlet.harness.targets.packets import End, Sender, can_lose_packets, lose, lose_none, senders
+from gauntlet.harness.targets.packets import End, Sender, lose, lose_none, missing_for_packet_loss, senders
 
-pytestmark = pytest.mark.skipif(not can_lose_packets(), reason="sockets may not be given a filter here")
+pytestmark = pytest.mark.skipif(
+    missing_for_packet_loss() is not None, reason="sockets may not be given a filter here"
+)
 
 
 @pytest.mark.parametrize("accepted", [True, False])

@@ -7,8 +7,8 @@ import os
 import socket
 import subprocess
 import sys
-from collections.abc import AsyncIterator, Callable, Coroutine
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from contextlib import asynccontextmanager, closing
 from pathlib import Path
 from typing import Any
 
@@ -16,8 +16,6 @@ import pytest
 from gauntlet.harness.targets.dialer import DialerLookup
 from gauntlet.harness.targets.switchboard_client import SwitchboardClient, SwitchboardError
 from gauntlet.harness.tools.ports import PortPool
-
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="dialers are looked up in Linux's /proc")
 
 Run = Callable[[Coroutine[Any, Any, None]], None]
 
@@ -101,7 +99,7 @@ def test_links_by_dialer(tmp_path: Path, run: Run) -> None:
             assert (counts["m3", "m1"].opened, counts["m3", "m1"].refused) == (1, 1)
             lookups = await board.lookups()
             assert lookups["strangers"] == 1
-            assert lookups["count"] >= 5
+            assert 5 <= lookups["count"] <= 10  # the stranger is not polled for
         await board.stop()
         with pytest.raises(SwitchboardError):
             await board.counts()
@@ -141,34 +139,36 @@ def test_a_port_that_is_taken_is_said(tmp_path: Path, run: Run) -> None:
     run(main())
 
 
-@pytest.mark.parametrize("kernel", [True, False], ids=["netlink", "proc"])
-def test_both_ways_to_look_up(kernel: bool) -> None:
-    lookup = DialerLookup()
-    if not kernel:
-        lookup.close()
-        lookup._netlink = None
+@pytest.fixture(params=["netlink", "psutil"])
+def lookup(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[DialerLookup]:
+    if request.param == "psutil":
+        monkeypatch.delattr(socket, "AF_NETLINK", raising=False)
+    with closing(DialerLookup()) as lookup:
+        yield lookup
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1", "::ffff:127.0.0.1"])
+def test_both_ways_to_look_up(lookup: DialerLookup, host: str) -> None:
+    if ":" in host and not socket.has_dualstack_ipv6():
+        pytest.skip("this machine has no IPv6")
+    members = {"parent": os.getppid(), "me": os.getpid()}
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        ours = socket.create_connection(listener.getsockname())
+        address = listener.getsockname()
+        ours = socket.create_connection((host, address[1]))
         accepted, peer = listener.accept()
         with ours, accepted:
-            wanted = os.fstat(ours.fileno()).st_ino
-            assert lookup.inode(peer, listener.getsockname()) == wanted
-            assert lookup.find(peer, listener.getsockname(), {"me": os.getpid()}) == "me"
-            assert lookup.find(peer, listener.getsockname(), {"init": 1}) is None
-            assert lookup.inode(("127.0.0.1", 1), ("127.0.0.1", 2)) is None
-            assert not lookup.has_gone(peer, listener.getsockname())
+            assert lookup.find(peer, address, members) == "me"
+            assert lookup.holder(peer, address, [os.getppid()]) == 0
+            assert lookup.find(("127.0.0.2", peer[1]), address, members) is None
             ours.close()
-            assert lookup.has_gone(peer, listener.getsockname()) is (lookup._netlink is not None)
-    if kernel:
-        lookup.close()
+            assert lookup.find(peer, address, members) is None
 
 
 @pytest.mark.integration
-def test_a_child_of_the_member_counts_as_the_member() -> None:
+def test_a_child_of_the_member_counts_as_the_member(lookup: DialerLookup) -> None:
     """A member may be started by a wrapper; it leads the session in which its children are."""
     script = "import subprocess, sys; subprocess.run([sys.executable, '-c', sys.argv[1], sys.argv[2]])"
     inner = "import socket, sys; c = socket.create_connection(('127.0.0.1', int(sys.argv[1]))); c.recv(1)"
-    lookup = DialerLookup()
     with socket.create_server(("127.0.0.1", 0)) as listener:
         address = listener.getsockname()
         with subprocess.Popen(
@@ -177,4 +177,3 @@ def test_a_child_of_the_member_counts_as_the_member() -> None:
             accepted, peer = listener.accept()
             with accepted:
                 assert lookup.find(peer, address, {"m1": wrapper.pid}) == "m1"
-    lookup.close()

@@ -12,6 +12,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import psutil
 import pytest
 from gauntlet.harness.tools import launcher
 from gauntlet.harness.tools.ports import PortPool
@@ -66,18 +67,18 @@ def test_no_orphan_when_the_harness_ends(tmp_path: Path, number: signal.Signals)
 
 
 @pytest.mark.integration
-@pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux shows an empty command line during an exec")
 def test_a_child_in_the_middle_of_an_exec_has_not_begun(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Launchers that were paused then outlived the harness."""
-    read, lines = Path.read_bytes, [b""]
-    monkeypatch.setattr(Path, "read_bytes", lambda path: lines.pop() if lines else read(path))
+    read, lines = psutil.Process.cmdline, [[]]
+    monkeypatch.setattr(psutil.Process, "cmdline", lambda process: lines.pop() if lines else read(process))
 
     async def main() -> None:
         child = spawn(SLEEPER, tmp_path / "log")
         await child.begun()
-        assert read(Path(f"/proc/{child.pid}/cmdline")).decode().split("\0")[:-1] == SLEEPER
+        assert read(psutil.Process(child.pid)) == SLEEPER
         await child.stop(grace=0)
 
     asyncio.run(main())

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import errno
 import os
-import resource
 import socket
 import stat
 import sys
@@ -52,6 +51,8 @@ def open_socket(
     are kept for other things than connections to this socket, though never more than half of all. Raises
     OSError, with the URL in its text, or ValueError for a URL that is none of these.
     """
+    import resource  # Windows lacks it, and must be able to import this module.
+
     parts = urlsplit(url)
     if parts.scheme not in SCHEMES:
         raise ValueError(f"cannot listen on {url!r}: unknown scheme")

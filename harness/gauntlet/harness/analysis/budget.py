@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ctypes
-import resource
 import signal
 import sys
 import threading
@@ -76,5 +75,7 @@ def _by_thread(seconds: float) -> Iterator[None]:
 
 def peak_memory() -> int:
     """The most bytes that this process has held so far. Linux counts in KiB, macOS in bytes."""
+    import resource  # Windows lacks it, and must be able to import this module.
+
     peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
     return peak if sys.platform == "darwin" else peak * 1024

@@ -15,6 +15,7 @@ from gauntlet.harness.application import supervisor
 from gauntlet.harness.application.output import Output
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.schema import Ending, Exit
+from gauntlet.harness.targets.proc import missing_for_inspecting
 from gauntlet.harness.tools.python import python_command
 from gauntlet.harness.tools.tasks import shielded
 
@@ -58,6 +59,7 @@ class Copy:
         self._command = [self.expand(word) for word in command]
         self._ending = Ending.EXITED
         self._supervisor: Process | None = None
+        self._session: int | None = None  # the command leads it
         self._following: asyncio.Task[None] | None = None
 
     def expand(self, text: str) -> str:
@@ -90,13 +92,18 @@ class Copy:
 
     def pids(self) -> list[int]:
         process = self._supervisor
-        return supervisor.descendants(process.pid) if process and process.returncode is None else []
+        if process is None or process.returncode is not None:
+            return []
+        return supervisor.descendants(process.pid, self._session)
 
     async def start(self) -> None:
         await shielded(self._start())
 
     async def _start(self) -> None:
-        script = python_command("-I", "-S", supervisor.__file__, str(os.getpid()), str(GRACE_SECONDS))
+        if missing := missing_for_inspecting():
+            raise ApplicationError(f"running a command needs {missing}")
+        self._session = None
+        script = python_command(*supervisor.python_arguments(), str(os.getpid()), str(GRACE_SECONDS))
         self._ending = Ending.EXITED
         process = self._supervisor = await asyncio.create_subprocess_exec(
             *script,
@@ -110,9 +117,11 @@ class Copy:
         self.life += 1
         assert process.stdout is not None
         assert process.stderr is not None
-        if why := (await process.stderr.readline()).decode().strip():
+        report = (await process.stderr.readline()).decode().strip()
+        if not report.isdigit():
             await process.communicate()
-            raise ApplicationError(f"cannot start {self._command[0]}: {why}")
+            raise ApplicationError(f"cannot start {self._command[0]}: {report or 'its supervisor has ended'}")
+        self._session = int(report)
         self._following = asyncio.create_task(self._follow(process, process.stdout, process.stderr))
 
     async def _follow(

@@ -14,12 +14,11 @@ import selectors
 import sys
 import time
 from collections.abc import Callable, Coroutine, Iterator
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 from multiprocessing.connection import Connection
 from typing import Final
 
-import uvloop
 from gauntlet.api.errors import RpcError
 from gauntlet.api.wire.http2_client import Http2Channel
 from gauntlet.harness.bench.channel import channel
@@ -51,7 +50,10 @@ class _Scheduler:
 def _event_loop(job: Job) -> asyncio.AbstractEventLoop:
     """uvloop leaves the server most of the machine. But requests that are planned need finer timers."""
     if job.load in LOADS and not job.rate:
-        return uvloop.new_event_loop()
+        with suppress(ImportError):  # it does not exist for every platform
+            import uvloop
+
+            return uvloop.new_event_loop()
     return asyncio.SelectorEventLoop(selectors.SelectSelector() if job.connections <= FEW else None)
 
 

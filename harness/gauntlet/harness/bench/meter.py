@@ -1,7 +1,8 @@
 """What a load costs the members, from what the system and their own /metrics say.
 
-Processes on this machine are asked through the system, others have /metrics alone: CPU in steps of 10 ms, and
-the memory of the moment instead of the most there was.
+A member that runs on this machine is metered with its whole process tree. Any other, such as a container, has
+only /metrics: CPU time in steps of 10 ms, and its current memory. Only Linux knows the peak memory of a
+process and the bytes that it has written.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import os
 import re
+import sys
 import time
 from collections.abc import Iterable
 from contextlib import suppress
@@ -17,7 +19,9 @@ from pathlib import Path
 from statistics import median
 from typing import Final, Self
 
+import psutil
 from gauntlet.harness.targets import Member
+from gauntlet.harness.targets.proc import process_state, process_tree
 from gauntlet.harness.transport import http
 
 _FAMILY: Final = re.compile(rb"^(\w+)(?:\{[^}]*\})? (\S+)$", re.MULTILINE)
@@ -47,11 +51,15 @@ class Cost:
 async def cost(members: Iterable[Member], *, before: bool) -> Cost:
     """`before` a load or after it: a page of /metrics costs a member some ms, which no load is to pay for."""
     there = list(members)
-    for member in there if before else ():
-        forget_peak(member.pid)
-    processes = [] if before else [process_cost(member.pid) for member in there]
-    pages = await asyncio.gather(*(_metrics(member) for member in there))
-    processes = processes or [process_cost(member.pid) for member in there]
+    pids = [member.host_pid for member in there]
+    if before:
+        for pid in pids:
+            forget_peak(pid)
+        pages = await asyncio.gather(*map(_metrics, there))
+        processes = [process_cost(pid) for pid in pids]
+    else:
+        processes = [process_cost(pid) for pid in pids]
+        pages = await asyncio.gather(*map(_metrics, there))
     return Cost.sum(_one(process, page) for process, page in zip(processes, pages, strict=True))
 
 
@@ -64,24 +72,39 @@ def _one(process: Cost | None, page: dict[bytes, float]) -> Cost:
 
 
 def forget_peak(pid: int | None) -> None:
-    """The most memory counts from now, where the system lets us."""
-    with suppress(OSError):
-        Path(f"/proc/{pid}/clear_refs").write_text("5", encoding="ascii")
+    """Resets the peak memory of a process tree, where the system allows it."""
+    if pid is None or sys.platform != "linux":
+        return
+    for process in process_tree(pid):
+        with suppress(OSError):
+            Path(f"/proc/{process.pid}/clear_refs").write_text("5", encoding="ascii")
 
 
 def process_cost(pid: int | None) -> Cost | None:
-    """None where the system does not tell, or where it is no process of this machine."""
+    """Returns what a process tree has cost so far, or None if there is none or a part of it is hidden."""
     if pid is None:
         return None
-    try:
-        status = Path(f"/proc/{pid}/status").read_text(encoding="utf-8")
-        io = Path(f"/proc/{pid}/io").read_text(encoding="utf-8")
-        cpu = time.clock_gettime(~pid << 3 | 2)  # clock_getcpuclockid(3), as Linux makes it
-    except (OSError, AttributeError):
-        return None
-    peak = re.search(r"^VmHWM:\s*(\d+) kB", status, re.MULTILINE)
-    written = re.search(r"^write_bytes: (\d+)", io, re.MULTILINE)
-    return Cost(cpu, int(peak[1]) * 1024 if peak else None, int(written[1]) if written else None, None)
+    costs = []
+    for process in process_tree(pid):
+        try:
+            costs.append(_single_cost(process))
+        except (psutil.Error, OSError):
+            if process_state(process.pid) not in (None, "Z"):
+                return None
+    return Cost.sum(costs) if costs else None
+
+
+def _single_cost(process: psutil.Process) -> Cost:
+    """On Linux the cost includes children that have ended, so that the sum of a tree does not fall."""
+    times = process.cpu_times()
+    if sys.platform != "linux":
+        return Cost(times.user + times.system, process.memory_info().rss, None, None)
+    # psutil counts CPU time in steps of 10 ms on Linux, and does not report the peak memory.
+    cpu = time.clock_gettime(~process.pid << 3 | 2)  # the clock that clock_getcpuclockid(3) returns
+    peak = re.search(rb"^VmHWM:\s*(\d+) kB", Path(f"/proc/{process.pid}/status").read_bytes(), re.MULTILINE)
+    memory = int(peak[1]) * 1024 if peak else process.memory_info().rss
+    written = process.io_counters().write_bytes if hasattr(process, "io_counters") else None
+    return Cost(cpu + times.children_user + times.children_system, memory, written, None)
 
 
 async def _metrics(member: Member) -> dict[bytes, float]:
@@ -104,12 +127,11 @@ def fdatasync_ms(directory: Path) -> float:
     end = time.monotonic() + DISK_SECONDS
     path = directory / "fdatasync"
     file = os.open(path, os.O_CREAT | os.O_WRONLY | os.O_TRUNC, 0o600)
-    sync = getattr(os, "fdatasync", os.fsync)
     try:
         while len(times) < DISK_TRIES and time.monotonic() < end:
             os.write(file, bytes(DISK_BYTES))
             begin = time.perf_counter()
-            sync(file)
+            _sync_as_etcd(file)
             times.append(time.perf_counter() - begin)
     finally:
         os.close(file)
@@ -117,17 +139,19 @@ def fdatasync_ms(directory: Path) -> float:
     return median(times) * 1000
 
 
+def _sync_as_etcd(file: int) -> None:
+    import fcntl  # Windows lacks it, and must be able to import this module.
+
+    if hasattr(fcntl, "F_FULLFSYNC"):
+        with suppress(OSError):  # not every file system of macOS has it
+            fcntl.fcntl(file, fcntl.F_FULLFSYNC)
+            return
+    getattr(os, "fdatasync", os.fsync)(file)
+
+
 def busy_share(seconds: float = 0.5) -> float:
     """How much of the processors' time is taken now. The load average would remember the last benchmark."""
-
-    def ticks() -> tuple[int, int]:
-        counts = [int(each) for each in Path("/proc/stat").read_text().split()[1:9]]
-        return sum(counts), counts[3] + counts[4]  # all; idle, and waiting for a disk
-
     try:
-        before = ticks()
-    except OSError:  # only Linux has the counters
+        return psutil.cpu_percent(seconds) / 100
+    except OSError:  # /proc is not mounted
         return min(os.getloadavg()[0] / (os.cpu_count() or 1), 1.0)
-    time.sleep(seconds)  # the counters only grow: a share takes two readings with time between them
-    total, idle = (now - then for now, then in zip(ticks(), before, strict=True))
-    return 1 - idle / total if total else 0.0

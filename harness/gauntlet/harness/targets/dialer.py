@@ -1,8 +1,8 @@
-"""Who is at the other end of a loopback connection? Linux only, no privileges, same user.
+"""Finds the process that opened a loopback connection. It needs no privileges for processes of the same user.
 
-A connection we accepted has, on this machine, a second socket: the dialer's. Its inode comes from the
-kernel's socket diagnosis (netlink, one exact question) or, where a sandbox has none, from /proc/net/tcp; the
-process that holds the inode is found among the file descriptors of the processes we know.
+psutil lists the connections of a process on every system. On Linux it parses the table of all the machine's
+sockets for that, which takes about a hundred times as long as asking netlink for the inode of one socket. No
+message between members passes the switchboard during a look-up, so netlink is used where the kernel has it.
 """
 
 from __future__ import annotations
@@ -10,12 +10,14 @@ from __future__ import annotations
 import os
 import socket
 import struct
-from collections.abc import Iterable, Mapping
+import threading
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
+from ipaddress import ip_address
 from itertools import zip_longest
-from pathlib import Path
 
-from gauntlet.harness.targets.proc import descriptors, sessions
+import psutil
+from gauntlet.harness.targets.proc import sessions
 
 _NETLINK_SOCK_DIAG = 4
 _SOCK_DIAG_BY_FAMILY = 20
@@ -32,36 +34,60 @@ Address = tuple[str, int]
 
 
 class DialerLookup:
-    """Finds the member that dialed. `members` maps a name to the pid of its main process."""
+    """Looks up connections that this process has accepted. Several threads may use it at once."""
 
     def __init__(self) -> None:
         self._netlink = _open_netlink()
+        self._lock = threading.Lock()
 
     def close(self) -> None:
         if self._netlink is not None:
             self._netlink.close()
 
     def find(self, dialer: Address, ours: Address, members: Mapping[str, int]) -> str | None:
-        """The member whose process holds the socket dialer -> ours, or None."""
-        inode = self.inode(dialer, ours)
-        if inode is None:
-            return None
-        wanted = f"socket:[{inode}]"
+        """Returns the name of the member that dialed, or None. `members` maps names to process IDs."""
         names = {pid: name for name, pid in members.items()}
-        if pid := holder(names, wanted):
+        if pid := self.holder(dialer, ours, names):
             return names[pid]
         # A member that is started by a wrapper dials from a child; members lead sessions of their own.
-        children = {pid: names[leader] for pid, leader in sessions().items() if leader in names}
-        return children.get(holder(children, wanted))
+        children = {
+            pid: names[leader] for pid, leader in sessions().items() if leader in names and pid != leader
+        }
+        return children.get(self.holder(dialer, ours, children))
+
+    def holder(self, dialer: Address, ours: Address, pids: Collection[int]) -> int:
+        """Returns the one of these processes that holds the dialer's end of the connection, or 0."""
+        if self._netlink is None:
+            return _holder_by_address(pids, dialer, ours)
+        with self._lock:
+            inode = _ask_kernel(self._netlink, dialer, ours)
+        if inode is None:
+            return 0
+        return _holder_by_inode(pids, inode)
 
     def inode(self, local: Address, remote: Address) -> int | None:
-        if self._netlink is not None:
-            return _ask_kernel(self._netlink, local, remote)
-        return _ask_proc(local, remote)
+        return _ask_kernel(self._netlink, local, remote) if self._netlink else None
 
-    def has_gone(self, dialer: Address, ours: Address) -> bool:
-        """Has the dialer closed its end, for certain? /proc/net/tcp may leave a line out while it changes."""
-        return self._netlink is not None and self.inode(dialer, ours) is None
+
+def holder(pids: Iterable[int], link: str) -> int:
+    return _holder_by_inode(pids, int(link.removeprefix("socket:[").removesuffix("]")))
+
+
+def _holder_by_address(pids: Collection[int], local: Address, remote: Address) -> int:
+    for kind in ("tcp4", "tcp6"):
+        for pid in pids:
+            with suppress(psutil.Error, OSError):
+                for connection in psutil.Process(pid).net_connections(kind):
+                    if _same_address(connection.laddr, local) and _same_address(connection.raddr, remote):
+                        return pid
+    return 0
+
+
+def _same_address(listed: Address | tuple[()], wanted: Address) -> bool:
+    """gRPC and Java dial IPv4 addresses from IPv6 sockets, which have them in their last four bytes."""
+    if not listed or listed[1] != wanted[1]:
+        return False
+    return ip_address(listed[0]).packed.endswith(ip_address(wanted[0]).packed)
 
 
 def _ask_kernel(netlink: socket.socket, local: Address, remote: Address) -> int | None:
@@ -101,31 +127,19 @@ def _open_netlink() -> socket.socket | None:
     return None
 
 
-def _ask_proc(local: Address, remote: Address) -> int | None:
-    wanted = f" {_hex(local)} {_hex(remote)} "
-    try:
-        table = Path("/proc/net/tcp").read_text(encoding="ascii")
-    except OSError:
-        return None
-    at = table.find(wanted)
-    if at < 0:
-        return None
-    # After the addresses: state, queues, timer, retransmits, uid, timeout, inode.
-    fields = table[at + len(wanted) : table.find("\n", at)].split()
-    return int(fields[6]) or None
-
-
-def _hex(address: Address) -> str:
-    number = int.from_bytes(socket.inet_aton(address[0]), "little")
-    return f"{number:08X}:{address[1]:04X}"
-
-
-def holder(pids: Iterable[int], wanted: str) -> int:
-    """Or 0. The connection was opened just now, so its number is likely among the last. The processes are
-    looked at in turn: one of them may hold thousands."""
-    for turn in zip_longest(*map(descriptors, pids)):
+def _holder_by_inode(pids: Iterable[int], inode: int) -> int:
+    """Takes one descriptor of each process in turn, because one of the processes may hold thousands."""
+    wanted = f"socket:[{inode}]"
+    for turn in zip_longest(*map(_descriptors, pids)):
         for pid, path in filter(None, turn):
             with suppress(OSError):
                 if os.readlink(path) == wanted:
                     return int(pid)
     return 0
+
+
+def _descriptors(pid: int) -> Iterator[tuple[int, str]]:
+    """Yields the process ID with the path of each descriptor. The highest, likely the newest, comes first."""
+    with suppress(OSError):
+        for name in reversed(os.listdir(f"/proc/{pid}/fd")):
+            yield pid, f"/proc/{pid}/fd/{name}"

@@ -20,7 +20,7 @@ from random import Random
 from gauntlet.harness.targets import trace
 from gauntlet.harness.targets.base import DiskCounts, TargetError
 from gauntlet.harness.targets.clock import of_threads, stands
-from gauntlet.harness.targets.proc import missing_for_attaching
+from gauntlet.harness.targets.proc import missing_for_attaching, process_state
 from gauntlet.harness.targets.unsynced import in_words
 from gauntlet.harness.tools.spawn import Child, launching, spawn
 
@@ -144,7 +144,8 @@ class Disk:
             await _until(lambda: not launching(pid), holds)  # the launcher first has to permit it
             started = self._strace = spawn([strace, "-p", str(pid), *options, *_only(files)], self._trace)
             await _until(lambda: started.returncode is not None or _is_traced(pid), holds)
-        if started.returncode is not None and _lives(pid):  # else it has ended of its first write
+        # strace also ends if the process has crashed at its first write.
+        if started.returncode is not None and process_state(pid) not in (None, "Z"):
             raise TargetError(holds)
 
 
@@ -163,13 +164,6 @@ async def _until(condition: Callable[[], bool], otherwise: str) -> None:
         if asyncio.get_running_loop().time() > deadline:
             raise TargetError(otherwise)
         await asyncio.sleep(0.01)
-
-
-def _lives(pid: int) -> bool:
-    try:
-        return "\nState:\tZ" not in Path(f"/proc/{pid}/status").read_text(encoding="utf-8")
-    except OSError:
-        return False
 
 
 def _is_traced(pid: int) -> bool:

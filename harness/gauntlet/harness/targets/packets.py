@@ -22,6 +22,7 @@ from functools import cache
 from typing import Final, NamedTuple
 
 from gauntlet.harness.targets.dialer import Address
+from gauntlet.harness.targets.proc import missing_for_inspecting
 
 _PIDFD_OPEN, _PIDFD_GETFD = 434, 438  # system calls
 _ATTACH_FILTER, _DETACH_FILTER = 26, 27  # options of sockets
@@ -85,6 +86,8 @@ def missing_for_packet_loss() -> str | None:
     """
     if sys.platform != "linux":
         return "Linux"
+    if missing := missing_for_inspecting():
+        return missing
     try:
         with socket.socket() as tried, _borrowed(os.getpid(), tried.fileno()) as again:
             _filter(again, 0)

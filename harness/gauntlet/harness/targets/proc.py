@@ -1,25 +1,43 @@
-"""What Linux says of processes. One that has ended meanwhile has nothing."""
+"""Questions about the processes of this machine. A process may end at any time, which is not an error."""
 
 from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
+
+import psutil
 
 _PTRACE_SCOPE = Path("/proc/sys/kernel/yama/ptrace_scope")
 _OWN_STATUS = Path("/proc/self/status")
 _CAP_SYS_PTRACE = 1 << 19
+_STATE_LETTERS: dict[str, str] = {
+    psutil.STATUS_RUNNING: "R",
+    psutil.STATUS_DISK_SLEEP: "D",
+    psutil.STATUS_STOPPED: "T",
+    psutil.STATUS_TRACING_STOP: "t",
+    psutil.STATUS_ZOMBIE: "Z",
+    psutil.STATUS_DEAD: "X",
+}
 
 
-def missing_for_attaching() -> str | None:
-    """Returns what this machine lacks to attach to a member as a debugger does, or None.
+def missing_for_inspecting() -> str | None:
+    """Returns what this machine lacks to list processes and their connections, or None.
 
     Like every `missing_for_` function, it returns a noun phrase that completes "The fault needs ...".
     """
+    if sys.platform == "linux" and not _OWN_STATUS.exists():
+        return "a mounted /proc"
+    return None
+
+
+def missing_for_attaching() -> str | None:
+    """Returns what this machine lacks to attach to a member as a debugger does, or None."""
     if sys.platform != "linux":
         return "Linux"
+    if missing := missing_for_inspecting():
+        return missing
     if not may_trace_children():
         return "permission to trace the members (see kernel.yama.ptrace_scope)"
     return None
@@ -37,31 +55,48 @@ def may_trace_children() -> bool:
 
 
 def sessions() -> dict[int, int]:
-    """Every process, with the leader of its session."""
+    """Maps the ID of every process to that of its session's leader."""
+    if missing_for_inspecting():
+        return {}
     found = {}
-    for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
+    for pid in psutil.pids():
         with suppress(OSError):
             found[pid] = os.getsid(pid)
     return found
 
 
-def descriptors(pid: int) -> Iterator[tuple[int, str]]:
-    """The process with the path of each of its open files, the newest first."""
-    with suppress(OSError):
-        for name in reversed(os.listdir(f"/proc/{pid}/fd")):
-            yield pid, f"/proc/{pid}/fd/{name}"
+def process_tree(root: int) -> set[psutil.Process]:
+    """Returns a process, its descendants, and the rest of the session that it leads.
+
+    That is all of a member, even if its start script does not use `exec`.
+    """
+    tree = set()
+    with suppress(psutil.Error):
+        process = psutil.Process(root)
+        tree.add(process)
+        tree.update(process.children(recursive=True))
+    for pid, leader in sessions().items():
+        if leader == root:
+            with suppress(psutil.Error):
+                tree.add(psutil.Process(pid))
+    return tree
 
 
-def open_files(leader: int) -> int:
-    """Of a process and all others of its session."""
-    return sum(1 for pid, led_by in sessions().items() if led_by == leader for _ in descriptors(pid))
+def open_files(root: int) -> int:
+    """Counts the open file descriptors of a process tree."""
+    count = 0
+    for process in process_tree(root):
+        with suppress(psutil.Error):
+            count += process.num_fds()
+    return count
 
 
 def process_state(pid: int) -> str | None:
-    """The letter /proc gives: R, S, T (stopped), Z ...; None when there is no such process."""
+    """Returns the letter by which ps(1) shows the state, such as T for stopped, or None without a process.
+
+    On macOS a sleeping process counts as running.
+    """
     try:
-        stat = Path(f"/proc/{pid}/stat").read_text(encoding="utf-8", errors="replace")
-    except OSError:
+        return _STATE_LETTERS.get(psutil.Process(pid).status(), "S")
+    except psutil.Error:
         return None
-    # The program's name stands in parentheses and may hold anything.
-    return stat.rpartition(")")[2].split()[0]

@@ -26,6 +26,7 @@ import socket
 import struct
 import sys
 import time
+from contextlib import suppress
 from dataclasses import asdict, dataclass
 from typing import Any
 
@@ -67,6 +68,7 @@ class Switchboard:
                 self.links[dialer, target] = LinkStats()
         self.lookups = LookupStats()
         self._pids: dict[str, int] = {}
+        self._pids_changed = asyncio.Event()
         self._lookup = DialerLookup()
         self._servers: list[asyncio.Server] = []
         self._tasks: set[asyncio.Task[None]] = set()
@@ -79,6 +81,8 @@ class Switchboard:
 
     def set_pids(self, pids: dict[str, int]) -> None:
         self._pids = dict(pids)
+        self._pids_changed.set()
+        self._pids_changed.clear()
 
     def stats(self) -> dict[str, Any]:
         return {
@@ -113,20 +117,27 @@ class Switchboard:
         end.splice(far, stats)
 
     async def _identify(self, end: _End) -> str | None:
-        loop = asyncio.get_running_loop()
-        deadline = loop.time() + _PATIENCE
-        while not end.gone:
-            begin = time.perf_counter_ns()
-            found = self._lookup.find(end.peer, end.ours, self._pids)
-            spent = (time.perf_counter_ns() - begin) // 1000
-            self.lookups.count += 1
-            self.lookups.total_us += spent
-            self.lookups.max_us = max(self.lookups.max_us, spent)
-            # To look again and again for those who gave up would make the next ones give up too.
-            if found is not None or loop.time() > deadline or self._lookup.has_gone(end.peer, end.ours):
-                return found
-            await asyncio.sleep(0.02)
+        """Returns the member that dialed, which may do so before the harness has sent its process ID.
+
+        It does not poll: looking again and again for dialers that gave up would make the next ones give up.
+        """
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_PATIENCE):
+                while not end.gone:
+                    # A list of connections that changes while it is read may lack one, so a miss is checked.
+                    if dialer := self._look_up(end) or self._look_up(end):
+                        return dialer
+                    await self._pids_changed.wait()
         return None
+
+    def _look_up(self, end: _End) -> str | None:
+        begin = time.perf_counter_ns()
+        dialer = self._lookup.find(end.peer, end.ours, self._pids)
+        spent = (time.perf_counter_ns() - begin) // 1000
+        self.lookups.count += 1
+        self.lookups.total_us += spent
+        self.lookups.max_us = max(self.lookups.max_us, spent)
+        return dialer
 
 
 class _End(asyncio.Protocol):
@@ -148,7 +159,8 @@ class _End(asyncio.Protocol):
         self._transport = transport
         transport.set_write_buffer_limits(high=_HIGH_WATER)
         raw: socket.socket = transport.get_extra_info("socket")
-        raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        with suppress(OSError):  # macOS refuses options once the other end has reset the connection
+            raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         # Not from here: Python 3.11.2, Debian 12's, begins to read after this method, paused or not.
         asyncio.get_running_loop().call_soon(transport.pause_reading)
         if self._board is not None:
@@ -203,7 +215,8 @@ class _End(asyncio.Protocol):
 
 def _reset(transport: asyncio.Transport) -> None:
     raw: socket.socket = transport.get_extra_info("socket")
-    raw.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _NO_LINGER)
+    with suppress(OSError):  # the other end has reset it already
+        raw.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _NO_LINGER)
     transport.abort()
 
 

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from gauntlet.harness.targets.proc import missing_for_inspecting
 from gauntlet.harness.tools.cache import ToolError
 from gauntlet.harness.tools.python import python_command
 from gauntlet.harness.tools.spawn import Child, spawn, tail
@@ -45,6 +46,8 @@ class SwitchboardClient:
     async def start(self, members: Mapping[str, Address], links: Mapping[tuple[str, str], Address]) -> int:
         """Listens on each member's advertised address; links maps (dialer, target) to the link's proxy. Gives
         the id of its process."""
+        if links and (missing := missing_for_inspecting()):
+            raise SwitchboardError(f"a cluster of local processes needs {missing}")
         config = {
             "members": {
                 name: {

@@ -7,7 +7,6 @@ record does not explain its content, or if it can be synced in a way that strace
 from __future__ import annotations
 
 import array
-import fcntl
 import os
 import re
 from collections import Counter
@@ -69,6 +68,8 @@ class _File(Changes):
     has to be left alone."""
 
     def __init__(self, path: Path, held: BinaryIO) -> None:
+        import fcntl  # Windows lacks it, and must be able to import this module.
+
         super().__init__()
         self.safe, self.size, self.doubt = Copy(path), path.stat().st_size, ""
         flags = array.array("l", [0])

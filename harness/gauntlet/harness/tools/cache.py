@@ -7,7 +7,6 @@ Rule: a folder VERSION is there only when everything in it is; it is built elsew
 
 from __future__ import annotations
 
-import fcntl
 import os
 import shutil
 import subprocess
@@ -53,6 +52,8 @@ def is_program(path: Path) -> bool:
 @contextmanager
 def one_at_a_time(tool: str, version: str) -> Iterator[None]:
     """Makes parallel runs wait for one build."""
+    import fcntl  # Windows lacks it, and must be able to import this module.
+
     parent = cache_folder() / tool
     try:
         parent.mkdir(parents=True, exist_ok=True)

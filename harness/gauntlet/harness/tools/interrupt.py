@@ -20,7 +20,9 @@ from types import FrameType
 from typing import Any
 
 EXIT_CODE = 3
-SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+SIGNALS: tuple[signal.Signals, ...] = (signal.SIGINT, signal.SIGTERM)
+if hasattr(signal, "SIGHUP"):  # Windows lacks it
+    SIGNALS += (signal.SIGHUP,)
 
 
 def answer(

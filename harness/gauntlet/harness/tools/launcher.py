@@ -9,22 +9,32 @@ from __future__ import annotations
 
 import ctypes
 import os
-import resource
 import signal
 import sys
+import time
 
 _PR_SET_PDEATHSIG = 1
 _PR_SET_PTRACER = 0x59616D61
 
 
 def end_with(parent: int) -> None:
-    """On Linux this process is killed from now on when the thread that started it ends."""
+    """Has this process killed when its parent ends; on Linux, when the thread that started it ends."""
     if sys.platform == "linux":
         libc = ctypes.CDLL(None, use_errno=True)
         if libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0) != 0:
             sys.exit(f"prctl(PR_SET_PDEATHSIG): {os.strerror(ctypes.get_errno())}")
         if os.getppid() != parent:
             sys.exit("the harness ended before its child began")
+    else:
+        import threading
+
+        threading.Thread(target=_watch_parent, args=(parent,), daemon=True).start()
+
+
+def _watch_parent(parent: int) -> None:
+    while os.getppid() == parent:
+        time.sleep(0.1)
+    os.kill(os.getpid(), signal.SIGKILL)
 
 
 def allow_tracing(parent: int) -> None:
@@ -35,9 +45,12 @@ def allow_tracing(parent: int) -> None:
 
 
 def main(parent: int, files: int, command: list[str]) -> None:
-    end_with(parent)
+    if sys.platform == "linux":  # elsewhere nothing lasts through exec, and the watchdog kills the program
+        end_with(parent)
     allow_tracing(parent)
     if files:
+        import resource  # Windows lacks it, and must be able to import this module.
+
         soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
         resource.setrlimit(resource.RLIMIT_NOFILE, (min(files, soft), hard))
     try:

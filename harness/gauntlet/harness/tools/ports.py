@@ -11,7 +11,6 @@ Rules:
 
 from __future__ import annotations
 
-import fcntl
 import os
 import random
 import socket
@@ -50,6 +49,8 @@ class PortPool:
         self._locks.clear()
 
     def _lock(self, port: int) -> bool:
+        import fcntl  # Windows lacks it, and must be able to import this module.
+
         descriptor = os.open(self._folder / str(port), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -96,7 +96,8 @@ class _AsyncBlock(_Block):
 
 _blocks: list[_Block] = []  # that are running, the innermost last
 _enclosing: ContextVar[_Block | None] = ContextVar("enclosing", default=None)  # a task's asynchronous block
-os.register_at_fork(after_in_child=_blocks.clear)
+if hasattr(os, "register_at_fork"):  # Windows has no fork
+    os.register_at_fork(after_in_child=_blocks.clear)
 
 
 class _Handler:

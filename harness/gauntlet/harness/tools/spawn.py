@@ -23,7 +23,9 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import ClassVar
 
+import psutil
 from gauntlet.harness.text.redaction import redact
+from gauntlet.harness.tools.machine import raise_file_limit
 from gauntlet.harness.tools.python import python_command
 from gauntlet.harness.tools.watchdog import guard_group, signal_group
 
@@ -61,8 +63,7 @@ class Child:
     def signal(self, number: signal.Signals) -> None:
         """To the whole process group; nothing happens when the child has ended."""
         if self._process.poll() is None:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(self._process.pid, number)
+            signal_group(self._process.pid, number)
 
     async def begun(self) -> None:
         """Until the launcher has become the program, or has ended."""
@@ -135,12 +136,14 @@ class Child:
 
 
 def launching(pid: int) -> bool:
-    """In the middle of an exec, also of the launcher's own, a process has no command line; nor has one whose
-    first thread has ended."""
+    """Returns whether the process has yet to become its program."""
     try:
-        line = Path(f"/proc/{pid}/cmdline").read_bytes()
-        return bytes(_LAUNCHER) in line if line else b") Z " not in Path(f"/proc/{pid}/stat").read_bytes()
-    except OSError:
+        process = psutil.Process(pid)
+        if arguments := process.cmdline():
+            return str(_LAUNCHER) in arguments
+        # A process has no command line in the middle of an exec, or when its first thread has ended.
+        return process.status() != psutil.STATUS_ZOMBIE
+    except (psutil.Error, OSError):
         return False
 
 
@@ -158,6 +161,7 @@ def spawn(
     files: its soft limit of open files; 0 leaves it as ours is.
     """
     loop = asyncio.get_running_loop()
+    raise_file_limit()
     log.parent.mkdir(parents=True, exist_ok=True)
     launcher = python_command("-I", "-S", str(_LAUNCHER), str(os.getpid()), str(files), *command)
     with log.open("ab") as output:

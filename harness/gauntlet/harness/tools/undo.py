@@ -13,7 +13,6 @@ Rules:
 from __future__ import annotations
 
 import atexit
-import fcntl
 import json
 import os
 import secrets
@@ -99,6 +98,8 @@ def new_path(folder: Path, member: str) -> str:
 
 def _write(note: Note, directory: Path) -> BinaryIO:
     """Returns the open file, which holds the lock. The note gets its name once it is whole and locked."""
+    import fcntl  # Windows lacks it, and must be able to import this module.
+
     path = Path(note.path)
     script = (
         f"# {json.dumps(asdict(note))}\n"
@@ -147,6 +148,8 @@ def _read_unlocked(path: Path) -> Note | None:
 
 
 def _is_locked(descriptor: int) -> bool:
+    import fcntl  # Windows lacks it, and must be able to import this module.
+
     try:
         fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
     except OSError as error:
@@ -183,4 +186,5 @@ def _report() -> None:
 
 
 atexit.register(_report)
-os.register_at_fork(after_in_child=mark_reported)
+if hasattr(os, "register_at_fork"):  # Windows has no fork
+    os.register_at_fork(after_in_child=mark_reported)

@@ -93,7 +93,8 @@ class _Watchdog:
 
 
 _WATCHDOG = _Watchdog()
-os.register_at_fork(after_in_child=_WATCHDOG.after_fork)
+if hasattr(os, "register_at_fork"):  # Windows has no fork
+    os.register_at_fork(after_in_child=_WATCHDOG.after_fork)
 
 
 def guard_group(group: int) -> Callable[[], None]:
