@@ -186,7 +186,6 @@ def test_a_watch_that_stops_and_a_store_that_knows_it(run, monkeypatch, nodes):
 
 @pytest.mark.parametrize("ignores", [False, True])
 def test_streams_that_require_a_leader(run, monkeypatch, ignores):
-    monkeypatch.setattr(Plan, "election_ms", 1000)  # the simulator chooses at most that
     if ignores:
         monkeypatch.setattr("gauntlet.reference.services.base._WithLeader._leader_lost", nothing)
     _, liveness = run("register", faults="leaderless", rate=2)

@@ -10,13 +10,14 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.watches import Watcher
+from gauntlet.checkers.facts import DEFAULTS, NUMBERS, Facts
+from gauntlet.checkers.facts import UNLIMITED as UNLIMITED
 from gauntlet.checkers.guarantees import Finding
 from gauntlet.checkers.model.specification import Model
 from porcupine.history import Operation
 
 T = TypeVar("T")
 Fields = Mapping[str, Any]
-UNLIMITED: Final = 1 << 62
 CARRIED: Final = "carried"  # the tag of an operation that is another epoch's own
 PROCESS: Final = "process"  # the object of an operation that starts a member; its key is the peer URL
 REBUILD: Final = "rebuild"  # its key for a disaster recovery; the response is the ID of the member kept, or 0
@@ -160,11 +161,16 @@ class Run:
     """In which the store may differ from etcd (`traits.apply_traits`)."""
     recovered: Sequence[Fields] = ()
     """What an application did after each phase of faults, as in members.json."""
+    facts: Facts | None = field(default=None, kw_only=True)
+    """What is known of the cluster and of each member's settings. A run that is made by hand has none."""
     derived: dict[object, Any] = field(default_factory=dict, init=False, repr=False, compare=False)
     """The results of the functions with `once`."""
 
     def limit(self, flag: str, default: int) -> tuple[int, int]:
         """The least and the greatest value of that flag that a member can have."""
+        setting, facts = flag.lstrip("-").replace("-", "_"), current_facts(self)
+        if facts and setting in NUMBERS and default == getattr(DEFAULTS, setting):
+            return facts.bounds(setting)
         given = re.findall(rf"{flag}(\S*)", " ".join(self.flags or ()).lower().replace("_", "-"))
         if self.flags is None or not all(re.fullmatch("=[1-9][0-9]*", value) for value in given):
             return 0, UNLIMITED
@@ -224,6 +230,12 @@ class Run:
                 yield operation, call, operation.response
             elif call.rpc == what:
                 yield operation, call.request, operation.response
+
+
+def current_facts(run: Run) -> Facts | None:
+    """Returns the run's facts, unless a program has since described the members by other `flags`."""
+    flags = None if run.flags is None else tuple(run.flags)
+    return run.facts if isinstance(run.facts, Facts) and run.facts.flags == flags else None
 
 
 def error_of(operation: Operation) -> Fields:

@@ -1,7 +1,7 @@
 """What a running member has to do.
 
 - service: a member that serves others leaves no kind of request without an answer, and its JSON gateway
-  offers what it offers by gRPC.
+  offers what it offers by gRPC. A gateway that serves nothing is off, unless it is known to be on.
 - leaders: a leader that was replaced stops saying that it leads. It has to notice within two election
   time-outs that no majority answers it (Ongaro's thesis, 6.2); here it gets five, of time in which it runs.
 
@@ -12,7 +12,7 @@ that it applied. Members' logs tell who became leader (`gauntlet.harness.analysi
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from itertools import pairwise
 from operator import itemgetter
 from typing import Any, Final
@@ -77,7 +77,7 @@ def judge_service(run: Run, tally: Tally) -> None:
         kind = call.rpc if isinstance(call, Other) else type(call).__name__
         kinds.setdefault((member, kind), []).append(operation)
 
-    _gateway(kinds, tally)
+    _gateway(kinds, environment(run).settings.gateways, tally)
 
     def meanwhile(operation: Operation) -> int:
         """How many writes the member carried out while it left this call without an answer; 0 where that says
@@ -110,9 +110,19 @@ def _given_up(operation: Operation) -> bool:
     return error_of(operation).get("code") in GIVEN_UP
 
 
-def _gateway(kinds: Mapping[tuple[Any, str], Sequence[Operation]], tally: Tally) -> None:
-    for (_, kind), operations in kinds.items():
+def _gateway(
+    kinds: Mapping[tuple[Any, str], Sequence[Operation]], known_to_be_on: Collection[str], tally: Tally
+) -> None:
+    serving = {
+        member
+        for (member, _), operations in kinds.items()
+        if any(operation.is_ok and operation.tags.get("gateway") for operation in operations)
+    }
+    for (member, kind), operations in kinds.items():
         by_json = [each for each in operations if each.tags.get("gateway")]
+        if member not in serving and member not in known_to_be_on:
+            tally.saw("service", len(by_json), excuse="a JSON gateway that is off")
+            continue
         unknown = [each for each in by_json if error_of(each).get("code") == "UNIMPLEMENTED"]
         tally.saw("service", len(by_json))
         if unknown and any(each.is_ok and not each.tags.get("gateway") for each in operations):

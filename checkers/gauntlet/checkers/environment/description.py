@@ -14,7 +14,8 @@ from typing import Final
 from gauntlet.checkers.environment.effects import ANY, Cause, Effect, causes_of
 from gauntlet.checkers.environment.leadership import Leadership
 from gauntlet.checkers.environment.windows import Span, Windows
-from gauntlet.checkers.run import CARRIED, UNLIMITED, Run
+from gauntlet.checkers.facts import Facts, MemberFacts
+from gauntlet.checkers.run import CARRIED, UNLIMITED, Run, current_facts
 
 SECOND: Final = 1_000_000_000
 ELECTION_MS: Final = 1000  # etcd's default
@@ -40,20 +41,35 @@ class Settings:
     """May members raise the alarm CORRUPT themselves?"""
     certificates: bool
     """May a client's certificate name a user?"""
+    gateways: Collection[str]
+    """The members that are known to have a JSON gateway."""
 
     @classmethod
     def of(cls, run: Run) -> Settings:
-        def has(pattern: str) -> bool:
-            return run.flags is None or bool(re.search(pattern, " ".join(run.flags), re.IGNORECASE))
-
+        facts = current_facts(run) or _facts_from_flags(run)
         election_ms = run.election_ms or run.limit("election-timeout", ELECTION_MS)[1]
         return cls(
             None if election_ms == UNLIMITED else election_ms,
             run.limit("max-request-bytes", run.model.max_request_bytes)[0],
             run.limit("quota-backend-bytes", 2 << 30)[0],
-            has("corrupt|hash"),
-            has("client.cert.auth"),
+            facts.may_be_on("corruption_checks"),
+            facts.may_be_on("client_cert_auth"),
+            {name for name, member in facts.members.items() if member.gateway},
         )
+
+
+def _facts_from_flags(run: Run) -> Facts:
+    """Returns the boolean settings of a run that was made by hand. Any that a flag mentions is unknown."""
+    names = {ANY, *(header.member for header in run.headers)}
+    if run.flags is None:
+        return Facts(dict.fromkeys(names, MemberFacts(corruption_checks=None, client_cert_auth=None)))
+    flags = " ".join(run.flags).lower()
+    member = MemberFacts(
+        corruption_checks=None if re.search("corrupt|hash", flags) else False,
+        client_cert_auth=None if re.search("client.cert.auth", flags) else False,
+        gateway=None if re.search("grpc.gateway|client.http.urls", flags) else True,
+    )
+    return Facts(dict.fromkeys(names, member))
 
 
 class Environment:
@@ -165,7 +181,8 @@ def _until_reconnected(cause: Cause) -> Span:
 
 def environment(run: Run) -> Environment:
     """Built once, unless a program changes what it is built from."""
-    source = (list(run.faults), run.leader_changes, run.leaders, run.flags, run.election_ms, run.direct)
+    setup = (run.facts, run.flags, run.election_ms, run.direct)
+    source = (list(run.faults), run.leader_changes, run.leaders, setup)
     if run.derived.get(Settings) != source:
         run.derived[Settings], run.derived[Environment] = source, Environment(run)
     built: Environment = run.derived[Environment]

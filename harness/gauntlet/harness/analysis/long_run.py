@@ -28,6 +28,7 @@ from gauntlet.harness.records.schema import (
     Parts,
     Results,
     Undecided,
+    WeakenedRule,
     members_of,
     results_of,
 )
@@ -104,7 +105,19 @@ def summed_up(directory: RunDirectory, plan: Plan, epochs: Sequence[Checked]) ->
         saw_epochs=list(map(str, stored.get("saw_epochs", ()))),
         stopped_after=members.stopped_after,
         not_undone=members.not_undone,
+        weakened=_weakened(every),
+        hints=deciding.hints,
     )
+
+
+def _weakened(epochs: Sequence[Results]) -> list[WeakenedRule]:
+    """Returns each weakened rule once. It mattered if it did so in any epoch."""
+    rules: dict[str, WeakenedRule] = {}
+    for epoch in epochs:
+        for rule in epoch.weakened:
+            if rule.mattered or rule.setting not in rules:
+                rules[rule.setting] = rule
+    return list(rules.values())
 
 
 def _saw_nothing(check: CheckResult) -> bool:

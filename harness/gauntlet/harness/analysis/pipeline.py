@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import gc
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -12,7 +12,8 @@ from typing import Any
 from gauntlet.checkers import certificates
 from gauntlet.checkers.application.check import HOLDERS
 from gauntlet.checkers.check import Checker
-from gauntlet.checkers.guarantees import Known
+from gauntlet.checkers.facts import Facts
+from gauntlet.checkers.guarantees import Finding, Known
 from gauntlet.checkers.history import Run, read
 from gauntlet.checkers.registry import BESIDE, UnknownCheck, find
 from gauntlet.checkers.registry import applied as applied
@@ -23,6 +24,7 @@ from gauntlet.checkers.verdict import EXIT_CODES, CheckResult, first_explanation
 from gauntlet.harness.analysis import long_run
 from gauntlet.harness.analysis.budget import limit
 from gauntlet.harness.analysis.cluster import Cluster
+from gauntlet.harness.analysis.hidden_settings import advice_on_settings, weakened_rules
 from gauntlet.harness.analysis.member_checks import MEMBER_CHECKS
 from gauntlet.harness.analysis.member_logs import (
     LOST_RENAME,
@@ -32,6 +34,7 @@ from gauntlet.harness.analysis.member_logs import (
 )
 from gauntlet.harness.analysis.parts import APPLICATION, COMMAND_FAILED, parts
 from gauntlet.harness.analysis.undecided import why_undecided
+from gauntlet.harness.known_bugs.lookalikes import Lookalikes
 from gauntlet.harness.known_bugs.matching import affecting, avoided, recognise
 from gauntlet.harness.known_bugs.table import SPOILS_THE_RUN
 from gauntlet.harness.plan import Plan
@@ -45,10 +48,17 @@ from gauntlet.harness.records.rundir import (
     RunDirectoryError,
     reading,
 )
-from gauntlet.harness.records.schema import FaultRecord, Results, Undecided, faults_of, members_of, results_of
+from gauntlet.harness.records.schema import (
+    FaultRecord,
+    Results,
+    Undecided,
+    facts_of,
+    faults_of,
+    members_of,
+    results_of,
+)
 from gauntlet.harness.records.versions import gauntlet_version
 from gauntlet.harness.settings.instrumentation import named_in_vain
-from gauntlet.harness.settings.spec import Kind
 from gauntlet.harness.tools.signal_errors import interrupted_by_signal_errors
 from gauntlet.workloads.kubernetes import Kubernetes
 from gauntlet.workloads.registry import Judged, UnknownWorkload, judged_by
@@ -57,7 +67,7 @@ from msgspec import ValidationError, convert, to_builtins
 from porcupine.certificate import FORMAT as CERTIFICATE_FORMAT
 from porcupine.files import read_lines
 from porcupine.gc_paused import gc_paused
-from porcupine.history import HistoryError
+from porcupine.history import HistoryError, Operation
 from porcupine.kernel import choose
 from porcupine.search import Verdict
 
@@ -165,6 +175,7 @@ def judge(
     tell("reading the history")
     state = INTERRUPTED if directory.checkpoint() else stored.get("state")
     directory.check_certificate(Format("certificate", CERTIFICATE_FORMAT))
+    facts = facts_of(directory)
     asked, kernel = planned_checks(directory), choose().name
     checked: dict[str, CheckResult] = {}
     left_out, interrupted = (stored.get("schedule") or {}).get("refused") or {}, state == INTERRUPTED
@@ -174,7 +185,7 @@ def judge(
     beside = (*BESIDE, *(name for each in cluster.faults for name in each.checks))
     beside += Sizes.checks * bool(plan.episodes and not plan.profile)
     absent = {
-        "logs": plan.foreign,
+        "logs": not facts.managed,
         "guard": cluster.members.guard is None,
         "liveness": not (cluster.members.trials or cluster.members.border),
         "members": cluster.members.border,
@@ -195,6 +206,7 @@ def judge(
             except (HistoryError, UnknownCheck) as error:
                 raise RunDirectoryError(f"{directory.history_file}: {error}") from error
         unused = plan.relayed and not (run.processes or run.undecoded)
+        weakened, hints = weakened_rules(facts, run), _hints(facts, run, checked.values())
         if lend:
             lend(run)
         run.known, run.derived = None, {}  # which refer to it
@@ -206,7 +218,7 @@ def judge(
     reasons = [
         each for each in found if not plan.relayed or each.exercised or each.name in (*required, APPLICATION)
     ]
-    undecided = why_undecided(reasons, plan, cluster, unused) if verdict is Verdict.UNKNOWN else None
+    undecided = why_undecided(reasons, plan, facts, cluster, unused) if verdict is Verdict.UNKNOWN else None
     spoiling = (bug for each in found for bug in each.known_bugs if bug in SPOILS_THE_RUN)
     if verdict is Verdict.VALID and (bug := next(spoiling, None)):
         reason = f'the known bug "{bug}" left members with wrong data, so the rest of the run proves nothing'
@@ -234,6 +246,8 @@ def judge(
         judged_in_seconds=round(time.monotonic() - begin, 3),
         stopped_after=cluster.members.stopped_after,
         not_undone=cluster.members.not_undone,
+        weakened=weakened,
+        hints=hints if verdict is Verdict.INVALID else [],
     )
     if plan.relayed and not missing:
         results.parts = parts(found, required, cluster.members.exits)
@@ -249,6 +263,15 @@ def judge(
     return written
 
 
+def _hints(facts: Facts, run: Run, checks: Iterable[CheckResult]) -> list[str]:
+    """Returns what the user may have to declare about the cluster, given the findings of these checks."""
+    findings = [finding for check in checks if check.verdict is Verdict.INVALID for finding in check.findings]
+    hints = advice_on_settings(facts, run, findings)
+    if isinstance(run.known, Lookalikes):
+        hints += run.known.advice(findings)
+    return hints
+
+
 def _judge_epoch(epoch: RunDirectory, strict: bool | None, keep: bool) -> None:
     if not (keep and epoch.results_file.exists()):
         judge(RunDirectory.open(epoch.path), strict=strict)
@@ -262,10 +285,9 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
         run.watches = read_history(directory.watches_file).watches
     stored, members, faults = directory.read_plan(), members_of(directory), faults_of(directory)
     plan = Plan.from_json({"disposable": True, **stored})  # a plan without it had no guard
+    facts = run.facts = facts_of(directory)
     if not (plan.strict if strict is None else strict):
-        reported = (stored.get("versions") or {}).get("members") or {}
-        versions = stored.get("etcd_versions", earlier.etcd_versions(plan.spec, reported))
-        run.known = _known(plan, [*versions, plan.bugs_of], faults, directory.members, run)
+        run.known = _known(plan, facts, faults, directory.members, run)
     run.faults, run.leader_changes, run.rivals = (
         directory.faults(),
         directory.leader_changes(),
@@ -273,20 +295,20 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
     )
     seen = (each for each in directory.leaders() if isinstance(each.get("at_ns"), int))
     run.leaders = [(each["at_ns"], str(each.get("member") or "")) for each in seen]
-    if isinstance(election_ms := stored.get("election_ms", plan.election_ms), int):  # by the slowest clock
+    if facts.election_ms is not None:  # by the slowest clock
         rates = (each.params.get("rate", 1) for each in faults if each.name == "clock")
-        run.election_ms = round(election_ms / min([1, *rates]))
-    run.direct, run.continued = not plan.foreign, stored.get("continued") is True
+        run.election_ms = round(facts.election_ms / min([1, *rates]))
+    run.direct, run.continued = facts.managed, stored.get("continued") is True
     if run.continued and plan.relayed:
         run.holders = _holders_before(directory, stored)
     if members.border:
         run.end_ns, run.end_revision = members.border.at_ns, members.border.revision
-    run.others_compact = plan.others_compact or stored.get("others_compact") is True
-    run.own_prefix = f"{plan.prefix}/".encode() if plan.others_write else None
-    if plan.foreign and (not run.leader_changes or (members.examined and members.examined.partly)):
+    run.others_compact = facts.others_compact
+    run.own_prefix = f"{plan.prefix}/".encode() if facts.others_write else None
+    if not facts.managed and (not run.leader_changes or (members.examined and members.examined.partly)):
         run.leaders = ()
         run.leader_changes = _new_terms(run) or None  # the leader may be a member that was never asked
-    if plan.spec.kind is Kind.COMMAND:
+    if facts.any_program:
         run.leader_changes = run.leader_changes or None  # a store that names no leader may still have them
     if load := members.workload:
         answered = load.answered or _application_was_served(run)
@@ -296,10 +318,8 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
         )
     run.locks = [lock.partition("=")[::2] for lock in plan.locks]
     run.recovered = to_builtins(members.recovered)
-    unknown = plan.configured_elsewhere or plan.env or plan.spec.has_own_flags
-    flags = None if unknown else stored.get("member_flags")
-    run.flags = None if flags is None else flags + ["--client-cert-auth"] * plan.tls
-    if plan.profile or plan.spec.kind is Kind.COMMAND:  # where it is worth a pass over the history
+    run.flags = None if facts.flags is None else list(facts.flags)
+    if plan.profile or facts.any_program:  # where it is worth a pass over the history
         correct_revisions(run)
     apply_traits(run, stored.get("traits", ()))
     return run
@@ -322,8 +342,9 @@ def _application_was_served(run: Run) -> bool:
     return any(calls) or any(watches)
 
 
-def _known(plan: Plan, versions: list[str], faults: list[FaultRecord], logs: Path, run: Run) -> Known:
+def _known(plan: Plan, facts: Facts, faults: list[FaultRecord], logs: Path, run: Run) -> Known:
     """What looks like a bug whose requests were never sent is another one."""
+    versions = [*facts.etcd_versions, plan.bugs_of]
     unasked = [] if plan.relayed else avoided(plan, versions)  # an application sends what it likes
     cuts = [
         (member, each.start_ns)
@@ -339,10 +360,16 @@ def _known(plan: Plan, versions: list[str], faults: list[FaultRecord], logs: Pat
         for member in each.targets
         if skipped_a_lost_snapshot(logs / f"{member}.log")
     ]
-    of_etcd = recognise([bug for bug in affecting(versions) if bug not in unasked], run, cuts, renames)
-    return lambda finding, operations: (
-        finding.code if finding.code in plan.known else of_etcd(finding, operations)
-    )
+
+    def bugs_of(*releases: str) -> Known:
+        return recognise([bug for bug in affecting(releases) if bug not in unasked], run, cuts, renames)
+
+    of_etcd = bugs_of(*versions)
+
+    def known(finding: Finding, operations: Sequence[Operation]) -> str | None:
+        return finding.code if finding.code in plan.known else of_etcd(finding, operations)
+
+    return Lookalikes(known, {version: bugs_of(version) for version in facts.unidentified_versions})
 
 
 def _new_terms(run: Run) -> list[int]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from gauntlet.checkers.facts import Facts
 from gauntlet.checkers.registry import FAILED
 from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.analysis.cluster import Cluster
@@ -18,7 +19,7 @@ BUSY = 1.5  # load average for each core from which on the machine may be the re
 
 
 def why_undecided(
-    checks: Iterable[CheckResult], plan: Plan, cluster: Cluster, unused: bool = False
+    checks: Iterable[CheckResult], plan: Plan, facts: Facts, cluster: Cluster, unused: bool = False
 ) -> Undecided:
     """unused: the run was for an application, which sent nothing."""
     if cluster.interrupted:
@@ -66,7 +67,7 @@ def why_undecided(
     if plan.relayed:
         advice = []
     seen = cluster.members.machine.get("end") or cluster.members.machine.get("begin")
-    if seen and not plan.spec.simulated and seen.load[0] > BUSY * seen.cores:
+    if seen and not facts.virtual_time and seen.load[0] > BUSY * seen.cores:
         busy = f"its load average was {seen.load[0]:.1f} on {seen.cores} cores"
         advice.insert(0, f"a quieter machine: {busy}")
     return Undecided(reason, advice)

@@ -133,19 +133,19 @@ class Liveness:
             if not self._failure:
                 return
             trial.error = self._failure
-        spec, prompt = self._run.plan.spec, self._seconds / PROMPT
+        features, prompt = self._run.plan.spec.features, self._seconds / PROMPT
         trial.control_seconds = round(self._slowest, 3)
         healthy = self._slowest < prompt and term == self._term()
         if trial.served:
             at_once = trial.seconds < self._seconds + prompt
-            trial.lost += healthy and at_once and service.unary and not spec.external
+            trial.lost += healthy and at_once and service.unary and features.managed
             return
         writes = [not await self._try(self._services.write, member, prompt) for member in self._controls]
         trial.helped = any(writes) and not await self._try(
             service.ask, trial.member, self._seconds + service.takes
         )
         # Of a disk that is not ours, only a write shows that it is not the reason.
-        disk = spec.local or spec.simulated or (any(writes) and not trial.helped)
+        disk = features.local_processes or features.virtual_time or (any(writes) and not trial.helped)
         trial.control_healthy = healthy and disk and self._services.usage.fastest_write is not None
         trial.served = trial.helped and not trial.control_healthy
 
@@ -183,7 +183,7 @@ class Liveness:
                 await asyncio.sleep(_PAUSE)
                 for connection in self._controls.values():
                     await connection.get(key, serializable=True, timeout=self._seconds)
-                if self._run.plan.spec.local:
+                if self._run.plan.spec.features.local_processes:
                     await asyncio.to_thread(self._sync)
             except (RpcError, OSError) as error:
                 if not isinstance(error, RpcError) or (

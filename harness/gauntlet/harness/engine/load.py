@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from typing import Any
 
+from gauntlet.checkers.facts import Facts
 from gauntlet.harness.confinement.guard import Guard
 from gauntlet.harness.engine.clients import ClientPool
 from gauntlet.harness.engine.epochs import starts_again
@@ -35,9 +36,12 @@ class Load:
     Most workloads go on across the borders of epochs. The others have a *generation* of clients in each.
     """
 
-    def __init__(self, run: PreparedRun, clients: ClientPool, guard: Guard | None) -> None:
+    def __init__(self, run: PreparedRun, facts: Facts, clients: ClientPool, guard: Guard | None) -> None:
         plan = run.plan
         self._run, self._clients, self._guard = run, clients, guard
+        self._uses_gateway = run.target.gateway is not None and all(
+            member.gateway is not False for member in facts.members.values()
+        )
         self.probes: list[int] = []  # the numbers of clients, which must not outlive their use
         self.hidden: list[int] = []  # the harness's own, whose calls users' checks do not see
         self.tasks: list[asyncio.Task[None]] = []
@@ -73,7 +77,7 @@ class Load:
         etcd.only = self._only
         place = Place(
             *(etcd.number, members, connect, self._shared[kind], list(target.spares.values())),
-            gateway=None if target.gateway is None else partial(self._noted, clients.by_gateway, kind),
+            gateway=partial(self._noted, clients.by_gateway, kind) if self._uses_gateway else None,
             ours=target.can(PROCESS),
             whole=target.whole,
             traits=self._run.profile.all_traits,
@@ -213,7 +217,7 @@ def _beside(run: PreparedRun) -> list[type[Workload]]:
     if not (run.workloads and run.target.can(PROCESS) and run.target.whole):
         return lasting
     judged = {*Probe.checks} <= {*checks(run.workloads), *run.plan.checks}
-    probed = judged and run.faults.faults and not run.plan.spec.simulated
+    probed = judged and run.faults.faults and not run.plan.spec.features.virtual_time
     return [
         *[Maintenance] * (not run.plan.unattended),
         *(Probe for _ in run.target.members if probed),

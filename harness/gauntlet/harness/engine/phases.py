@@ -42,6 +42,7 @@ from gauntlet.harness.engine.compaction_probe import CompactionProbe
 from gauntlet.harness.engine.durable_state import DurableState
 from gauntlet.harness.engine.episode_player import EpisodePlayer, Scene
 from gauntlet.harness.engine.epoch import Epochs, Notes
+from gauntlet.harness.engine.facts import gather_facts, member_flags
 from gauntlet.harness.engine.fault_choice import extensions, is_punctual, owed_faults
 from gauntlet.harness.engine.liveness import Liveness
 from gauntlet.harness.engine.load import Load
@@ -58,15 +59,16 @@ from gauntlet.harness.records.versions import versions
 from gauntlet.harness.settings.terms import probe_key
 from gauntlet.harness.targets import PROCESS, MemberDied, TargetError
 from gauntlet.harness.targets.base import NotServing
-from gauntlet.harness.targets.identity import identified_versions
 from gauntlet.harness.text.redaction import redact_json
 from gauntlet.harness.tools.machine import machine
 from gauntlet.harness.tools.tasks import ended, raise_errors
 from gauntlet.workloads.client import ALL, Client
+from msgspec import to_builtins
 from msgspec.structs import replace as replace_fields
 
 HEALTHY_SECONDS = 30.0  # until every member serves after faults
 FOR_EACH_MEMBER = 10.0  # the same in a larger cluster: one that starts may wait for each other in turn
+ELECTIONS = 6  # the same in election timeouts: one round takes up to two, and votes may split
 SECOND_CHANCE = 5.0  # the same where the schedule has waited in vain
 WATCH_SECONDS = 3.0  # until a member lets the store be read, so that it can be watched
 DRAIN_SECONDS = 5.0  # until every member has told of the last change
@@ -102,12 +104,13 @@ class Play:
         self.load_seconds = 0.0
         self.after_load: Callable[[], None] | None = None  # of a run without epochs, at a checkpoint
         self._epochs = epochs
-        self._started = prepared.as_started
+        self._features = self.plan.spec.features
         self._stack = AsyncExitStack()
         self._loading = True
         self._hash_seconds = HASH_SECONDS
         self._patience = max(HEALTHY_SECONDS, FOR_EACH_MEMBER * self.plan.nodes)
-        self._patience += KEEP_ALIVE_SECONDS * self.plan.spec.simulated_etcd
+        if self._features.controls_goroutines:
+            self._patience += KEEP_ALIVE_SECONDS
         self._application = (
             Application(prepared, epochs.root, self.members, observer.say) if self.plan.relayed else None
         )
@@ -182,15 +185,12 @@ class Play:
     @contextlib.asynccontextmanager
     async def _counting_resources(self) -> AsyncIterator[None]:
         """Only where the run's clients are the only ones."""
-        spec = self.plan.spec
-        alone = spec.local and self.target.whole and not (spec.proxy or self.plan.shared or self.plan.relayed)
+        other_clients = self._features.behind_proxy or self.plan.shared or self.plan.relayed
+        alone = self._features.local_processes and self.target.whole and not other_clients
         before = await levels(self.target) if alone else None
         yield
         if before and not (self._found_down or any(each.running for each in self.target.spares.values())):
             self.members.leftovers = await leftovers(self.target, before)
-
-    def _flags(self) -> list[str]:
-        return sorted({flag for name in self.target.members for flag in self.target.options.flags_of(name)})
 
     async def _connect(self) -> None:
         target, guard = self.target, self._claim.guard if self._claim else None
@@ -200,14 +200,18 @@ class Play:
             f"etcd {each.version} ({each.go}, binary {each.digest})" for each in target.instrumented
         ]:
             programs["instrumented"] = ", ".join(built)
+        facts = self._facts = await gather_facts(self.plan, target)
         self._epochs.root.update_plan(
             versions=programs,
-            etcd_versions=await identified_versions(target),
-            member_flags=self._flags(),
-            election_ms=self._started.election_ms,
-            others_compact=self._started.others_compact,
+            facts=to_builtins(facts),
+            # Programs that were written for earlier releases read these four.
+            etcd_versions=facts.etcd_versions,
+            member_flags=member_flags(target),
+            election_ms=facts.election_ms,
+            others_compact=facts.others_compact,
         )
-        if not target.spec.simulated:
+        self._patience = max(self._patience, ELECTIONS * (facts.election_ms or 0) / 1000)
+        if not facts.virtual_time:
             self.view.tls = next(iter(target.members.values())).tls
             self.view.endpoints = list(target.direct_endpoints.values())
         if self._application:
@@ -227,7 +231,7 @@ class Play:
         recorder.counts = self.view.counts
         self._clients = ClientPool(self.plan, target, recorder, guard, self.prepared.profile.lacks)
         self._stack.push_async_callback(self._clients.close)
-        self._load = Load(self.prepared, self._clients, guard)
+        self._load = Load(self.prepared, facts, self._clients, guard)
         self._durable = DurableState(self.prepared, self._load, self._clients)
         recorder.listener = self._load.note
         recorder.now_and_then = self._checkpoint
@@ -273,7 +277,7 @@ class Play:
 
     async def _probe_compactions(self) -> Callable[[], Coroutine[Any, Any, None]]:
         """Where others may compact. Returns what ends that with a last look."""
-        if not self._started.others_compact:
+        if not self._facts.others_compact:
             return ended
         readers = [self._clients.of(each, name) for name, each in (await self._direct_connections()).items()]
         self._load.probes += (reader.number for reader in readers)
@@ -329,7 +333,7 @@ class Play:
         context = FaultContext(
             self.target, leader.current, pool.lend, reserved=self._load.reserved(), as_root=pool.as_root
         )
-        if self._carry and self.plan.foreign:
+        if self._carry and not self._facts.managed:
             self.members.examined = await count_members(self._direct, probe_key(self.plan.prefix))
         self.target.delay_locks(self.plan.delays_locks)
         try:
@@ -458,7 +462,7 @@ class Play:
         finally:
             self._loading = False
             self._load.rest(False)
-        if audit.found_damage and self.plan.spec.simulated:  # they have caught up for it already
+        if audit.found_damage and self._facts.virtual_time:  # they have caught up for it already
             self._hash_seconds = LOST_SECONDS
 
     def _after_phase(self, faults: Sequence[Mapping[str, Any]]) -> None:
@@ -510,7 +514,10 @@ class Play:
         try:
             self.target.check()
         except MemberDied as error:
-            if self.plan.spec.local and shutil.disk_usage(self.target.options.directory).free < ROOM:
+            if (
+                self._features.local_processes
+                and shutil.disk_usage(self.target.options.directory).free < ROOM
+            ):
                 raise OSError(errno.ENOSPC, f"the disk is full, and {error}") from error
             if not self.members.died:
                 self.members.died.append(Incident(str(error), error.detail, self.clock.ns()))
@@ -549,7 +556,7 @@ class Play:
         clients = {name: (new(one[name], name), new(other[name], name)) for name in one}
         self._load.hidden += (client.number for pair in clients.values() for client in pair)
         self.members.workload = self._load.record()
-        services = Services(self.prepared, self._load.usage, clients, self._store)
+        services = Services(self.prepared, self._facts, self._load.usage, clients, self._store)
         trials = await Liveness(
             self.prepared, services, self._direct, lambda: self._leader.term, self.clock
         ).trials()
@@ -560,7 +567,7 @@ class Play:
         waits it out, which costs little. A real one that had faults waits while a short lease is left; where
         it may not list them, only if it is about leases."""
         of_leases = any(workload.checks[:1] == ("lease",) for workload in self._load.workloads)
-        simulated, listable = self.plan.spec.simulated, self.target.whole and not self.plan.confined
+        simulated, listable = self._facts.virtual_time, self.target.whole and not self.plan.confined
         if (
             self._ends_briefly
             or self._found_down
@@ -603,9 +610,9 @@ class Play:
         await self._log_in()
         seconds, scope = 0.0 if self._found_down else self._hash_seconds, self._scope()
         self.members.hashes = await compare_hashes(
-            self._direct, seconds, None if self.target.whole else scope, scope, self._started.others_compact
+            self._direct, seconds, None if self.target.whole else scope, scope, self._facts.others_compact
         )
-        if self.plan.foreign:
+        if not self._facts.managed:
             self.members.examined = await count_members(self._direct, probe_key(self.plan.prefix))
 
     async def _tidy(self) -> None:

@@ -5,21 +5,22 @@ from __future__ import annotations
 import asyncio
 import itertools
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Mapping
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from functools import partial
 from typing import Any, Final, NamedTuple
 
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import v3electionpb
+from gauntlet.checkers.facts import Facts
 from gauntlet.checkers.service.stats import FAILURES
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.store_watch import StoreWatch
 from gauntlet.harness.engine.usage import CANCEL, NOTIFY, PROGRESS, Usage
 from gauntlet.harness.known_bugs.shows import ABANDONED, NEXT_CANDIDATE, NEXT_WAITER, OBSERVED
 from gauntlet.harness.known_bugs.table import KEEPS_ABANDONED_KEY
-from gauntlet.harness.records.schema import EARLIER_SPEED
-from gauntlet.harness.settings.config import seconds
+from gauntlet.harness.records.schema import EARLIER_SPEED, LEASE_EXPIRY
+from gauntlet.harness.settings.member_settings import read_settings
 from gauntlet.harness.tools.tasks import ended
 from gauntlet.workloads.client import Avoided, Client, Stream, compare, put
 from gauntlet.workloads.recipes import ByService
@@ -50,9 +51,15 @@ class Services:
     """`clients`: two for each member, whose calls wait as long as the caller does."""
 
     def __init__(
-        self, run: PreparedRun, usage: Usage, clients: Mapping[str, tuple[Client, Client]], store: StoreWatch
+        self,
+        run: PreparedRun,
+        facts: Facts,
+        usage: Usage,
+        clients: Mapping[str, tuple[Client, Client]],
+        store: StoreWatch,
     ) -> None:
         self.usage = usage
+        self._facts = facts
         self._run, self._pairs, self._store = run, clients, store
         self._at = {member: pair[0] for member, pair in clients.items()}
         self._keys = (f"{run.prefix}/liveness/{number}" for number in itertools.count())
@@ -73,7 +80,7 @@ class Services:
                 more = calls[rpc] // (5 * len(self._at)) if rpc in self.usage.failed else 0
                 yield Service(name, ask, True, min(MOST_TIMES, 1 + more))
         # On an external cluster, other clients' load may be the reason.
-        for member in self._at if self._run.faults.faults and not plan.spec.external else ():
+        for member in self._at if self._run.faults.faults and self._facts.managed else ():
             if member in self.usage.fastest_at:
                 yield Service(EARLIER_SPEED, self._keep_up, takes=2 * SLOW_SECONDS, member=member)
         if expires and writes:
@@ -87,7 +94,7 @@ class Services:
             yield from [Service("event on an old watch", self._old_watch)] * self._store.watching
             yield Service("event on a new watch", self._new_watch)
             yield Service("event from the past", partial(self._new_watch, past=True))
-        if calls[PROGRESS] and writes and plan.spec.proxy != "grpc":  # which does not pass them on
+        if calls[PROGRESS] and writes and plan.spec.features.forwards_progress:
             yield Service("progress request", partial(self._new_watch, progress=True))
         if calls[CANCEL]:
             yield Service("creation and cancellation of watches", self._cancellations)
@@ -103,9 +110,9 @@ class Services:
             )
         if self._expiring:  # a lease lasts at least one and a half election time-outs
             yield Service(
-                "lease expiry",
+                LEASE_EXPIRY,
                 self._expiry,
-                takes=(self._run.as_started.election_ms or 5000) / 1000,
+                takes=(self._facts.election_ms or 5000) / 1000,
                 once=True,
             )
         if calls["Lock/Lock"]:
@@ -116,14 +123,19 @@ class Services:
         return any(etcd.user for etcd in self._at.values())
 
     def _notify_interval(self) -> float:
-        """Seconds, where they are known and few enough to wait for; else 0."""
-        options, name = self._run.target.options, "watch-progress-notify-interval="
-        spec = self._run.plan.spec
-        if (spec.local or spec.simulated) and not spec.proxy and not options.member_flags:
-            with suppress(ValueError):
-                longest = max(seconds(flag.partition(name)[2]) for flag in options.flags if name in flag)
-                return longest if longest <= 1 else 0
-        return 0
+        """Returns the seconds between progress notifications, or 0 if they are unknown or too many.
+
+        Only a flag counts. The variable's name depends on the release, and etcd ignores the wrong one.
+        """
+        target = self._run.target
+        features = target.spec.features
+        if features.behind_proxy or not (features.local_processes or features.virtual_time):
+            return 0
+        intervals = [
+            read_settings(target.options.flags_of(member)).seconds("watch-progress-notify-interval") or 0
+            for member in self._at
+        ]
+        return max(intervals) if all(0 < interval <= 1 for interval in intervals) else 0
 
     async def write(self, member: str, key: str = "", lease: int = 0) -> int:
         """The revision. Some stores take only Kubernetes' transactions."""

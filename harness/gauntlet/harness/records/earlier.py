@@ -7,9 +7,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any, Final
 
+from gauntlet.checkers.facts import UNKNOWN, Facts
 from gauntlet.harness.records.formats import FIELD
+from gauntlet.harness.settings.member_facts import cluster_facts, flags_for_users, member_facts, visibility_of
+from gauntlet.harness.settings.member_settings import PlannedSettings, parse_flags, read_settings
 from gauntlet.harness.settings.spec import Kind, TargetSpec
 
 CHECKS: Final = ("linearizable", "revisions", "etcd")  # of its only workload, register
@@ -46,6 +50,52 @@ def fault(record: dict[str, Any]) -> dict[str, Any]:
 def members(record: dict[str, Any]) -> dict[str, Any]:
     named = re.search(r"(\w+) does not serve", str(record.get("unhealthy") or record.get("faults_broke_off")))
     return {"unserved_member": named[1] if named else "", **record}
+
+
+def facts(stored: Mapping[str, Any]) -> Facts:
+    """Returns the facts of a run whose plan.json has none, as far as its other fields show them."""
+    spec = TargetSpec.parse(stored.get("target", Kind.REFERENCE))
+    reported = (stored.get("versions") or {}).get("members") or {}
+    versions = stored.get("etcd_versions", etcd_versions(spec, reported))
+    flags, env, tls = stored.get("member_flags"), stored.get("env", ()), stored.get("tls") is True
+    # Nothing says whether a path was a script. If etcd itself served a large request, its limit was raised.
+    visibility = visibility_of(spec, scripted=bool(versions) and spec.etcds != spec.releases)
+    planned = PlannedSettings(spec, stored.get("flags", ()), env)
+    variables = [variable.partition("=")[::2] for variable in (re.sub(r"^m\d+:", "", text) for text in env)]
+    listed = None if flags is None else flags_for_users(spec, flags, variables, tls=tls)
+
+    # Those releases saved the flags of all members as one set, and a cluster that served several runs may
+    # have lacked the plan's. So each flag or variable, and etcd's defaults, stand for a possible member.
+    possible = {"defaults": member_facts(read_settings(), visibility, tls=tls)}
+    if listed is None:
+        possible["defaults"] = UNKNOWN
+    for number, flag in enumerate(parse_flags(listed or ()), 1):
+        possible[f"flag {number}"] = member_facts(read_settings(flag.words), visibility, tls=tls)
+    for number, settings in enumerate(planned.members.values(), 1):
+        possible[f"plan {number}"] = member_facts(settings, visibility, tls=tls)
+    gateway = all(member.gateway for member in possible.values()) or None
+    possible |= dict.fromkeys(reported, possible["defaults"])
+
+    election_ms = stored.get("election_ms", planned.election_ms)
+    compacts = planned.may_compact or stored.get("others_compact") is True
+    members = {
+        name: replace(
+            member,
+            election_timeout=election_ms if isinstance(election_ms, int) else None,
+            auto_compaction=None if planned.configured_elsewhere else compacts,
+            gateway=gateway,
+        )
+        for name, member in possible.items()
+    }
+    return cluster_facts(
+        spec,
+        reported,
+        versions,
+        members=members,
+        hidden_by=visibility.hidden_by,
+        others_write=not spec.features.managed or stored.get("shared") is True,
+        flags=listed,
+    )
 
 
 def etcd_versions(spec: TargetSpec, reported: Mapping[str, str]) -> list[str]:

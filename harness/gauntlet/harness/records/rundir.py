@@ -28,7 +28,6 @@ Each has a `format_version`; that of plan.json is the directory's.
 
 from __future__ import annotations
 
-import fcntl
 import gzip
 import json
 import os
@@ -150,6 +149,8 @@ class RunDirectory:
     @contextmanager
     def held(self) -> Iterator[None]:
         """While a run writes here. The system lets go when the process is killed."""
+        import fcntl  # Windows lacks it, and must be able to import this module.
+
         folder = os.open(self.path, os.O_RDONLY)
         try:
             with suppress(OSError):  # not every file system has locks
@@ -159,6 +160,8 @@ class RunDirectory:
             os.close(folder)
 
     def _is_held(self) -> bool:
+        import fcntl  # Windows lacks it, and must be able to import this module.
+
         folder = os.open(self.path, os.O_RDONLY)
         try:
             fcntl.flock(folder, fcntl.LOCK_SH | fcntl.LOCK_NB)

@@ -9,6 +9,7 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Any, TypeVar
 
+from gauntlet.checkers.facts import Facts
 from gauntlet.checkers.verdict import CheckResult, Explanation
 from gauntlet.harness.errors import counted
 from gauntlet.harness.records import earlier
@@ -100,7 +101,9 @@ class Clients(Struct):
     missing: list[tuple[str, str]] = []  # (workload, RPC) that had to succeed in its steps, and did not
 
 
-EARLIER_SPEED = "requests at its earlier speed"  # the service of a trial
+# These are services of trials.
+LEASE_EXPIRY = "lease expiry"
+EARLIER_SPEED = "requests at its earlier speed"
 
 
 class Trial(Struct):
@@ -248,6 +251,18 @@ class Undecided(Struct):
     advice: list[str] = []
 
 
+class WeakenedRule(Struct):
+    """A rule that accepts more because a setting of the members is unknown."""
+
+    setting: str  # the name of etcd's flag
+    guarantee: str  # CHECK.GUARANTEE
+    effect: str
+    mattered: bool = False  # the run has a response that the rule had to decide on
+
+    def __str__(self) -> str:
+        return f"--{self.setting} is unknown: {self.effect} ({self.guarantee})"
+
+
 class Part(Struct):
     verdict: Verdict
     summary: str
@@ -313,6 +328,13 @@ class Results(Struct):
     saw_epochs: list[str] = []  # the user's workloads and checks that got epochs unasked
     stopped_after: float = 0.0  # as in `Members`
     not_undone: list[str] = []  # as in `Members`
+    weakened: list[WeakenedRule] = []
+    hints: list[str] = []  # what to declare, if a finding comes from something that Gauntlet cannot see
+
+    @property
+    def setup_notes(self) -> list[str]:
+        """The hints, and the weakened rules that mattered in this run, each as a line."""
+        return [*self.hints, *(str(rule) for rule in self.weakened if rule.mattered)]
 
     @property
     def deciding_epoch(self) -> EpochSummary | None:
@@ -354,6 +376,11 @@ class Results(Struct):
     def left_out(self) -> list[str]:
         """The faults that were asked for, and that the target or the machine could not do."""
         return list(self.faults.get("left_out", ()))
+
+
+def facts_of(run: RunDirectory) -> Facts:
+    stored = run.read_plan()
+    return _typed(stored["facts"], Facts, run.plan_file) if "facts" in stored else earlier.facts(stored)
 
 
 def members_of(run: RunDirectory) -> Members:

@@ -241,6 +241,7 @@ def _plan(run: RunFiles) -> str:
         ("time-out", f"{limit:g} s for an operation" if limit else None),
         ("flags", ", ".join(plan.get("flags") or ()) or None),
         ("environment", ", ".join(plan.get("env") or ()) or None),
+        ("weakened rules", "; ".join(map(str, run.results.weakened)) or None),
         ("lock delays", ", ".join(plan.get("delayed_at") or ()) or None),
         ("Toxiproxy", plan.get("toxiproxy")),
         ("begun", clock(plan.get("started"))),

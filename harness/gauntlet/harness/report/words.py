@@ -53,7 +53,8 @@ def epoch_words(results: Results) -> str:
 
 def lead(run: RunFiles) -> Lead:
     said = _of_the_verdict(run)
-    return said._replace(reasons=[*map(sentence, run.results.caveats), *said.reasons])
+    notes = [f"{note}." for note in run.results.setup_notes]
+    return said._replace(reasons=[*map(sentence, run.results.caveats), *said.reasons, *notes])
 
 
 def _of_the_verdict(run: RunFiles) -> Lead:

@@ -109,6 +109,7 @@ def _outcome(result: RunResult) -> Iterator[tuple[str, str]]:
     invalid = (check for check in results.checks if check.verdict is Verdict.INVALID)
     if codes := {each["code"] for check in invalid for each in check.findings if "code" in each}:
         yield "codes", ", ".join(sorted(codes))
+    yield from (("hint", hint) for hint in results.hints)
 
 
 def _operations(results: Results) -> tuple[str, str]:
@@ -137,6 +138,8 @@ def _summary(result: RunResult, plan: Mapping[str, Any]) -> Iterator[tuple[str, 
             yield "never arose", ", ".join(never)
         if results.left_out:
             yield "left out", ", ".join(results.left_out)
+        if weakened := [f"{rule.guarantee} (--{rule.setting})" for rule in results.weakened if rule.mattered]:
+            yield "weakened", f"by unknown settings: {', '.join(weakened)}"
     if known := dict.fromkeys(bug for check in results.checks for bug in check.known_bugs):
         yield "known bugs", ", ".join(known)
     examined = members_of(result.directory).examined
@@ -163,6 +166,7 @@ def _details(result: RunResult, _plan: Mapping[str, Any]) -> Iterator[tuple[str,
     if by_name := results.faults.get("by_name"):
         yield "injected", ", ".join(f"{name} {count}" for name, count in by_name.items())
     yield from map(_check, _checks(results))
+    yield from (("weakened", str(rule)) for rule in results.weakened)
     names = {fault.id: fault.name for fault in faults_of(result.directory)}
     times = [
         f"{'+'.join(names.get(id, id) for id in each.faults)} {each.seconds:.1f} s"

@@ -1,0 +1,93 @@
+"""What is known of the cluster on which a run took place. A run saves it in plan.json, as `facts`."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Final
+
+UNLIMITED: Final = 1 << 62
+
+
+@dataclass(frozen=True, slots=True)
+class MemberFacts:
+    """The settings of one member on which rules depend. None means unknown. The defaults are etcd's."""
+
+    max_txn_ops: int | None = 128
+    max_request_bytes: int | None = 1536 << 10
+    quota_backend_bytes: int | None = 2 << 30
+    election_timeout: int | None = 1000
+    """In milliseconds. The simulator may draw a shorter one."""
+    auto_compaction: bool | None = False
+    corruption_checks: bool | None = False
+    """Whether the member compares hashes with the others, and so may raise the alarm CORRUPT."""
+    client_cert_auth: bool | None = False
+    gateway: bool | None = True
+    """Whether the member serves the JSON gateway on the port of its gRPC clients."""
+    assumed: tuple[str, ...] = ()
+    """The names of the fields above whose values are assumptions, because something may hide the setting."""
+
+
+DEFAULTS: Final = MemberFacts()
+UNKNOWN: Final = MemberFacts(None, None, None, None, None, None, None, None)
+REQUEST_LIMITS: Final = ("max_txn_ops", "max_request_bytes")
+NUMBERS: Final = (*REQUEST_LIMITS, "quota_backend_bytes", "election_timeout")
+
+
+@dataclass(frozen=True, slots=True)
+class Facts:
+    """The methods take a setting by the name of its field in `MemberFacts`."""
+
+    members: dict[str, MemberFacts] = field(default_factory=dict)
+    hidden_by: str = ""
+    """What may hide settings, in words for people, such as "the script"."""
+    managed: bool = True
+    """Gauntlet started the members. Otherwise any member may be behind an address."""
+    full_api: bool = True
+    virtual_time: bool = False
+    any_program: bool = False
+    """The store need not name a leader or report revisions as etcd does."""
+    behind_proxy: bool = False
+    others_write: bool = False
+    """Keys outside the run's prefix may change without a request in the history."""
+    etcd_versions: tuple[str, ...] = ()
+    """The versions of the members that were identified as etcd. Their known bugs apply."""
+    unidentified_versions: tuple[str, ...] = ()
+    """The versions reported by members that are neither identified as etcd nor Gauntlet's own node."""
+    flags: tuple[str, ...] | None = None
+    """The value of `Run.flags`, for users' checks. No built-in rule reads it."""
+
+    def is_unknown(self, setting: str) -> bool:
+        """Returns whether the setting is unknown for at least one member."""
+        return None in self._values(setting)
+
+    def is_assumed(self, setting: str) -> bool:
+        """Returns whether the setting is only assumed for at least one member."""
+        return any(setting in member.assumed for member in self.members.values())
+
+    def may_be_on(self, setting: str) -> bool:
+        """Returns whether at least one member may have this boolean setting."""
+        return any(value is not False for value in self._values(setting))
+
+    def bounds(self, setting: str) -> tuple[int, int]:
+        """Returns the least and the greatest value of a number that a client can meet."""
+        if self.is_unknown(setting):
+            return 0, UNLIMITED
+        values = [value for value in self._values(setting) if value is not None]
+        if setting in REQUEST_LIMITS and self.is_assumed(setting):
+            values.append(UNLIMITED)  # Operators often raise these, and that breaks no client.
+        if setting == "max_request_bytes" and self.behind_proxy:
+            values.append(getattr(DEFAULTS, setting))  # The gRPC proxy has this limit of its own.
+        return min(values), max(values)
+
+    @property
+    def election_ms(self) -> int | None:
+        """The longest election timeout of a member, or None if one is unknown."""
+        return None if self.is_unknown("election_timeout") else self.bounds("election_timeout")[1]
+
+    @property
+    def others_compact(self) -> bool:
+        """Whether the store may be compacted without a request in the history."""
+        return self.others_write or self.may_be_on("auto_compaction")
+
+    def _values(self, setting: str) -> list[int | None]:
+        return [getattr(member, setting) for member in self.members.values()] or [None]

@@ -1,0 +1,101 @@
+"""Gathers the facts about a running cluster, once for each run and before its load."""
+
+from __future__ import annotations
+
+import shutil
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from gauntlet.api.errors import Code, RpcError
+from gauntlet.checkers.facts import Facts, MemberFacts
+from gauntlet.harness.client import EtcdClient
+from gauntlet.harness.plan import Plan
+from gauntlet.harness.settings.member_facts import cluster_facts, flags_for_users, member_facts, visibility_of
+from gauntlet.harness.settings.member_settings import MemberSettings, command_of, read_settings
+from gauntlet.harness.settings.terms import probe_key
+from gauntlet.harness.targets.base import Target
+from gauntlet.harness.targets.identity import identified_versions
+from gauntlet.harness.text.redaction import redact_arguments
+from gauntlet.harness.tools.cache import cached
+
+if TYPE_CHECKING:
+    from gauntlet.harness.transport.channel import Dial
+
+GATEWAY_SECONDS: Final = 3.0  # for each request that looks for a gateway
+
+
+async def gather_facts(plan: Plan, target: Target) -> Facts:
+    """Flags and variables come from the target, because it may have been started for another plan."""
+    spec, options = target.spec, target.options
+    scripted = spec.features.local_processes and any(map(_is_script, spec.etcds))
+    visibility = visibility_of(spec, scripted=scripted)
+    members = {
+        name: member_facts(settings_of(target, name), visibility, tls=options.tls)
+        for name in (*target.members, *target.spares)
+    }
+    if dial := target.gateway:
+        for name, endpoint in target.direct_endpoints.items():
+            if members[name].gateway is None:
+                members[name] = await _with_gateway(members[name], dial, endpoint, probe_key(plan.prefix))
+    variables = [variable for name in target.members for variable in options.env_of(name).items()]
+    return cluster_facts(
+        spec,
+        {name: target.versions.get(name, "") for name in target.members},
+        await identified_versions(target),
+        members=members,
+        hidden_by=visibility.hidden_by,
+        full_api=target.whole,
+        others_write=plan.others_write,
+        flags=flags_for_users(spec, member_flags(target), variables, tls=options.tls),
+    )
+
+
+def settings_of(target: Target, member: str) -> MemberSettings:
+    """Returns the settings that Gauntlet sees a member get."""
+    features, options = target.spec.features, target.options
+    if not features.takes_flags:
+        return read_settings()
+    return read_settings(
+        options.flags_of(member),
+        options.env_of(member) if features.takes_env else None,
+        command=command_of(target.spec),
+        directory=options.directory if features.local_processes else None,
+    )
+
+
+def member_flags(target: Target) -> list[str]:
+    """Returns the flags of all members, with secrets replaced."""
+    flags_of = target.options.flags_of
+    return sorted({flag for name in target.members for flag in redact_arguments(flags_of(name))})
+
+
+def _is_script(program: str) -> bool:
+    """`program` is a path or a version, as in `etcd:PROGRAM`."""
+    found = program if "/" in program else cached("etcd", program, "etcd") or shutil.which("etcd")
+    if not found:
+        return False
+    try:
+        with Path(found).expanduser().open("rb") as file:
+            return file.read(2) == b"#!"
+    except OSError:  # A checkout is a directory.
+        return False
+
+
+async def _with_gateway(member: MemberFacts, dial: Dial, endpoint: str, key: bytes) -> MemberFacts:
+    """Returns the member's facts with whether it has a JSON gateway.
+
+    A gateway that serves nothing is taken to be off. Two services are tried, because one that lacks a single
+    route is on, and has a bug.
+    """
+    async with EtcdClient(endpoint, timeout=GATEWAY_SECONDS, dial=dial) as client:
+        for request in (client.status, lambda: client.get(key, serializable=True)):
+            try:
+                await request()
+            except RpcError as error:
+                if error.code is Code.DEADLINE_EXCEEDED:
+                    return member
+                if not error.message.startswith("etcdserver:"):
+                    continue
+            return replace(member, gateway=True)
+    return replace(member, gateway=False, assumed=(*member.assumed, "gateway"))
