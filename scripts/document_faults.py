@@ -45,8 +45,8 @@ KINDS = {
 }
 
 
-cluster.can_trace = cluster.can_set_clock = lambda: True  # the page is the same on every machine
-cluster.can_lose_packets = endpoints.can_lose_packets = lambda: True
+cluster.missing_for_tracing = cluster.missing_for_clocks = lambda: None  # as on a machine that has all
+cluster.missing_for_packet_loss = endpoints.missing_for_packet_loss = lambda: None
 
 
 def parameters(fault: type[Fault]) -> str:

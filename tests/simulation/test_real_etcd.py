@@ -101,7 +101,7 @@ def test_the_simulated_disk_sees_every_write(tmp_path):
             await asyncio.sleep(35)  # old files are purged
             assert await target.members["m3"].received_snapshots()
             for name, member in target.members.items():
-                copy_out(member.process.files, tmp_path / "copy")
+                copy_out(member.simulated.files, tmp_path / "copy")
                 assert content(tmp_path / "copy") == content(tmp_path / f"{name}.data")
 
     asyncio.run(work())

@@ -104,7 +104,7 @@ def test_members_get_every_flag_and_their_connections_keep_alive(tmp_path):
         async with create_target(TARGET, TargetOptions(tmp_path, seed=1)) as target:
             member = target.members["m1"]
             assert member.flags[:-1] == target.cluster.own_flags["m1"]
-            return {(end.keep_alive.on, end.keep_alive.idle) for end in member.process.machine.connections}
+            return {(end.keep_alive.on, end.keep_alive.idle) for end in member.simulated.machine.connections}
 
     probes = asyncio.run(main())
     assert (1, 30) in probes

@@ -6,6 +6,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 
 from gauntlet.api import errors
 from gauntlet.api.messages import etcdserverpb as pb
@@ -14,8 +15,12 @@ from gauntlet.harness.targets.base import (
     Member,
     TargetError,
 )
+from gauntlet.harness.targets.health import healthy_by_http
 from gauntlet.harness.targets.joining import TURNED_AWAY
+from gauntlet.harness.targets.member import version_by_http
+from gauntlet.harness.targets.parts import Clock, CorruptibleDisk, JoiningProcess, VolatileDisk
 from gauntlet.harness.targets.unsynced import in_words
+from gauntlet.harness.transport import http
 from gauntlet.reference.server.release import VERSION
 from gauntlet.simulation.cluster import CLIENT_PORT, LINK_PORT, peer_url
 from gauntlet.simulation.files import Trigger
@@ -27,90 +32,111 @@ POWER_TRIES = 20  # looks, 50 ms apart, at whether the power has failed by itsel
 
 
 class SimulatedMember(Member):
-    def __init__(self, process: Process, host: str, join: Callable[[str, str], None], aims: bool) -> None:
-        super().__init__(process.name, f"{host}:{LINK_PORT}", f"{host}:{CLIENT_PORT}", None)
-        self.peer_url = peer_url(host)
-        self._join = join
-        self._aims = aims
-        self.process = process
-        self.in_episodes = False  # then it crashes at once, and after a pause reads its connections in turn
-        self.version = VERSION
-        held = process.config.snapshot_count + process.config.catch_up_entries
-        self.log_entries = held if held <= MOST_MISSED else None
-        self.excused = False  # from ending by itself, while its disk is broken
-        self._random = process.world.random(f"{process.name} power")
-        self._ended_before: str | None = None
-        self._refused_before = 0  # writes, in its earlier lives
+    """`simulated` is the simulator's own object for the member, on which the three parts act."""
 
-    @property
-    def ended(self) -> str | None:
-        """Why it first died without an excuse. A fault that restarts it does not hide that."""
-        return self._ended_before or (None if self.excused or self.turned_away else self.process.ended)
+    process: SimulatedProcess
+
+    def __init__(self, process: SimulatedProcess) -> None:
+        simulated = self.simulated = process.simulated
+        host = simulated.machine.host
+        super().__init__(simulated.name, f"{host}:{LINK_PORT}", f"{host}:{CLIENT_PORT}", None)
+        self.process = process
+        self.disk = SimulatedDisk(process)
+        self.clock = SimulatedClock(simulated)
+        self.peer_url = peer_url(host)
+        self.version = VERSION
+        held = simulated.config.snapshot_count + simulated.config.catch_up_entries
+        self.log_entries = held if held <= MOST_MISSED else None
 
     @property
     def flags(self) -> list[str]:
         """Of its etcd; none where it runs our node, which gets its settings directly."""
         return []
 
-    @property
-    def turned_away(self) -> bool:
-        return bool(TURNED_AWAY.search(self.process.ended or ""))
-
-    @property
-    def pid(self) -> int | None:
-        """Of this life; each has its own."""
-        return self.process.lives if self.process.running else None
-
-    @property
-    def running(self) -> bool:
-        return self.process.running and not self.process.paused
-
-    @property
-    def paused(self) -> bool:
-        return self.process.paused
-
-    def state(self, pid: int) -> str | None:
-        if pid != self.pid:
-            return None
-        return "T" if self.process.paused else "S"
-
     async def status(self, *, timeout: float | None = None) -> pb.StatusResponse:
-        member = self.process.member
+        member = self.simulated.member
         if member is None or self.paused:
             raise errors.STOPPED.fresh()
         node = member.node
         header = pb.ResponseHeader(member_id=node.config.member_id)
         return pb.StatusResponse(header=header, leader=node.leader, raftTerm=node.term)
 
+    async def is_healthy(self, timeout: float = 3.0, through_link: bool = False) -> bool:
+        """Asks by HTTP. Other packets would change what every recorded seed does."""
+        address = self.endpoint if through_link else self.direct
+        return bool(await healthy_by_http(partial(http.request, address, "GET", timeout=timeout)))
+
+    async def ask_version(self) -> str:
+        return await version_by_http(self)
+
+    async def leave(self) -> None:
+        """Ends it at once, where `kill` may wait for a rare moment."""
+        if self.simulated.running:
+            self.simulated.kill()
+
+    async def wall_clock(self) -> float:
+        return self.simulated.clock.wall()
+
+    def log_tail(self, lines: int = 20) -> list[str]:
+        return "".join(self.simulated.log.lines).splitlines()[-lines:]
+
+
+class SimulatedProcess(JoiningProcess):
+    def __init__(self, simulated: Process, join: Callable[[str, str], None], aims: bool) -> None:
+        self.simulated = simulated
+        self.in_episodes = False  # then it crashes at once, and after a pause reads its connections in turn
+        self.excused = False  # from ending by itself, while its disk is broken
+        self.random = simulated.world.random(f"{simulated.name} power")
+        self._join = join
+        self._aims = aims
+        self._ended_before: str | None = None
+        self._refused_before = 0  # writes, in its earlier lives
+
+    @property
+    def ended(self) -> str | None:
+        """Why it first died without an excuse. A fault that restarts it does not hide that."""
+        return self._ended_before or (None if self.excused or self.turned_away else self.simulated.ended)
+
+    @property
+    def turned_away(self) -> bool:
+        return bool(TURNED_AWAY.search(self.simulated.ended or ""))
+
+    @property
+    def pid(self) -> int | None:
+        """Of this life; each has its own."""
+        return self.simulated.lives if self.simulated.running else None
+
+    @property
+    def paused(self) -> bool:
+        return self.simulated.paused
+
     async def kill(self) -> None:
         """Where the seed decides about the machines, every other time between two sends. One whose disk has
         failed is not waited for: it would end by itself meanwhile."""
-        process = self._living()
+        process = self.simulated
         try:
             aims = self._aims and not self.in_episodes
-            if aims and self._random.random() < 0.5 and process.files.refused == self._refused_before:
+            if aims and self.random.random() < 0.5 and process.files.refused == self._refused_before:
                 await self._aim()
         finally:
             if process.running:
                 process.kill()
 
     async def _aim(self) -> None:
-        self.process.kill_after(self._random.randrange(4))
+        self.simulated.kill_after(self.random.randrange(4))
         await asyncio.sleep(AIM_SECONDS)
 
     async def restart(self) -> None:
-        if self.process.running:
-            raise TargetError(f"{self.name} is running")
-        self._ended_before, self._refused_before = self.ended, self.process.files.refused
-        self.process.start()
+        self._ended_before, self._refused_before = self.ended, self.simulated.files.refused
+        self.simulated.start()
 
     async def pause(self) -> None:
-        self._living().pause()
+        self.simulated.pause()
 
     async def resume(self) -> None:
-        process = self._living()
+        process = self.simulated
         if self.in_episodes:
-            process.machine.read_in_turn(self._random)
+            process.machine.read_in_turn(self.random)
         process.resume()
 
     @property
@@ -118,8 +144,8 @@ class SimulatedMember(Member):
         """Our node guarantees that; etcd waits for its clients and for a new leader."""
         return True
 
-    async def terminate(self, grace: float = 10.0) -> int:
-        process = self._living()
+    async def terminate(self, grace: float) -> int:
+        process = self.simulated
         slowed, life = process.slowed, process.life
         process.terminate()
         with suppress(TimeoutError):
@@ -133,21 +159,24 @@ class SimulatedMember(Member):
         return 0
 
     async def join(self, cluster: str) -> None:
-        await self.leave()
-        self._join(self.name, cluster)
+        self._join(self.simulated.name, cluster)
 
-    async def leave(self) -> None:
-        if self.process.running:
-            self.process.kill()
+
+class SimulatedDisk(VolatileDisk, CorruptibleDisk):
+    def __init__(self, process: SimulatedProcess) -> None:
+        self.simulated = process.simulated
+        self._process = process
 
     async def lose_power(self, syncs: int) -> str:
-        process = self._living()
+        process = self.simulated
+        if not process.running:
+            raise TargetError(f"{process.name} is not running")
         before = Counter(process.files.fates)
         # A member that is just starting will catch up, and then its writes to the log are longest.
         weights = (1, 1, 4 if process.member is None else 1)
-        [trigger] = self._random.choices((None, Trigger.RENAME, Trigger.LONG_WRITE), weights)
+        [trigger] = self._process.random.choices((None, Trigger.RENAME, Trigger.LONG_WRITE), weights)
         process.lose_power_after(syncs, trigger)
-        for _ in range(0 if self.in_episodes else POWER_TRIES):
+        for _ in range(0 if self._process.in_episodes else POWER_TRIES):
             if not process.running:
                 break
             await asyncio.sleep(0.05)
@@ -156,41 +185,35 @@ class SimulatedMember(Member):
         return in_words(process.files.fates - before)
 
     async def break_disk(self, error: int) -> None:
-        self.process.files.failing = error
-        self.excused = True
+        self.simulated.files.failing = error
+        self._process.excused = True
 
     async def flip_bit(self) -> str:
-        self.excused = True
-        return self.process.files.flip_bit()
+        self._process.excused = True
+        return self.simulated.files.flip_bit()
 
     async def mend_disk(self) -> bool:
-        self.process.files.failing = None
-        if self.excused:
-            self.excused, self.process.ended = False, None
-        if not self.process.running:
-            self.process.files.flip_back()
+        self.simulated.files.failing = None
+        if self._process.excused:
+            self._process.excused, self.simulated.ended = False, None
+        if not self.simulated.running:
+            self.simulated.files.flip_back()
         return True
 
     async def slow_disk(self, ms: int) -> None:
-        self.process.slow_ms = ms
+        self.simulated.slow_ms = ms
 
     def disk_counts(self) -> DiskCounts:
-        return DiskCounts(self.process.files.refused, self.process.slowed, self.process.stalls.held)
+        return DiskCounts(self.simulated.files.refused, self.simulated.slowed, self.simulated.stalls.held)
 
     def log_mark(self) -> object:
-        return self.process.files.syncs
+        return self.simulated.files.syncs
+
+
+class SimulatedClock(Clock):
+    def __init__(self, simulated: Process) -> None:
+        self.simulated = simulated
 
     async def set_clock(self, ahead: float, rate: float) -> None:
-        self.process.clock.jump(ahead)
-        self.process.clock.run_at(rate)
-
-    async def wall_clock(self) -> float:
-        return self.process.clock.wall()
-
-    def log_tail(self, lines: int = 20) -> list[str]:
-        return "".join(self.process.log.lines).splitlines()[-lines:]
-
-    def _living(self) -> Process:
-        if not self.process.running:
-            raise TargetError(f"{self.name} is not running")
-        return self.process
+        self.simulated.clock.jump(ahead)
+        self.simulated.clock.run_at(rate)

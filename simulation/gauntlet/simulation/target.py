@@ -17,13 +17,11 @@ from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.formats import RUN_FORMAT
 from gauntlet.harness.records.rundir import SIMULATION
 from gauntlet.harness.targets.base import (
-    CLOCK,
-    DISK,
-    FILES,
+    COMMANDS,
     NETWORK,
     PEER_NETWORK,
-    POWER,
-    PROCESS,
+    PROGRAMS,
+    TRACED,
     MemberDied,
     StatusClient,
     Target,
@@ -31,12 +29,14 @@ from gauntlet.harness.targets.base import (
     TargetOptions,
     TargetSpecError,
 )
+from gauntlet.harness.targets.programs import REFERENCE
 from gauntlet.harness.text.redaction import redact_arguments
 from gauntlet.harness.transport.channel import Dial, wire_channel
 from gauntlet.reference.mutants import mutated
 from gauntlet.reference.server.flags import UsageError
 from gauntlet.simulation.cluster import Cluster
 from gauntlet.simulation.links import SimulatedLinks
+from gauntlet.simulation.member import SimulatedClock, SimulatedDisk, SimulatedProcess
 from gauntlet.simulation.member import SimulatedMember as SimulatedMember
 from gauntlet.simulation.options import Options
 from gauntlet.simulation.process import Process
@@ -46,6 +46,7 @@ from gauntlet.simulation.world import EPOCH, World
 
 
 class SimulatedTarget(Target):
+    parts: tuple[type, ...] = (SimulatedProcess, SimulatedDisk, SimulatedClock)
     only_our_node = True
 
     def _dial_by(self, wire: bool) -> Dial:
@@ -70,9 +71,17 @@ class SimulatedTarget(Target):
             raise TargetError(f"{self.name} is not started")
         return self._cluster
 
-    @property
-    def capabilities(self) -> frozenset[str]:
-        return frozenset((NETWORK, PEER_NETWORK, PROCESS, POWER, DISK, FILES, CLOCK))
+    def missing_for(self, capability: str) -> str | None:
+        if capability in (NETWORK, PEER_NETWORK):
+            return None
+        if capability == PROGRAMS and len(self.programs) < 2:
+            return "several versions: --target simulated:etcd:3.6.17,3.6.17,3.6.17,3.7.4"
+        if capability == TRACED and (self.only_our_node or REFERENCE in self.programs):
+            return "real etcd on every simulated member: --target simulated:etcd:VERSION"
+        missing = super().missing_for(capability)
+        if missing is None or capability == COMMANDS:
+            return missing
+        return "members that are local processes, not simulated ones"
 
     def now(self) -> datetime:
         return datetime.fromtimestamp(EPOCH + self.cluster.world.seconds, UTC)
@@ -97,7 +106,7 @@ class SimulatedTarget(Target):
         await self.wait_healthy(self.options.start_timeout)
 
     def _make_member(self, cluster: Cluster, process: Process) -> SimulatedMember:
-        return SimulatedMember(process, process.machine.host, cluster.join, aims=self._chosen is None)
+        return SimulatedMember(SimulatedProcess(process, cluster.join, aims=self._chosen is None))
 
     def _suited(self, drawn: Options) -> Options:
         return drawn
@@ -122,7 +131,7 @@ class SimulatedTarget(Target):
             )
             for name, process in cluster.processes.items():
                 member = self._simulated[name] = self._make_member(cluster, process)
-                member.in_episodes = options.episodes
+                member.process.in_episodes = options.episodes
         except UsageError as error:
             raise TargetSpecError(f"{self.name}: {error}") from error
         if options.story:
@@ -144,7 +153,7 @@ class SimulatedTarget(Target):
         self.options.directory.mkdir(parents=True, exist_ok=True)
         for name, member in self._simulated.items():
             log = self.options.directory / f"{name}.log"
-            log.write_text("".join(member.process.log.lines), encoding="utf-8")
+            log.write_text("".join(member.simulated.log.lines), encoding="utf-8")
 
     def _write(self, cluster: Cluster) -> None:
         """The members' logs; what the seed chose and what came of it. The digest is equal wherever the run is
@@ -168,11 +177,11 @@ class SimulatedTarget(Target):
 
     def check(self) -> None:
         for name, member in self._simulated.items():
-            process = member.process
+            process = member.simulated
             if process.failure:
                 raise HarnessError(f"the simulator could not run {name}: {process.failure}")
-            if member.ended is not None and name in self.members:
-                what = f"died: {member.ended}"
+            if member.process.ended is not None and name in self.members:
+                what = f"died: {member.process.ended}"
             elif process.errors:
                 what = f"had an unhandled error: {process.errors[0]}"
             else:

@@ -113,7 +113,7 @@ class SimulatedCluster:
     def _process(self, member: str) -> Process:
         found = self._target.members[member]
         assert isinstance(found, SimulatedMember)
-        return found.process
+        return found.simulated
 
 
 @contextlib.asynccontextmanager

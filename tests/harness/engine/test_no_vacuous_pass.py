@@ -18,7 +18,9 @@ SHORT = Plan("simulated", workload="register", faults="isolate", duration=1.0, r
 @pytest.fixture
 def prepared(monkeypatch):
     def prepared(plan, strace):
-        monkeypatch.setattr("gauntlet.harness.targets.cluster.can_trace", lambda: strace)
+        monkeypatch.setattr(
+            "gauntlet.harness.targets.cluster.missing_for_tracing", lambda: None if strace else "strace"
+        )
         return prepare(plan, Path())
 
     return prepared

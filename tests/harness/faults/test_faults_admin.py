@@ -72,7 +72,7 @@ def test_a_newcomer_that_ends_is_no_pass(tmp_path: Path, monkeypatch: pytest.Mon
 
     async def and_end(member: SimulatedMember, cluster: str) -> None:
         await join(member, cluster)
-        asyncio.get_running_loop().call_later(0.001, member.process.kill)
+        asyncio.get_running_loop().call_later(0.001, member.simulated.kill)
 
     monkeypatch.setattr(SimulatedMember, "join", and_end)
     result = simulate(tmp_path, [{"name": "grow"}], rate=2.0)
@@ -223,7 +223,7 @@ def test_a_torn_file_is_no_excuse_for_a_member_that_has_served(
         return True
 
     pretended = Mock(file=Path("db"))  # so that it starts
-    monkeypatch.setattr("gauntlet.harness.targets.cluster.cut_short", lambda *_: pretended)
+    monkeypatch.setattr("gauntlet.harness.targets.local_member.cut_short", lambda *_: pretended)
     monkeypatch.setattr(TornFile, "seconds", (0.5, DEADLINE))
     monkeypatch.setattr(TornFile, "took_effect", crash)
     phases = written(tmp_path, [{"name": "torn-file", "file": "database", "seconds": 0.5}])

@@ -29,7 +29,7 @@ from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.base import FEW_FILES, Member
 from gauntlet.harness.targets.data import DATABASE, data_of
 from gauntlet.harness.targets.links import PEER, Link
-from gauntlet.harness.targets.packets import can_lose_packets
+from gauntlet.harness.targets.packets import missing_for_packet_loss
 from gauntlet.harness.targets.unsynced import File
 from gauntlet.harness.tools.tasks import ended
 from gauntlet.harness.transport import http
@@ -214,7 +214,7 @@ class Asker:
 
 
 @pytest.mark.integration
-@pytest.mark.skipif(not can_lose_packets(), reason="sockets may not be given a filter here")
+@pytest.mark.skipif(bool(missing_for_packet_loss()), reason="sockets may not be given a filter here")
 @pytest.mark.parametrize(
     ("name", "way", "answers_lost"),
     [
@@ -250,7 +250,7 @@ def test_faults_of_packets(
 
 
 @pytest.mark.integration
-@pytest.mark.skipif(not can_lose_packets(), reason="sockets may not be given a filter here")
+@pytest.mark.skipif(bool(missing_for_packet_loss()), reason="sockets may not be given a filter here")
 def test_a_link_loses_packets_by_one_fault_at_a_time(
     run: Run, lines: Any, carried_out: Any, tmp_path: Path
 ) -> None:
@@ -334,7 +334,7 @@ def test_faults_of_a_simulated_member(
         async with simulated() as target:
             member = target.members["m3"]
             assert isinstance(member, SimulatedMember)
-            process, pids, numbers = member.process, Distinct(), Distinct()
+            process, pids, numbers = member.simulated, Distinct(), Distinct()
             ahead = await member.wall_clock() - asyncio.get_running_loop().time()
 
             async def look() -> Look:

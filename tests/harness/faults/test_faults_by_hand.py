@@ -41,7 +41,7 @@ def test_the_plan_of_the_page(tmp_path: Path) -> None:
         ("[[phase]]\n[[phase.fault]]\nseconds = 1", "a fault has no name"),
         ("[[phase]]\n[[phase.fault]]\nname = 'kil'", "did you mean kill?"),
         ("[[phase]]\n[[phase.fault]]\nname = 'all'", "all is not one fault"),
-        ("[[phase]]\n[[phase.fault]]\nname = 'power'", "power needs strace"),
+        ("[[phase]]\n[[phase.fault]]\nname = 'power'", "power needs a target that supports power faults"),
         ("[[phase]]\n[[phase.fault]]\nname = 'kill'\nmember = 'm1'", "did you mean members?"),
         ("[[phase]]\n[[phase.fault]]\nname = 'kill'\nmembers = ['m4']", "['m4'], not some of ['m1', 'm2',"),
         ("[[phase]]\n[[phase.fault]]\nname = 'kill'\nmembers = 'm1'", "members of kill is 'm1', not like ["),

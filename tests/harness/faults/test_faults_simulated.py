@@ -74,11 +74,11 @@ def test_a_write_that_is_refused_as_the_disk_is_mended_is_no_death(
     mend, break_disk = SimulatedMember.mend_disk, SimulatedMember.break_disk
 
     async def not_yet(member: SimulatedMember, error: int) -> None:
-        member.excused = True
+        member.process.excused = True
 
     async def at_last(member: SimulatedMember) -> bool:
         await break_disk(member, errno.EIO)
-        member.process.files.refused += 1
+        member.simulated.files.refused += 1
         return await mend(member)
 
     monkeypatch.setattr(SimulatedMember, "break_disk", not_yet)

@@ -83,7 +83,7 @@ def test_a_cancelled_kill_ends_with_the_process(run: Run, tmp_path: Path, times:
         plan = MemberPlan("m1", tmp_path, "http://127.0.0.1:1", "", "", "", "", "")
         member = LocalMember(cluster, plan, Reference(), "127.0.0.1:1", tmp_path / "log")
         child = DiesLate()
-        member._child = child  # type: ignore[assignment]
+        member.process._child = child  # type: ignore[assignment]
         task = await cancelled(member.kill(), times)
         assert not task.done()
         child.gone()

@@ -37,7 +37,7 @@ async def access(target: Target, login: Credentials) -> AsyncIterator[Access]:
     async with AsyncExitStack() as stack:
         ports, addresses = stack.enter_context(closing(PortPool(HOST))), {}
         for name, member in (target.members | target.spares).items():
-            if target.spec.local:
+            if target.spec.features.local_processes:
                 await stack.enter_async_context(_link_moved(target, member, ports.take()))
             addresses[name] = address(member.advertised or f"{HOST}:{ports.take()}")
         secure, tls = any(member.tls for member in target.members.values()), None

@@ -10,7 +10,7 @@ from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack
 from random import Random
-from typing import ClassVar, Final
+from typing import ClassVar, Final, cast
 
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
@@ -22,7 +22,8 @@ from gauntlet.harness.bench.loads import PUT, RANGE, Described, Sizes
 from gauntlet.harness.bench.meter import process_cost
 from gauntlet.harness.confinement.guard import Guard
 from gauntlet.harness.targets import PROCESS, Member, Target, TargetError
-from gauntlet.harness.targets.cluster import LocalMember
+from gauntlet.harness.targets.base import LOCAL_FILES
+from gauntlet.harness.targets.local_member import LocalMember
 from gauntlet.harness.tools.spawn import spawn, tail
 from gauntlet.harness.tools.tasks import ended
 from gauntlet.workloads.membership import cluster
@@ -71,16 +72,21 @@ class Restart(Timed):
         return {"seconds": time.monotonic() - begin}
 
 
+def _local_members(target: Target) -> list[LocalMember]:
+    """Returns the members of a target that has the capability LOCAL_FILES."""
+    return cast("list[LocalMember]", list(target.members.values()))
+
+
 class Restore(Timed):
     """All members lose their disks; from then until their own tool has restored a snapshot for each, and they
     complete linearizable reads."""
 
     @classmethod
     def possible(cls, target: Target) -> bool:
-        return all(isinstance(each, LocalMember) and each.runs.etcdutl for each in target.members.values())
+        return target.can(LOCAL_FILES) and all(member.runs.etcdutl for member in _local_members(target))
 
     async def measure(self, target: Target, leader: Member, sizes: Sizes) -> dict[str, float]:
-        members = [each for each in target.members.values() if isinstance(each, LocalMember)]
+        members = _local_members(target)
         saved = members[0].plan.data.with_name("snapshot")
         async with AsyncExitStack() as stack:
             file = stack.enter_context(saved.open("wb"))
@@ -133,7 +139,7 @@ class Disturbing(Timed):
         waits = []
         async with AsyncExitStack() as stack:
             to, bystander = [await _to(stack, leader, self._guard) for _ in range(2)]
-            before, begin = process_cost(leader.pid), time.monotonic()
+            before, begin = process_cost(leader.host_pid), time.monotonic()
             work = asyncio.create_task(self.work(to, sizes))
             stack.push_async_callback(ended, work)
             while not work.done():
@@ -141,7 +147,7 @@ class Disturbing(Timed):
                 await bystander.unary(RANGE, read, LONGEST)
                 waits.append((time.monotonic() - asked) * 1000)
                 await asyncio.wait([work], timeout=BYSTANDER_PAUSE)
-            requests, seconds, after = work.result(), time.monotonic() - begin, process_cost(leader.pid)
+            requests, seconds, after = work.result(), time.monotonic() - begin, process_cost(leader.host_pid)
         found = {"seconds": seconds, "max": max(waits)}
         if supports(len(waits), 99):
             found["p99"] = sorted(waits)[int(0.99 * len(waits))]

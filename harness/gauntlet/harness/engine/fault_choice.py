@@ -22,6 +22,7 @@ from gauntlet.harness.faults.rounds import with_rounds
 from gauntlet.harness.faults.triggered import Triggered
 from gauntlet.harness.plan import FaultUnavailable, NotPossible, Plan
 from gauntlet.harness.targets.base import CLOCK, DISK, PACKETS, PEER_PACKETS, POWER, TRACED, Target
+from gauntlet.harness.targets.capabilities import Capabilities
 
 LONG_SECONDS: Final = 15.0  # of a run that has a quiet stretch
 QUIET_SECONDS: Final = 5.0
@@ -43,7 +44,7 @@ def choose(plan: Plan, target: Target) -> tuple[Plan, FaultPlan]:
         )
         return plan, written.scaled(plan.fault_scale)
     faults, asked, unwanted = _draw(plan, target, str(plan.seed)), _names(plan.faults), _names(plan.left_out)
-    needs = _OF_THE_MACHINE if plan.spec.local else (PACKETS,) * plan.spec.external
+    needs = _depending_on_the_machine(plan)
     varying = [kind.name() for kind in parse_faults(plan.faults) if kind.needs in needs]
     named = named_faults(plan)
     for name in () if plan.allow_missing_faults else named + varying * bool(plan.left_out):
@@ -56,6 +57,14 @@ def choose(plan: Plan, target: Target) -> tuple[Plan, FaultPlan]:
     if missing or {*varying} - {*named}:
         plan = replace(plan, left_out=",".join(unwanted + missing) or "none")
     return plan, replace(faults, refused=refused, phases=_with_a_quiet_stretch(plan, faults))
+
+
+def _depending_on_the_machine(plan: Plan) -> tuple[str, ...]:
+    """Returns the capabilities that the plan's target has on some machines and lacks on others."""
+    features = plan.spec.features
+    if features.local_processes:
+        return _OF_THE_MACHINE
+    return () if features.managed else (PACKETS,)
 
 
 def _with_a_quiet_stretch(plan: Plan, faults: FaultPlan) -> tuple[Phase, ...]:
@@ -88,7 +97,7 @@ def is_punctual(plan: Plan) -> bool:
     """Does its schedule leave out the faults that would end late? A short simulated run keeps them all: its
     time costs little, and it repeats exactly."""
     drawn = not (plan.phases or plan.only or plan.until or plan.unlimited)
-    return drawn and (not plan.spec.simulated or plan.duration > LONG)
+    return drawn and (not plan.spec.features.virtual_time or plan.duration > LONG)
 
 
 def possible(plan: Plan, faults: FaultPlan, more: bool = False) -> list[type[Fault]]:
@@ -102,7 +111,7 @@ def possible(plan: Plan, faults: FaultPlan, more: bool = False) -> list[type[Fau
 
 
 def _capabilities(plan: Plan, target: Target) -> frozenset[str]:
-    return target.capabilities | {APPLICATION} if plan.application else target.capabilities
+    return Capabilities.of(target.capabilities, APPLICATION) if plan.application else target.capabilities
 
 
 def _names(faults: str) -> list[str]:

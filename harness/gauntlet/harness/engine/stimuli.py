@@ -58,7 +58,7 @@ def check_episodes(plan: Plan, target: Target) -> None:
         raise PlanError("--episode is for short runs without a command; they last as long as their episodes")
     known, taken = faults(plan), steps(plan, target)
     for episode in map(Episode.parse, plan.episodes):
-        if episode.trap and not plan.spec.simulated_etcd:
+        if episode.trap and not plan.spec.features.controls_goroutines:
             raise NotPossible("a trap needs --target simulated:etcd:...")
         if episode.least_members > len(target.member_names):
             raise NotPossible(f"--episode {episode} needs at least {episode.least_members} members")

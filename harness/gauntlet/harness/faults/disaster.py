@@ -39,7 +39,7 @@ from gauntlet.harness.tools.spawn import spawn, tail
 from gauntlet.harness.tools.tasks import shielded
 
 if TYPE_CHECKING:
-    from gauntlet.harness.targets.cluster import LocalMember
+    from gauntlet.harness.targets.local_member import LocalMember
 
 KEY: Final = b"/gauntlet/disaster"
 LEASE_SECONDS: Final = 3600

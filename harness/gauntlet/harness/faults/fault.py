@@ -28,21 +28,9 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeVar
 
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.targets.base import (
-    CLOCK,
-    COMMANDS,
-    DISK,
-    FAILPOINTS,
-    FILES,
-    LOCAL_FILES,
-    OPEN_FILES,
-    PACKETS,
-    PEER_PACKETS,
-    POWER,
-    PROCESS,
-    PROGRAMS,
-    TRACED,
     Target,
 )
+from gauntlet.harness.targets.capabilities import Capabilities
 
 if TYPE_CHECKING:
     from gauntlet.harness.application.moments import Moments
@@ -56,20 +44,6 @@ ROOT: Final = "root"  # the user, its role and its password, on clusters of ours
 MEMBERS: Final = "members"
 USERS: Final = "users"
 APPLICATION: Final = "application"  # a capability of runs that wrap a command
-# What makes a fault possible, where members are ours.
-_MEANS: Final = {
-    APPLICATION: "a command: gauntlet run ... -- COMMAND",
-    PROGRAMS: "several versions: --target etcd:3.6.17,3.6.17,3.6.17,3.7.4",
-    FAILPOINTS: "--failpoints, on members that are processes",
-    COMMANDS: "an external cluster: --target endpoints:HOST:PORT,...",
-    DISK: "strace, and permission to trace the members",
-    CLOCK: "members that are processes on Linux, x86-64",
-    **dict.fromkeys((FILES, LOCAL_FILES), "members that are processes and take etcd's flags"),
-    OPEN_FILES: "members that are processes",
-    **dict.fromkeys((PACKETS, PEER_PACKETS), "a local Toxiproxy process, and permission to filter TCP"),
-    POWER: "strace, and permission to trace the members",
-    TRACED: "strace, and permission to trace the members",
-}
 
 T = TypeVar("T")
 Causes = tuple[Effect, ...] | None
@@ -223,11 +197,10 @@ class Fault(ABC):
     @classmethod
     def refusal(cls, capabilities: Iterable[str], members: Sequence[str]) -> str | None:
         """Why it cannot be done on such a target, or None."""
-        if cls.needs not in capabilities:
-            means = _MEANS.get(cls.needs, f"{cls.needs} faults")
-            if PROCESS not in capabilities and cls.kind != "client":
-                means = "members that Gauntlet starts"
-            return f"{cls.name()} needs {means}"
+        if missing := Capabilities.of(capabilities).missing_for(cls.needs):
+            if cls.needs == APPLICATION:  # the run lacks this, and not the target
+                missing = "a command: gauntlet run ... -- COMMAND"
+            return f"{cls.name()} needs {missing}"
         if len(members) < cls.least_members:
             return f"{cls.name()} needs at least {cls.least_members} members, not {len(members)}"
         return None

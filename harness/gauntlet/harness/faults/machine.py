@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import resource
 import socket
 from abc import abstractmethod
 from collections.abc import Sequence
@@ -527,6 +526,8 @@ class Crowd(Fault):
 
 def _allow_files(count: int) -> None:
     """To this process."""
+    import resource  # Windows does not have it
+
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if hard < count:
         raise Refused(f"Gauntlet may open {hard} files, and would need {count}: raise ulimit -Hn")

@@ -24,6 +24,7 @@ from typing import Any
 from gauntlet.harness.faults.catalogue import FaultKind
 from gauntlet.harness.faults.fault import Fault, as_meant
 from gauntlet.harness.faults.legacy import ALIASES, for_cluster_of
+from gauntlet.harness.targets.capabilities import Capabilities
 
 _BURSTS = (1, 2, 3, 3, 4)
 _TRIES = 12  # draws until a fault fits the phase
@@ -128,7 +129,7 @@ def make_plan(
 ) -> FaultPlan:
     """duration in seconds. Faults that the target cannot do are left out and named in `refused`."""
     wanted = [kind.build if isinstance(kind, FaultKind) else kind for kind in kinds]
-    allowed = list(capabilities) if capabilities is not None else [kind.needs for kind in wanted]
+    allowed = Capabilities.of(capabilities if capabilities is not None else [kind.needs for kind in wanted])
     # Any other list has a schedule without these variants, and its seed must keep repeating that one.
     if all(kind.refusal(allowed, members) for kind in wanted) or set(wanted) & set(ALIASES.values()):
         wanted = [for_cluster_of(len(members), kind) for kind in wanted]

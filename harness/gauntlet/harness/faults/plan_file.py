@@ -32,6 +32,7 @@ from gauntlet.harness.faults.legacy import for_cluster_of
 from gauntlet.harness.faults.plan import FaultPlan, Phase, PlannedFault
 from gauntlet.harness.faults.registry import FaultSpecError, parse_faults
 from gauntlet.harness.settings.config import command_from, read_toml, seconds
+from gauntlet.harness.targets.capabilities import Capabilities
 
 QUIET = 1.0  # seconds
 DRAWS = 500
@@ -51,7 +52,7 @@ def read_plan(path: Path, members: Sequence[str], seed: str, capabilities: Itera
         phases = _tables(content, "phase", ("phase",))
         if not phases:
             raise FaultSpecError("there is no [[phase]] in it")
-        random, allowed, count = Random(f"{seed}:faults"), list(capabilities), 0
+        random, allowed, count = Random(f"{seed}:faults"), Capabilities.of(capabilities), 0
         planned = []
         for phase in phases:
             faults = []
@@ -75,7 +76,7 @@ def read_plan(path: Path, members: Sequence[str], seed: str, capabilities: Itera
 
 
 def _fault(
-    id: str, table: Mapping[str, Any], members: Sequence[str], allowed: list[str], random: Random
+    id: str, table: Mapping[str, Any], members: Sequence[str], allowed: Capabilities, random: Random
 ) -> PlannedFault:
     if not isinstance(table.get("name"), str):
         raise FaultSpecError("a fault has no name")

@@ -22,6 +22,7 @@ from gauntlet.harness.faults.admin import KEY
 from gauntlet.harness.faults.administrator import Administrator
 from gauntlet.harness.faults.fault import APPLICATION, Causes, Fault, Refused
 from gauntlet.harness.targets.base import PEER_NETWORK
+from gauntlet.harness.targets.capabilities import Capabilities
 from gauntlet.harness.targets.links import PEER
 
 if TYPE_CHECKING:
@@ -250,8 +251,9 @@ class LaggingMember(Triggered):
 
     @classmethod
     def refusal(cls, capabilities: Iterable[str], members: Sequence[str]) -> str | None:
-        able = set(capabilities)
-        unable = None if PEER_NETWORK in able else f"{cls.name()} needs {PEER_NETWORK} faults"
+        able = Capabilities.of(capabilities)
+        missing = able.missing_for(PEER_NETWORK)
+        unable = f"{cls.name()} needs {missing}" if missing else None
         return super().refusal(able, members) or unable
 
     async def start(self) -> None:

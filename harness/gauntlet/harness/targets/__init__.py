@@ -31,15 +31,20 @@ from gauntlet.harness.targets.base import (
 )
 from gauntlet.harness.targets.factory import create_target
 from gauntlet.harness.targets.links import Links
+from gauntlet.harness.targets.parts import Clock, Disk, DiskCounts, Process
 
 __all__ = [
     "NETWORK",
     "PEER_NETWORK",
     "PROCESS",
     "PROGRAMS",
+    "Clock",
+    "Disk",
+    "DiskCounts",
     "Links",
     "Member",
     "MemberDied",
+    "Process",
     "Target",
     "TargetError",
     "TargetOptions",

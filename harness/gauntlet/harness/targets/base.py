@@ -3,51 +3,61 @@
 from __future__ import annotations
 
 import asyncio
-import json
-import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from email.utils import mktime_tz, parsedate_tz
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Protocol, Self
 
 from gauntlet.harness.settings.spec import Kind, TargetSpec
 from gauntlet.harness.settings.terms import PREFIX
-from gauntlet.harness.targets.failpoints import Failpoints
+from gauntlet.harness.targets.capabilities import (
+    ALL_CAPABILITIES,
+    LINK_CAPABILITIES,
+    PART_FOR,
+    Capabilities,
+)
+from gauntlet.harness.targets.capabilities import CLOCK as CLOCK
+from gauntlet.harness.targets.capabilities import COMMANDS as COMMANDS
+from gauntlet.harness.targets.capabilities import DISK as DISK
+from gauntlet.harness.targets.capabilities import FAILPOINTS as FAILPOINTS
+from gauntlet.harness.targets.capabilities import FILES as FILES
+from gauntlet.harness.targets.capabilities import LOCAL_FILES as LOCAL_FILES
+from gauntlet.harness.targets.capabilities import NETWORK as NETWORK
+from gauntlet.harness.targets.capabilities import OPEN_FILES as OPEN_FILES
+from gauntlet.harness.targets.capabilities import PACKETS as PACKETS
+from gauntlet.harness.targets.capabilities import PEER_NETWORK as PEER_NETWORK
+from gauntlet.harness.targets.capabilities import PEER_PACKETS as PEER_PACKETS
+from gauntlet.harness.targets.capabilities import POWER as POWER
+from gauntlet.harness.targets.capabilities import PROCESS as PROCESS
+from gauntlet.harness.targets.capabilities import PROGRAMS as PROGRAMS
+from gauntlet.harness.targets.capabilities import TRACED as TRACED
+from gauntlet.harness.targets.errors import MemberDied as MemberDied
+from gauntlet.harness.targets.errors import NotServing as NotServing
+from gauntlet.harness.targets.errors import TargetError as TargetError
+from gauntlet.harness.targets.errors import TargetSpecError as TargetSpecError
 from gauntlet.harness.targets.links import Links
-from gauntlet.harness.tools.cache import ToolError
-from gauntlet.harness.tools.spawn import tail
-from gauntlet.harness.transport import http
+from gauntlet.harness.targets.member import DIRECT_DIAL_SECONDS as DIRECT_DIAL_SECONDS
+from gauntlet.harness.targets.member import Member as Member
+from gauntlet.harness.targets.member import has_crashed
+from gauntlet.harness.targets.parts import (
+    Clock,
+    Disk,
+    JoiningProcess,
+    Process,
+    declared_parts,
+)
+from gauntlet.harness.targets.parts import DiskCounts as DiskCounts
 from gauntlet.harness.transport.tls import Tls
 
 if TYPE_CHECKING:
     from gauntlet.harness.client import EtcdClient
     from gauntlet.harness.instrumented.build import Binary
-    from gauntlet.harness.targets.trap import Trap
     from gauntlet.harness.transport.channel import Channel, Dial
 
-# What a target lets us do. Client links are always ours to break.
-NETWORK = "network"
-PEER_NETWORK = "peer network"
-PACKETS = "packets"  # can be lost on client links
-PEER_PACKETS = "peer packets"
-PROCESS = "process"
-PROGRAMS = "programs"  # members can go on with another program: an upgrade, a downgrade
-POWER = "power"
-DISK = "disk"  # writes and syncs can fail, or take long
-FILES = "files"  # what a member that is down has on its disk can be changed
-LOCAL_FILES = "local files"  # and that disk is one of this machine
-CLOCK = "clock"
-TRACED = "traced"  # somebody can hold what members do by themselves
-OPEN_FILES = "open files"  # members have a limit of them, and it can be seen how many they hold
-COMMANDS = "commands"  # what becomes of its members is up to the commands of a user
-FAILPOINTS = "failpoints"  # members can end or wait at named places of their code
-
 FEW_FILES = 1024  # that a process may open under systemd and in most shells, until it asks for more
-DIRECT_DIAL_SECONDS = 10.0  # past the links no fault swallows a dial, and a busy machine can make it slow
 PATIENCE = 4  # times its time, for what is slow but gets on
 DELAYED_SECONDS = 3.0  # of a recovery, after which lock delays are lifted for the rest of it
 WATCHED_SECONDS = 3.0  # to see whether a member gets on
@@ -61,26 +71,6 @@ RESTORED = "gauntlet: the cluster was restored, and its terms begin again"
 class StatusClient(Protocol):
     async def status(self, *, timeout: float | None = None) -> Any:
         """A StatusResponse with at least the member's id, its leader and its term. RpcError."""
-
-
-class TargetError(ToolError):
-    """The target cannot be started or does not serve, said in one line; `detail` holds logs."""
-
-
-class TargetSpecError(TargetError):
-    """What was asked for with --target is not a target."""
-
-
-class NotServing(TargetError):
-    """A member does not serve, or does not do what it was asked, although it was waited for."""
-
-    def __init__(self, message: str = "", detail: str = "", member: str = "") -> None:
-        super().__init__(message, detail)
-        self.member = member
-
-
-class MemberDied(TargetError):
-    """A member ended although nobody asked it to."""
 
 
 def _silent(_message: str) -> None:
@@ -126,251 +116,13 @@ class TargetOptions:
         return {**self.env, **self.member_env.get(member, {})}
 
 
-@dataclass(frozen=True, slots=True)
-class DiskCounts:
-    """Writes and syncs of a member that a fault has touched."""
-
-    refused: int = 0
-    slowed: int = 0
-    held: int = 0  # until the fault ends: syncs, or lines that it prints
-
-
-class Member:
-    """One member; the methods that touch its process or its machine raise TargetError where it is none of
-    ours."""
-
-    connect: Callable[[str, float], EtcdClient]  # that of its target
-
-    def __init__(self, name: str, endpoint: str, direct: str, log: Path | None) -> None:
-        self.name = name
-        self.endpoint = endpoint  # HOST:PORT through the client link
-        self.direct = direct  # HOST:PORT past it
-        self.advertised = ""  # HOST:PORT that it names to clients, where that is kept free for a relay
-        self.log = log
-        self.tls: Tls | None = None  # what it asks of who connects
-        self.version = ""
-        self.damaged_file = ""  # by the last `flip_bit` or `tear_file`, where the name is known
-        self.peer_url = ""  # a spare's, by which it is added to the cluster
-        self.log_entries: int | None = None  # that it keeps at most for others that are behind, if we know
-        self.trap: Trap | None = None  # only simulated etcd has one
-
-    @property
-    def program(self) -> str:
-        """What it runs, in the words of `Target.programs`; "" where that is not ours to know."""
-        return ""
-
-    @property
-    def pid(self) -> int | None:
-        """A number that differs after each restart, or None while the member is down or has no process.
-
-        Containers and simulated members count their starts here, so never signal it: see `host_pid`.
-        """
-        return None
-
-    @property
-    def host_pid(self) -> int | None:
-        """The ID of the member's process on this machine, or None if it has none here."""
-        return None
-
-    @property
-    def running(self) -> bool:
-        """Has a process that is not paused, as far as we know."""
-        return True
-
-    @property
-    def paused(self) -> bool:
-        """Whether the member is frozen by `pause`."""
-        return False
-
-    @property
-    def turned_away(self) -> bool:
-        """Has it ended because the cluster that it was to `join` has other members by now, has not heard
-        of it yet, or did not answer? That is what etcd does, and no death of its own."""
-        return False
-
-    def state(self, pid: int) -> str | None:
-        """What the system says of this member's process of that id: R, S, T (stopped) ...; None: it is
-        gone."""
-        return None
-
-    async def kill(self) -> None:
-        """SIGKILL; returns when the process is gone."""
-        raise TargetError(f"{self.name} is not a process of ours")
-
-    async def restart(self) -> None:
-        """Starts it again with the same data; does not wait until it serves."""
-        raise TargetError(f"{self.name} is not a process of ours")
-
-    def install(self, program: str) -> None:
-        """From its next start on it runs this one of `Target.programs`, on the data that it has:
-
-            await member.terminate()        # or kill
-            member.install("3.7.4")
-            await member.restart()
-
-        What holds for etcd holds here. Upgrades go one minor release at a time. The way back is open while a
-        member of the older release is in the cluster; once all run the newer one, it takes a
-        `Maintenance/Downgrade` first (VALIDATE, then ENABLE; since 3.6). TargetError, and nothing done, when
-        the program cannot be with the other members, or cannot read the data.
-        """
-        raise TargetError(f"{self.name} is not a process of ours")
-
-    async def pause(self) -> None:
-        """SIGSTOP; returns when the process has stopped."""
-        raise TargetError(f"{self.name} is not a process of ours")
-
-    async def resume(self) -> None:
-        """SIGCONT."""
-        raise TargetError(f"{self.name} is not a process of ours")
-
-    async def terminate(self, grace: float = 10.0) -> int:
-        """SIGTERM, and the return code; SIGKILL after the grace (seconds)."""
-        raise TargetError(f"{self.name} is not a process of ours")
-
-    async def join(self, cluster: str) -> None:
-        """Starts a spare with an empty disk in a cluster that has added it. cluster: all members, its own URL
-        too, as --initial-cluster has it. It ends by itself when it is removed, or `turned_away`."""
-        raise TargetError(f"{self.name} is not a process of ours")
-
-    async def leave(self) -> None:
-        """SIGKILL, unless it has ended."""
-        raise TargetError(f"{self.name} is not a process of ours")
-
-    @property
-    def failpoints(self) -> Failpoints:
-        """Its failpoints, on a target that was started with them."""
-        raise TargetError(f"{self.name} was not started with failpoints")
-
-    async def crash_at(self, point: str, passes: int) -> None:
-        """It is to end at this failpoint, after it has passed so many times. That is then no death of its
-        own. Raises as `Failpoints.arm` does."""
-        raise TargetError(f"{self.name} was not started with failpoints")
-
-    def crashed_at(self) -> str:
-        """The failpoint at which its last process ended; empty if there is none."""
-        return ""
-
-    async def lose_power(self, syncs: int) -> str:
-        """The machine goes off as the member syncs its files, after so many more times or soon if there are
-        none, and stays off until `restart`. It keeps for certain only what was synced. Says what became of
-        the rest."""
-        raise self._no_machine()
-
-    async def break_disk(self, error: int) -> None:
-        """Every write and sync fails with this errno until `mend_disk`; the member may end by itself."""
-        raise self._no_machine()
-
-    async def flip_bit(self) -> str:
-        """Turns over one bit of the files of a member that is down, and says where; it may refuse to
-        start."""
-        raise self._no_machine()
-
-    async def tear_file(self, which: str) -> str:
-        """Tears the `log`, the newest `snapshot` or the `database` of a member that is down, and says how;
-        nothing if it has none. It has to start with a torn log, and may refuse the others."""
-        raise self._no_machine()
-
-    async def mend_disk(self) -> bool:
-        """Ends what `break_disk` and `stall_disk` did; puts a damaged file back, unless the member runs with
-        it. False for one that has gone on with it and ended then: nobody can say what it promised, so it has
-        to be replaced."""
-        raise self._no_machine()
-
-    async def slow_disk(self, ms: int) -> None:
-        """Every write takes up to so much longer; 0 ends it."""
-        raise self._no_machine()
-
-    async def stall_disk(self, but_database: bool = False) -> None:
-        """No sync returns until `mend_disk`; with `but_database`, none but those of its database."""
-        raise self._no_machine()
-
-    async def stall_database(self, ms: int) -> bool:
-        """Every sync of its database waits so long, until `mend_disk`. False where it has none."""
-        raise self._no_machine()
-
-    async def hold_log(self, held: bool) -> None:
-        """Nobody takes what the member prints while it is held; it waits with the first line."""
-        raise self._no_machine()
-
-    def disk_counts(self) -> DiskCounts:
-        """The counters of disk faults. An error if the target does not control the member's disk."""
-        raise self._no_machine()
-
-    def log_mark(self) -> object:
-        """Changes whenever it writes its write-ahead log; None where that cannot be seen."""
-        return None
-
-    def open_files(self) -> int:
-        """How many files and connections its processes hold now; 0 if it has ended."""
-        raise self._no_machine()
-
-    async def set_clock(self, ahead: float, rate: float) -> None:
-        """Moves the wall clock by so many seconds; `rate`: seconds that the clocks count in a second."""
-        raise self._no_machine()
-
-    async def wall_clock(self) -> float:
-        """Seconds since 1970, as the member reads them: by its answers, to the second. OSError when it does
-        not say."""
-        answer = await http.request(self.direct, "GET", "/version", timeout=3.0, tls=self.tls)
-        date = parsedate_tz(answer.headers.get("date", ""))
-        if date is None:
-            raise ConnectionError(f"{self.name} does not say what time it is")
-        return float(mktime_tz(date))
-
-    def _no_machine(self) -> TargetError:
-        return TargetError(f"the machine of {self.name} is not ours to break")
-
-    def log_tail(self, lines: int = 20) -> list[str]:
-        """The last lines of the member's log; empty if it has none."""
-        return tail(self.log, lines) if self.log is not None else []
-
-    async def is_healthy(self, timeout: float = 3.0, through_link: bool = False) -> bool:
-        """Answers /health with true: it has a leader and completes a linearizable read. A member whose
-        quota a workload has used up still serves."""
-        address = self.endpoint if through_link else self.direct
-        try:
-            for path in ("/health", "/health?exclude=NOSPACE"):
-                answer = await http.request(address, "GET", path, timeout=timeout, tls=self.tls)
-                if b"NOSPACE" not in answer.body:
-                    break
-            body = json.loads(answer.body)
-        except (OSError, ValueError):
-            return False
-        if b"user name is empty" in answer.body:  # 3.5.0 refuses its own read, once it has made it
-            return True
-        return answer.status == 200 and isinstance(body, dict) and body.get("health") in ("true", True)
-
-    async def received_snapshots(self) -> int:
-        """How many snapshots this process has had from other members; 0 when it does not say."""
-        return await self.metric(b"etcd_network_snapshot_receive_success")
-
-    async def defragmentations(self) -> int:
-        """How often this process has written its database anew; 0 when it does not say."""
-        return await self.metric(b"etcd_disk_backend_defrag_duration_seconds_count")
-
-    async def applied_index(self) -> int:
-        """The last entry of the log that it has carried out; 0 when it does not say."""
-        return await self.metric(b"etcd_server_proposals_applied_total")
-
-    async def metric(self, name: bytes) -> int:
-        """The value of a metric, summed over all labels; 0 when it does not say."""
-        try:
-            page = (await http.request(self.direct, "GET", "/metrics", timeout=3.0, tls=self.tls)).body
-        except OSError:
-            return 0
-        return round(sum(map(float, re.findall(rb"^%b\S* (\S+)$" % name, page, re.MULTILINE))))
-
-    async def ask_version(self) -> str:
-        """Empty when it does not say."""
-        try:
-            answer = await http.request(self.direct, "GET", "/version", timeout=3.0, tls=self.tls)
-            return str(json.loads(answer.body).get("etcdserver", ""))
-        except (OSError, ValueError, AttributeError):
-            return ""
-
-
 class Target(ABC):
     """A cluster under test. Use it as an async context manager."""
+
+    parts: tuple[type, ...] = ()
+    """The classes of the parts that every member has. The `capabilities` follow from them."""
+    accepts: tuple[str, ...] = ()
+    """Which of `flags`, `env` and `tls` a user's class obeys. Gauntlet reports the others as unused."""
 
     def __init__(self, name: str, options: TargetOptions) -> None:
         self.name = name  # as on the command line
@@ -480,9 +232,28 @@ class Target(ABC):
         return self.direct_endpoints
 
     @property
-    @abstractmethod
     def capabilities(self) -> frozenset[str]:
-        """What faults can act on here, in the terms of `Fault.needs`."""
+        """What faults can act on here, in the terms of `Fault.needs`. It is known before the start."""
+        return Capabilities.from_missing({name: self.missing_for(name) for name in ALL_CAPABILITIES})
+
+    def missing_for(self, capability: str) -> str | None:
+        """Returns None if the target has the capability, and otherwise what completes "The fault needs ...".
+
+        By default the `parts` decide. Override it to give a better reason, or to withhold a capability.
+        """
+        if capability in LINK_CAPABILITIES:
+            return "links that Gauntlet can break, which this target does not have"
+        if capability == COMMANDS:
+            return "an external cluster: --target endpoints:HOST:PORT,..."
+        part = PART_FOR.get(capability)
+        if part is not None and self.__has_part(part):
+            return None
+        if part in (Process, Disk, Clock):
+            return f"members with a {capability} part, which {type(self).__name__}.parts does not list"
+        return "a built-in target that supports it, such as etcd:/path/to/etcd"
+
+    def __has_part(self, kind: type) -> bool:
+        return any(issubclass(part, kind) for part in declared_parts(type(self)))
 
     def can(self, capability: str) -> bool:
         """Whether this is one of the target's `capabilities`."""
@@ -495,13 +266,21 @@ class Target(ABC):
 
     @property
     def spare_names(self) -> list[str]:
-        """The names reserved for members that join later."""
+        """The names reserved for members that join later. There are none if the target cannot start any."""
+        # A class that was written before there were parts, and is used as then, may start these members.
+        predates_parts = type(self).capabilities is not Target.capabilities and not self.spec.own_class
+        if not (predates_parts or self.__has_part(JoiningProcess)):
+            return []
         nodes = self.options.nodes
         return [f"m{number}" for number in range(nodes + 1, nodes + self.options.spares + 1)]
 
     @abstractmethod
     async def start(self) -> None:
-        """Returns when every member serves; TargetError (nothing left running) when that fails."""
+        """Starts the cluster and fills `members`. Raises TargetError if that fails.
+
+        It returns when every member serves. A user's class that `--target` names may return sooner and leave
+        `versions` empty: Gauntlet then waits for the members and asks them.
+        """
 
     @abstractmethod
     async def stop(self) -> None:
@@ -513,7 +292,9 @@ class Target(ABC):
 
     def check(self) -> None:
         """Raises MemberDied when a member ended by itself since the start."""
-        return
+        for member in self.members.values():
+            if has_crashed(member):
+                raise MemberDied(f"{member.name} died", "\n".join(member.log_tail()))
 
     def witnesses(self, clients: Mapping[str, StatusClient]) -> Mapping[str, StatusClient]:
         """Whom to ask who leads: these clients of the members, unless the target can look inside."""
@@ -543,6 +324,7 @@ class Target(ABC):
     async def wait_healthy(self, timeout: float) -> None:
         """Every member serves, directly and through its client link; TargetError after so many seconds. A
         member that is catching up then gets more."""
+        connect_members(self)
         loop = asyncio.get_running_loop()
         began = loop.time()
         lift = loop.call_later(DELAYED_SECONDS, self.delay_locks, False) if self._delaying else None
@@ -603,3 +385,11 @@ class Target(ABC):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         await self.stop()
+
+
+def connect_members(target: Target) -> None:
+    """Lets the target's members make their connections as the target does."""
+    for member in (*target.members.values(), *target.spares.values()):
+        member._gauntlet_dial = target.wire
+        if not hasattr(member, "connect"):
+            member.connect = target.connect

@@ -29,8 +29,9 @@ from typing import TYPE_CHECKING
 
 from gauntlet.harness.settings.spec import TargetSpec
 from gauntlet.harness.targets.base import FILES, LOCAL_FILES, TargetOptions, TargetSpecError
-from gauntlet.harness.targets.cluster import LocalCluster, LocalMember
-from gauntlet.harness.targets.foreign import Foreign
+from gauntlet.harness.targets.cluster import LocalCluster
+from gauntlet.harness.targets.foreign import ApiOnlyMember, offers_all
+from gauntlet.harness.targets.local_member import LocalMember
 from gauntlet.harness.targets.programs import MemberPlan, Program
 
 if TYPE_CHECKING:
@@ -91,7 +92,7 @@ class Command(Program):
         return command
 
 
-class CommandMember(Foreign, LocalMember):
+class CommandMember(ApiOnlyMember, LocalMember):
     """A process of ours, of which we know little."""
 
 
@@ -110,12 +111,10 @@ class CommandCluster(LocalCluster):
     def member_names(self) -> list[str]:
         return ["m1"] if self._command.alone else super().member_names
 
-    @property
-    def capabilities(self) -> frozenset[str]:
-        """What its files mean, and how it joins others, is known of what takes etcd's flags."""
-        return super().capabilities - (
-            frozenset() if "flags" in self._command.fields else {FILES, LOCAL_FILES}
-        )
+    def missing_for(self, capability: str) -> str | None:
+        if capability in (FILES, LOCAL_FILES) and "flags" not in self._command.fields:
+            return "a command with {flags}, whose files and way of joining a cluster are etcd's"
+        return super().missing_for(capability)
 
     @property
     def spare_names(self) -> list[str]:
@@ -136,8 +135,7 @@ class CommandCluster(LocalCluster):
         await self._find_protocol()
         await super()._wait_started()
         for member in self.members.values():
-            assert isinstance(member, CommandMember)
-            self.whole = self.whole and await member.offers_all()
+            self.whole = self.whole and await offers_all(member)
 
     async def _find_protocol(self) -> None:
         """gRPC, or the JSON gateway where only that is answered."""

@@ -30,9 +30,9 @@ from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
 from gauntlet.harness.targets.base import (
+    COMMANDS,
     NETWORK,
     PEER_NETWORK,
-    PROCESS,
     Member,
     MemberDied,
     Target,
@@ -41,6 +41,7 @@ from gauntlet.harness.targets.base import (
     TargetSpecError,
 )
 from gauntlet.harness.targets.links import CLIENT, PEER, REPLACING, Links
+from gauntlet.harness.targets.parts import Process
 from gauntlet.harness.targets.programs import MemberPlan, as_spelled, release
 from gauntlet.harness.targets.short_log import short_log
 from gauntlet.harness.tools.cache import is_program
@@ -58,14 +59,29 @@ _API_SECONDS = 60.0  # for an answer of Toxiproxy: all containers together may g
 
 
 class ContainerMember(Member):
-    """A member whose process is that of a container, which stays when the process ends."""
+    """A member in a container. Its only part is its process."""
+
+    process: ContainerProcess
 
     def __init__(self, name: str, endpoint: str, direct: str, log: Path, container: Any) -> None:
         super().__init__(name, endpoint, direct, log)
+        self.process = ContainerProcess(name, log, container)
+        self._container = container
+
+    def log_tail(self, lines: int = 20) -> list[str]:
+        return str(self._container.logs(tail=lines).decode("utf-8", "replace")).splitlines()
+
+
+class ContainerProcess(Process):
+    """The process of a container. The container stays when the process ends."""
+
+    def __init__(self, name: str, log: Path, container: Any) -> None:
+        self.name = name
+        self.log = log
         self.died: str | None = None
         self._container = container  # docker's
         self._lives = 0
-        self._state: str | None = None  # as in `state`; None while it is down
+        self._state: str | None = None  # as in `Member.state`; None while it is down
         self._told_to_end = False
         self._watch: asyncio.Task[None] | None = None
 
@@ -75,15 +91,8 @@ class ContainerMember(Member):
         return self._lives if self._state is not None else None
 
     @property
-    def running(self) -> bool:
-        return self._state == "S"
-
-    @property
     def paused(self) -> bool:
         return self._state == "T"
-
-    def state(self, pid: int) -> str | None:
-        return self._state if pid == self._lives else None
 
     async def begin(self) -> None:
         """The container runs: from now on somebody waits for its end."""
@@ -104,14 +113,12 @@ class ContainerMember(Member):
     async def kill(self) -> None:
         await self._end(self._container.kill)
 
-    async def terminate(self, grace: float = 10.0) -> int:
+    async def terminate(self, grace: float) -> int:
         await self._end(lambda: self._container.stop(timeout=int(grace)))
         await asyncio.to_thread(self._container.reload)
         return int(self._container.attrs["State"]["ExitCode"])
 
     async def restart(self) -> None:
-        if self._state is not None:
-            raise TargetError(f"{self.name} is running")
         await shielded(self._start_again())
 
     async def _start_again(self) -> None:
@@ -119,11 +126,9 @@ class ContainerMember(Member):
         await self.begin()
 
     async def pause(self) -> None:
-        self._living()
         await shielded(self._become("T", self._container.pause))
 
     async def resume(self) -> None:
-        self._living()
         await shielded(self._become("S", self._container.unpause))
 
     async def _become(self, state: str, change: Callable[[], object]) -> None:
@@ -146,14 +151,9 @@ class ContainerMember(Member):
 
     def keep_log(self) -> None:
         """Of all its lives."""
-        assert self.log is not None
         self.log.write_bytes(self._container.logs())
 
-    def log_tail(self, lines: int = 20) -> list[str]:
-        return str(self._container.logs(tail=lines).decode("utf-8", "replace")).splitlines()
-
     async def _end(self, how: Callable[[], None]) -> None:
-        self._living()
         self._told_to_end = True
         if self.paused:
             await self.resume()  # a container that stands still cannot be stopped everywhere
@@ -161,12 +161,10 @@ class ContainerMember(Member):
         await shielded(asyncio.to_thread(how))
         await asyncio.shield(self._watch)
 
-    def _living(self) -> None:
-        if self._state is None:
-            raise TargetError(f"{self.name} is not running")
-
 
 class ContainerCluster(Target):
+    parts = (ContainerProcess,)
+
     def __init__(self, spec: str, options: TargetOptions) -> None:
         super().__init__(spec, options)
         self._image = self.spec.argument
@@ -180,18 +178,18 @@ class ContainerCluster(Target):
         self._ports: PortPool | None = None
         self._contained: dict[str, ContainerMember] = {}
 
-    @property
-    def capabilities(self) -> frozenset[str]:
-        return frozenset((NETWORK, PEER_NETWORK, PROCESS))
-
-    @property
-    def spare_names(self) -> list[str]:
-        return []
+    def missing_for(self, capability: str) -> str | None:
+        if capability in (NETWORK, PEER_NETWORK):
+            return None
+        missing = super().missing_for(capability)
+        if missing is None or capability == COMMANDS:
+            return missing
+        return "members that are local processes, not containers"
 
     def check(self) -> None:
         for member in self._contained.values():
-            if member.died is not None:
-                raise MemberDied(member.died, "\n".join(member.log_tail()))
+            if member.process.died is not None:
+                raise MemberDied(member.process.died, "\n".join(member.log_tail()))
 
     async def start(self) -> None:
         self.options.directory.mkdir(parents=True, exist_ok=True)
@@ -285,7 +283,7 @@ class ContainerCluster(Target):
             member.log_entries = held
             member.advertised = relays.get(name, "")
             self.members[name] = self._contained[name] = member
-            await member.begin()
+            await member.process.begin()
 
     async def _in_thread(self, work: Callable[..., T], *arguments: Any) -> T:
         """To its end, so that `stop` finds everything that was made."""
@@ -330,7 +328,7 @@ class ContainerCluster(Target):
         links, self._links = self._links, None
         members, self._contained = self._contained, {}
         for member in members.values():
-            await member.end()
+            await member.process.end()
         if links is not None:
             await links.close()
         with _in_a_line(self.name):

@@ -22,9 +22,9 @@ from gauntlet.harness.targets.base import (
     TargetOptions,
     TargetSpecError,
 )
-from gauntlet.harness.targets.foreign import Foreign
+from gauntlet.harness.targets.foreign import ApiOnlyMember, offers_all
 from gauntlet.harness.targets.links import CLIENT, links_through
-from gauntlet.harness.targets.packets import can_lose_packets
+from gauntlet.harness.targets.packets import missing_for_packet_loss
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.tasks import shielded
 from gauntlet.harness.tools.undo import needing_repair
@@ -37,10 +37,6 @@ if TYPE_CHECKING:
     from gauntlet.harness.transport.channel import Channel, Dial, Metadata
 
 _LOGIN = "/etcdserverpb.Auth/Authenticate"
-
-
-class RemoteMember(Foreign):
-    """A member that we can only talk to."""
 
 
 async def _why_silent(address: str) -> str:
@@ -71,12 +67,16 @@ class EndpointsTarget(Target):
         check_toxiproxy(options.toxiproxy)
         self.toxiproxy: ToxiproxyServer | None = None
         self._ports: PortPool | None = None
-        self._remote: dict[str, RemoteMember] = {}
+        self._remote: dict[str, ApiOnlyMember] = {}
 
-    @property
-    def capabilities(self) -> frozenset[str]:
-        lossy = self.options.toxiproxy in OURS and can_lose_packets()
-        return frozenset((NETWORK, COMMANDS, *([PACKETS] if lossy else ())))
+    def missing_for(self, capability: str) -> str | None:
+        if capability in (NETWORK, COMMANDS):
+            return None
+        if capability == PACKETS:
+            return (
+                missing_for_packet_loss() if self.options.toxiproxy in OURS else "a local Toxiproxy process"
+            )
+        return "members that Gauntlet starts"
 
     @property
     def member_names(self) -> list[str]:
@@ -118,7 +118,7 @@ class EndpointsTarget(Target):
         except ssl.SSLError as error:
             raise TargetError(f"cacert, cert or key cannot be used: {error}") from error
         for name, address in zip(self.member_names, self._addresses, strict=True):
-            member = RemoteMember(name, "", address, None)
+            member = ApiOnlyMember(name, "", address, None)
             member.connect, member.prefix = self.connect, self.options.prefix
             self.members[name] = self._remote[name] = member
             if self._tls is not None:
@@ -141,7 +141,7 @@ class EndpointsTarget(Target):
             raise NotServing(f"{error}: {cause}", error.detail, error.member) from None
         for member in self._remote.values():
             member.version = self.versions[member.name] = await member.ask_version()
-            self.whole = self.whole and await member.offers_all()
+            self.whole = self.whole and await offers_all(member)
 
     async def _interpose(self) -> None:
         server = await start_toxiproxy(self.options.toxiproxy, self.options.directory / "toxiproxy.log")

@@ -11,10 +11,9 @@ from typing import Final
 
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.harness.settings.terms import PREFIX, probe_key
-from gauntlet.harness.targets.base import Member
+from gauntlet.harness.targets.health import NOT_PERMITTED
+from gauntlet.harness.targets.member import Member
 
-# What a member says that has been reached, and was refused by its users or its quota, not by its health.
-_SERVING: Final = frozenset((Code.INVALID_ARGUMENT, Code.PERMISSION_DENIED, Code.UNAUTHENTICATED))
 _UNSUPPORTED: Final = re.compile(r"unsupported|not (?:yet )?(?:supported|implemented)", re.IGNORECASE)
 
 
@@ -25,7 +24,9 @@ def not_offered(error: object) -> bool:
     )
 
 
-class Foreign(Member):
+class ApiOnlyMember(Member):
+    """A member that is healthy if it can be read, whatever else it reports."""
+
     prefix = PREFIX  # below which it may be read
 
     async def is_healthy(self, timeout: float = 3.0, through_link: bool = False) -> bool:
@@ -34,21 +35,15 @@ class Foreign(Member):
             try:
                 await client.get(probe_key(self.prefix))
             except RpcError as error:
-                return error.code in _SERVING
+                return error.code in NOT_PERMITTED
         return True
 
-    async def ask_version(self) -> str:
-        async with self.connect(self.direct, 3.0) as client:
-            try:
-                return (await client.status()).version or await super().ask_version()
-            except RpcError:
-                return await super().ask_version()
 
-    async def offers_all(self) -> bool:
-        """Has it what only a whole etcd has, a hash of all revisions?"""
-        async with self.connect(self.direct, 3.0) as client:
-            try:
-                await client.hash_kv(1 << 62)  # refused at once, where the present would cost a full scan
-            except RpcError as error:
-                return not not_offered(error)
-        return True
+async def offers_all(member: Member) -> bool:
+    """Says whether the member hashes its revisions, which only a store with all of etcd's API does."""
+    async with member.connect(member.direct, 3.0) as client:
+        try:
+            await client.hash_kv(1 << 62)  # refused at once, where the present would cost a full scan
+        except RpcError as error:
+            return not not_offered(error)
+    return True

@@ -31,6 +31,7 @@ from gauntlet.harness.targets.base import (
     TargetError,
     TargetOptions,
 )
+from gauntlet.harness.targets.capabilities import Capabilities
 from gauntlet.harness.targets.programs import program
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.spawn import Child, spawn, tail
@@ -109,6 +110,9 @@ class ProxiedTarget(Target):
     def capabilities(self) -> frozenset[str]:
         return self._behind.capabilities
 
+    def missing_for(self, capability: str) -> str | None:
+        return Capabilities.of(self.capabilities).missing_for(capability)
+
     @property
     def member_names(self) -> list[str]:
         return self._behind.member_names
@@ -137,6 +141,7 @@ class ProxiedTarget(Target):
         if self._behind.dial is GatewayChannel and not self.passes_http:
             raise TargetError(f"{self.name}: the members serve no gRPC; try proxy:gateway:")
         self.whole = self._behind.whole
+        self.members, self.versions = self._behind.members, self._behind.versions  # `start` may replace them
         self._links = self._behind.links if self.can(NETWORK) else None
         ports = self._started.enter_context(closing(PortPool(_HOST)))
         for member in self.members.values():

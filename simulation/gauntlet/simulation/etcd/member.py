@@ -6,11 +6,13 @@ import asyncio
 import re
 from collections import Counter
 from collections.abc import Callable
+from pathlib import Path
 
 from gauntlet.harness.settings.instrumentation import delay_environment
-from gauntlet.harness.targets.base import DAMAGED, MENDED, TargetError, TargetOptions
+from gauntlet.harness.targets.base import DAMAGED, MENDED, TargetOptions
 from gauntlet.harness.targets.data import Damage, data_of, flip_bit
 from gauntlet.harness.targets.joining import ATTEMPT_LINES, was_turned_away
+from gauntlet.harness.targets.parts import StallingDisk, UpgradableProcess
 from gauntlet.harness.targets.programs import Program, as_spelled, flags_in, respelled
 from gauntlet.harness.targets.short_log import short_log
 from gauntlet.reference.server.release import VERSION
@@ -18,7 +20,7 @@ from gauntlet.simulation.cluster import Cluster
 from gauntlet.simulation.etcd.disk import copy_in, copy_out
 from gauntlet.simulation.etcd.life import EtcdLife, Launch
 from gauntlet.simulation.etcd.trap import EtcdTrap
-from gauntlet.simulation.member import SimulatedMember
+from gauntlet.simulation.member import SimulatedDisk, SimulatedMember, SimulatedProcess
 from gauntlet.simulation.process import NodeLife, Process
 
 MOST_MISSED = 2000  # entries: writing more takes too long
@@ -36,21 +38,15 @@ class EtcdMember(SimulatedMember):
         program_for: Callable[[EtcdMember, str], Program],
         aims: bool,
     ) -> None:
-        super().__init__(process, process.machine.host, cluster.join, aims)
+        super().__init__(EtcdProcess(self, process, cluster.join, aims))
         self._cluster, self._options, self._program_for = cluster, options, program_for
         self._data = data_of(options.directory, self.name)
-        self._damage: Damage | None = None
+        self.disk = EtcdDisk(self, self._data)
         self._trap = EtcdTrap()
         self._run(program)
 
-    @property
-    def program(self) -> str:
-        return self.runs.name
-
-    def install(self, program: str) -> None:
-        if self.process.running:
-            raise TargetError(f"{self.name} is running")
-        self._run(self._program_for(self, program))
+    def change_program(self, name: str) -> None:
+        self._run(self._program_for(self, name))
 
     def _run(self, program: Program) -> None:
         self.runs, self.version = program, program.version or VERSION
@@ -84,18 +80,33 @@ class EtcdMember(SimulatedMember):
         launch = Launch(binary.path, self.flags, environment, self._data, options.coverage, self._trap)
         return EtcdLife(process, launch)
 
+
+class EtcdProcess(SimulatedProcess, UpgradableProcess):
+    def __init__(
+        self, member: EtcdMember, simulated: Process, join: Callable[[str, str], None], aims: bool
+    ) -> None:
+        super().__init__(simulated, join, aims)
+        self._member = member
+
+    def install(self, program: str) -> None:
+        self._member.change_program(program)
+
+    @property
+    def program(self) -> str:
+        return self._member.runs.name
+
     @property
     def turned_away(self) -> bool:
-        said = bool(self.process.ended) and was_turned_away(self.log_tail(ATTEMPT_LINES))
+        said = bool(self.simulated.ended) and was_turned_away(self._member.log_tail(ATTEMPT_LINES))
         return said or super().turned_away
 
     @property
     def must_stop_in_time(self) -> bool:
-        return not self.runs.is_etcd
+        return not self._member.runs.is_etcd
 
     async def _aim(self) -> None:
         """Mostly at rare work, which a random moment seldom hits: soon after an unusual line of the log."""
-        lines, random = self.process.log.lines, self._random
+        lines, random = self.simulated.log.lines, self.random
         seen, read = Counter(_CALLER.findall("".join(lines))), len(lines)
         for _ in range(LOOKS if random.random() < 0.7 else 0):
             await asyncio.sleep(LOOK_SECONDS)
@@ -106,20 +117,28 @@ class EtcdMember(SimulatedMember):
                 return
         await super()._aim()
 
+
+class EtcdDisk(SimulatedDisk, StallingDisk):
+    def __init__(self, member: EtcdMember, data: Path) -> None:
+        super().__init__(member.process)
+        self._member = member
+        self._data = data
+        self._damage: Damage | None = None
+
     async def flip_bit(self) -> str:
         """Only where etcd has checksums, as on a real disk."""
-        copy_out(self.process.files, self._data)
-        damage = self._damage = flip_bit(self._data, self._random)
-        self.damaged_file = damage.file.name if damage else ""
+        copy_out(self.simulated.files, self._data)
+        damage = self._damage = flip_bit(self._data, self._process.random)
+        self._member.damaged_file = damage.file.name if damage else ""
         if damage is not None:
-            copy_in(self.process.files, self._data, damage.file)
-            self.excused = True
-            self.process.log.write(f"{DAMAGED}\n")
+            copy_in(self.simulated.files, self._data, damage.file)
+            self._process.excused = True
+            self.simulated.log.write(f"{DAMAGED}\n")
         return str(damage or "")
 
     async def mend_disk(self) -> bool:
         await super().mend_disk()
-        process, stalls = self.process, self.process.stalls
+        process, stalls = self.simulated, self.simulated.stalls
         stalls.database, stalls.other_files, stalls.database_ms = False, False, 0
         damage, self._damage = self._damage, None
         if damage is not None:
@@ -131,12 +150,12 @@ class EtcdMember(SimulatedMember):
                 copy_in(process.files, self._data, damage.file)
         return True
 
-    async def stall_disk(self, but_database: bool = False) -> None:
-        self.process.stalls.other_files, self.process.stalls.database = True, not but_database
+    async def stall_disk(self, but_database: bool) -> None:
+        self.simulated.stalls.other_files, self.simulated.stalls.database = True, not but_database
 
     async def stall_database(self, ms: int) -> bool:
-        self.process.stalls.database_ms = ms
+        self.simulated.stalls.database_ms = ms
         return True
 
     async def hold_log(self, held: bool) -> None:
-        self.process.stalls.log = held
+        self.simulated.stalls.log = held

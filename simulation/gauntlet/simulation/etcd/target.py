@@ -10,17 +10,16 @@ from typing import cast
 from gauntlet.harness.instrumented.build import Binary
 from gauntlet.harness.settings.instrumentation import goroutines_file
 from gauntlet.harness.targets.base import (
-    PROGRAMS,
-    TRACED,
     MemberDied,
     StatusClient,
     TargetOptions,
     TargetSpecError,
 )
-from gauntlet.harness.targets.programs import REFERENCE, Program, check_together, programs_of, successor
+from gauntlet.harness.targets.programs import Program, check_together, programs_of, successor
 from gauntlet.simulation.cluster import Cluster
 from gauntlet.simulation.etcd.life import EtcdLife
-from gauntlet.simulation.etcd.member import EtcdMember
+from gauntlet.simulation.etcd.member import EtcdDisk, EtcdMember, EtcdProcess
+from gauntlet.simulation.member import SimulatedClock
 from gauntlet.simulation.options import Options
 from gauntlet.simulation.process import Process
 from gauntlet.simulation.target import SimulatedTarget
@@ -28,6 +27,7 @@ from gauntlet.simulation.world import SECOND
 
 
 class SimulatedEtcd(SimulatedTarget):
+    parts = (EtcdProcess, EtcdDisk, SimulatedClock)
     only_our_node = False
 
     def __init__(
@@ -36,11 +36,6 @@ class SimulatedEtcd(SimulatedTarget):
         super().__init__(name, options, chosen, keep=keep)
         self._given = programs_of(self.spec, options)
         self._programs = {program.name: program for program in self._given}
-
-    @property
-    def capabilities(self) -> frozenset[str]:
-        more = {PROGRAMS: len(self._programs) > 1, TRACED: REFERENCE not in self._programs}
-        return super().capabilities | {name for name, offered in more.items() if offered}
 
     @property
     def programs(self) -> Sequence[str]:
@@ -60,7 +55,7 @@ class SimulatedEtcd(SimulatedTarget):
     def delay_locks(self, on: bool) -> None:
         super().delay_locks(on)
         for member in self._simulated.values():
-            member.process.delays_locks = on
+            member.simulated.delays_locks = on
 
     async def start(self) -> None:
         for program in self._programs.values():

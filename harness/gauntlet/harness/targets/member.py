@@ -1,0 +1,379 @@
+"""A member of a cluster: its addresses, what it reports, and what its parts let a fault do to it."""
+
+# Parts are looked up by their abstract classes.
+# mypy: disable-error-code="type-abstract"
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+from collections.abc import Callable
+from contextlib import suppress
+from email.utils import mktime_tz, parsedate_tz
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, TypeVar
+
+from gauntlet.api.errors import RpcError
+from gauntlet.harness.settings.terms import PREFIX, probe_key
+from gauntlet.harness.targets.errors import TargetError
+from gauntlet.harness.targets.failpoints import Failpoints
+from gauntlet.harness.targets.health import healthy_by_grpc
+from gauntlet.harness.targets.parts import (
+    Clock,
+    CorruptibleDisk,
+    Disk,
+    DiskCounts,
+    FailpointProcess,
+    HostDisk,
+    InspectableProcess,
+    JoiningProcess,
+    Process,
+    StallingDisk,
+    UpgradableProcess,
+    VolatileDisk,
+)
+from gauntlet.harness.tools.spawn import tail
+from gauntlet.harness.transport import http
+from gauntlet.harness.transport.tls import Tls
+
+if TYPE_CHECKING:
+    from gauntlet.harness.client import EtcdClient
+    from gauntlet.harness.targets.trap import Trap
+    from gauntlet.harness.transport.channel import Channel, Dial
+
+Part = TypeVar("Part")
+ProcessPart = TypeVar("ProcessPart", bound=Process)
+
+DIRECT_DIAL_SECONDS = 10.0  # past the links no fault swallows a dial, and a busy machine can make it slow
+_ASK_SECONDS = 3.0
+
+
+class Member:
+    """One member of a cluster. A method that needs a part which the member lacks raises TargetError.
+
+    A subclass may override those methods instead of having the part.
+    """
+
+    connect: Callable[[str, float], EtcdClient]  # that of its target
+    process: Process | None = None
+    """The part that is killed, paused and restarted. The target assigns it."""
+    disk: Disk | None = None
+    """The part whose writes fail or are slow. The target assigns it."""
+    clock: Clock | None = None
+    """The part that shows a wrong time. The target assigns it."""
+
+    # These names have a prefix so that they cannot collide with those of a user's subclass.
+    _gauntlet_dial: Dial | None = None  # the `wire` of its target
+    _gauntlet_http_url = ""  # where it serves HTTP, if that is known to be apart from gRPC
+    _gauntlet_may_be_down = False  # because a fault has ended it, or has broken its disk
+    __host_pid: int | None = None
+
+    def __init__(self, name: str, endpoint: str, direct: str = "", log: Path | None = None) -> None:
+        self.name = name
+        self.endpoint = endpoint  # HOST:PORT through the client link
+        self.direct = direct or endpoint  # HOST:PORT past it
+        self.advertised = ""  # HOST:PORT that it names to clients, where that is kept free for a relay
+        self.log = log
+        self.tls: Tls | None = None  # what it asks of who connects
+        self.version = ""
+        self.damaged_file = ""  # by the last `flip_bit` or `tear_file`, where the name is known
+        self.peer_url = ""  # a spare's, by which it is added to the cluster
+        self.log_entries: int | None = None  # that it keeps at most for others that are behind, if we know
+        self.trap: Trap | None = None  # only simulated etcd has one
+
+    @property
+    def program(self) -> str:
+        """What it runs, in the words of `Target.programs`; "" where that is not ours to know."""
+        process = find_part(self, UpgradableProcess)
+        return process.program if process else ""
+
+    @property
+    def pid(self) -> int | None:
+        """A number that differs after each restart, or None while the member is down or has no process.
+
+        Containers and simulated members count their starts here, so never signal it: see `host_pid`.
+        """
+        process = find_part(self, Process)
+        return process.pid if process else None
+
+    @property
+    def host_pid(self) -> int | None:
+        """The ID of the member's process on this machine, or None if it has none here."""
+        process = find_part(self, Process)
+        return process.host_pid if process else self.__host_pid
+
+    @host_pid.setter
+    def host_pid(self, pid: int | None) -> None:
+        self.__host_pid = pid
+
+    @property
+    def running(self) -> bool:
+        """Has a process that is not paused, as far as we know."""
+        process = find_part(self, Process)
+        return process is None or (process.pid is not None and not process.paused)
+
+    @property
+    def paused(self) -> bool:
+        """Whether the member is frozen by `pause`."""
+        process = find_part(self, Process)
+        return process.paused if process else False
+
+    @property
+    def turned_away(self) -> bool:
+        """Has it ended because the cluster that it was to `join` has other members by now, has not heard
+        of it yet, or did not answer? That is what etcd does, and no death of its own."""
+        process = find_part(self, JoiningProcess)
+        return process.turned_away if process else False
+
+    def state(self, pid: int) -> str | None:
+        """What the system says of this member's process of that id: R, S, T (stopped) ...; None: it is
+        gone."""
+        if inspectable := find_part(self, InspectableProcess):
+            return inspectable.state(pid)
+        process = find_part(self, Process)
+        if process is None or pid != process.pid:
+            return None
+        return "T" if process.paused else "S"
+
+    async def kill(self) -> None:
+        """SIGKILL; returns when the process is gone."""
+        process = self.__living(Process)
+        self._gauntlet_may_be_down = True
+        await process.kill()
+
+    async def restart(self) -> None:
+        """Starts it again with the same data; does not wait until it serves."""
+        await self.__stopped(Process).restart()
+        self._gauntlet_may_be_down = False
+
+    def install(self, program: str) -> None:
+        """From its next start on it runs this one of `Target.programs`, on the data that it has:
+
+            await member.terminate()        # or kill
+            member.install("3.7.4")
+            await member.restart()
+
+        What holds for etcd holds here. Upgrades go one minor release at a time. The way back is open while a
+        member of the older release is in the cluster; once all run the newer one, it takes a
+        `Maintenance/Downgrade` first (VALIDATE, then ENABLE; since 3.6). TargetError, and nothing done, when
+        the program cannot be with the other members, or cannot read the data.
+        """
+        self.__stopped(UpgradableProcess).install(program)
+
+    async def pause(self) -> None:
+        """SIGSTOP; returns when the process has stopped."""
+        await self.__living(Process).pause()
+
+    async def resume(self) -> None:
+        """SIGCONT."""
+        await self.__living(Process).resume()
+
+    async def terminate(self, grace: float = 10.0) -> int:
+        """SIGTERM, and the return code; SIGKILL after the grace (seconds)."""
+        process = self.__living(Process)
+        self._gauntlet_may_be_down = True
+        return await process.terminate(grace)
+
+    async def join(self, cluster: str) -> None:
+        """Starts a spare with an empty disk in a cluster that has added it. cluster: all members, its own URL
+        too, as --initial-cluster has it. It ends by itself when it is removed, or `turned_away`."""
+        process = self.__part(JoiningProcess)
+        await self.leave()
+        await process.join(cluster)
+
+    async def leave(self) -> None:
+        """SIGKILL, unless it has ended."""
+        if self.__part(Process).pid is not None:
+            await self.kill()
+
+    @property
+    def failpoints(self) -> Failpoints:
+        """Its failpoints, on a target that was started with them."""
+        return self.__part(FailpointProcess).failpoints
+
+    async def crash_at(self, point: str, passes: int) -> None:
+        """It is to end at this failpoint, after it has passed so many times. That is then no death of its
+        own. Raises as `Failpoints.arm` does."""
+        await self.__part(FailpointProcess).crash_at(point, passes)
+
+    def crashed_at(self) -> str:
+        """The failpoint at which its last process ended; empty if there is none."""
+        process = find_part(self, FailpointProcess)
+        return process.crashed_at() if process else ""
+
+    async def lose_power(self, syncs: int) -> str:
+        """The machine goes off as the member syncs its files, after so many more times or soon if there are
+        none, and stays off until `restart`. It keeps for certain only what was synced. Says what became of
+        the rest."""
+        return await self.__part(VolatileDisk).lose_power(syncs)
+
+    async def break_disk(self, error: int) -> None:
+        """Every write and sync fails with this errno until `mend_disk`; the member may end by itself."""
+        disk = self.__part(Disk)
+        self._gauntlet_may_be_down = True
+        await disk.break_disk(error)
+
+    async def flip_bit(self) -> str:
+        """Turns over one bit of the files of a member that is down, and says where; it may refuse to
+        start."""
+        return await self.__part(CorruptibleDisk).flip_bit()
+
+    async def tear_file(self, which: str) -> str:
+        """Tears the `log`, the newest `snapshot` or the `database` of a member that is down, and says how;
+        nothing if it has none. It has to start with a torn log, and may refuse the others."""
+        return await self.__part(HostDisk).tear_file(which)
+
+    async def mend_disk(self) -> bool:
+        """Ends what `break_disk` and `stall_disk` did; puts a damaged file back, unless the member runs with
+        it. False for one that has gone on with it and ended then: nobody can say what it promised, so it has
+        to be replaced."""
+        usable = await self.__part(Disk).mend_disk()
+        self._gauntlet_may_be_down = self.pid is None
+        return usable
+
+    async def slow_disk(self, ms: int) -> None:
+        """Every write takes up to so much longer; 0 ends it."""
+        await self.__part(Disk).slow_disk(ms)
+
+    async def stall_disk(self, but_database: bool = False) -> None:
+        """No sync returns until `mend_disk`; with `but_database`, none but those of its database."""
+        await self.__part(StallingDisk).stall_disk(but_database)
+
+    async def stall_database(self, ms: int) -> bool:
+        """Every sync of its database waits so long, until `mend_disk`. False where it has none."""
+        return await self.__part(StallingDisk).stall_database(ms)
+
+    async def hold_log(self, held: bool) -> None:
+        """Nobody takes what the member prints while it is held; it waits with the first line."""
+        await self.__part(StallingDisk).hold_log(held)
+
+    def disk_counts(self) -> DiskCounts:
+        """The counters of disk faults. An error if the target does not control the member's disk."""
+        return self.__part(Disk).disk_counts()
+
+    def log_mark(self) -> object:
+        """Changes whenever it writes its write-ahead log; None where that cannot be seen."""
+        disk = find_part(self, CorruptibleDisk)
+        return disk.log_mark() if disk else None
+
+    def open_files(self) -> int:
+        """How many files and connections its processes hold now; 0 if it has ended."""
+        return self.__part(InspectableProcess).open_files()
+
+    async def set_clock(self, ahead: float, rate: float) -> None:
+        """Moves the wall clock by so many seconds; `rate`: seconds that the clocks count in a second."""
+        await self.__part(Clock).set_clock(ahead, rate)
+
+    async def wall_clock(self) -> float:
+        """Seconds since 1970, as the member reads them: by its answers, to the second. OSError when it does
+        not say."""
+        answer = await get_page(self, "/version")
+        date = parsedate_tz(answer.headers.get("date", ""))
+        if date is None:
+            raise ConnectionError(f"{self.name} does not say what time it is")
+        return float(mktime_tz(date))
+
+    def log_tail(self, lines: int = 20) -> list[str]:
+        """The last lines of the member's log; empty if it has none."""
+        return tail(self.log, lines) if self.log is not None else []
+
+    async def is_healthy(self, timeout: float = 3.0, through_link: bool = False) -> bool:
+        """Says whether it has a leader, completes a linearizable read, and has no alarm but NOSPACE."""
+        address = self.endpoint if through_link else self.direct
+        get = partial(get_page, self, timeout=timeout)
+        try:
+            async with self.__client(address, timeout) as client, asyncio.timeout(timeout):
+                return await healthy_by_grpc(client, probe_key(PREFIX), get)
+        except TimeoutError:
+            return False
+
+    async def received_snapshots(self) -> int:
+        """How many snapshots this process has had from other members; 0 when it does not say."""
+        return await self.metric(b"etcd_network_snapshot_receive_success")
+
+    async def defragmentations(self) -> int:
+        """How often this process has written its database anew; 0 when it does not say."""
+        return await self.metric(b"etcd_disk_backend_defrag_duration_seconds_count")
+
+    async def applied_index(self) -> int:
+        """The last entry of the log that it has carried out; 0 when it does not say."""
+        return await self.metric(b"etcd_server_proposals_applied_total")
+
+    async def metric(self, name: bytes) -> int:
+        """The value of a metric, summed over all labels; 0 when it does not say."""
+        try:
+            page = (await get_page(self, "/metrics")).body
+        except OSError:
+            return 0
+        return round(sum(map(float, re.findall(rb"^%b\S* (\S+)$" % name, page, re.MULTILINE))))
+
+    async def ask_version(self) -> str:
+        """Returns the version that it reports, or an empty string."""
+        version = ""
+        async with self.__client(self.direct, _ASK_SECONDS) as client:
+            with suppress(RpcError):  # with authentication on, only users may get the status
+                version = (await client.status()).version
+        return version or await version_by_http(self)
+
+    def __client(self, address: str, timeout: float) -> EtcdClient:
+        from gauntlet.harness.client import EtcdClient  # loads grpcio
+        from gauntlet.harness.transport.channel import wire_channel
+
+        def dial(endpoint: str, tls: Tls | None = None) -> Channel:
+            return wire_channel(endpoint, tls or self.tls, DIRECT_DIAL_SECONDS)
+
+        return EtcdClient(address, timeout=timeout, dial=self._gauntlet_dial or dial)
+
+    def __part(self, kind: type[Part]) -> Part:
+        if (part := find_part(self, kind)) is not None:
+            return part
+        if kind is FailpointProcess:
+            raise TargetError(f"{self.name} was not started with failpoints")
+        if issubclass(kind, Process) and find_part(self, Process) is None:
+            raise TargetError(f"{self.name} is not a process of ours")
+        raise TargetError(f"{self.name} does not support this fault: it has no {kind.__name__} part")
+
+    def __living(self, kind: type[ProcessPart]) -> ProcessPart:
+        process = self.__part(kind)
+        if process.pid is None:
+            raise TargetError(f"{self.name} is not running")
+        return process
+
+    def __stopped(self, kind: type[ProcessPart]) -> ProcessPart:
+        process = self.__part(kind)
+        if process.pid is not None:
+            raise TargetError(f"{self.name} is running")
+        return process
+
+
+def find_part(member: Member, kind: type[Part]) -> Part | None:
+    """Returns the member's part of that class, or None.
+
+    A user's subclass may use the names of the parts for values or properties of its own, which are ignored.
+    """
+    for name in ("process", "disk", "clock"):
+        if isinstance(part := vars(member).get(name), kind):
+            return part
+    return None
+
+
+def has_crashed(member: Member) -> bool:
+    """Says whether the member's process has ended although no fault gave it a cause."""
+    return find_part(member, Process) is not None and member.pid is None and not member._gauntlet_may_be_down
+
+
+async def get_page(member: Member, path: str, timeout: float = _ASK_SECONDS) -> http.HttpAnswer:
+    """Fetches a page such as /metrics from the port on which the member serves HTTP. Raises OSError."""
+    scheme, _, address = member._gauntlet_http_url.partition("://")
+    tls = None if scheme == "http" else member.tls
+    return await http.request(address or member.direct, "GET", path, timeout=timeout, tls=tls)
+
+
+async def version_by_http(member: Member) -> str:
+    """Returns the version on the member's page /version, or an empty string."""
+    try:
+        return str(json.loads((await get_page(member, "/version")).body).get("etcdserver", ""))
+    except (OSError, ValueError, AttributeError):
+        return ""
