@@ -17,6 +17,9 @@ from types import SimpleNamespace
 import click
 from gauntlet.ctl.usage import described
 from gauntlet.harness import cli, pytest_plugin
+from gauntlet.harness.settings.option import Scope
+from gauntlet.harness.settings.options import OPTIONS, names_in, option_of
+from gauntlet.harness.settings.pytest_options import PYTEST_OPTIONS, ini_name, option_name, pytest_help
 from gauntlet.harness.testing import Settings
 from gauntlet.simulation.testing import simulated_cluster
 from gauntlet.workloads.registry import BUILT_IN, MIXED, find
@@ -111,25 +114,28 @@ def marks() -> Iterator[str]:
 
 def mark_arguments() -> Iterator[str]:
     """The fields of a plan, each with the help of the option of `gauntlet run` that sets it."""
-    options = {param.name: param for param in cli.main.commands["run"].params}
     rows = []
     for name, value in Settings().plan.to_json().items():
-        if option := options.get(name):
+        if OPTIONS[name].usage:
             default = "drawn" if name == "seed" else f"`{value!r}`"
-            rows.append((f"`{name}`", default, prose(option.help)))
+            rows.append((f"`{name}`", default, prose(OPTIONS[name].help)))
     yield table(("argument", "default", "meaning"), rows)
 
 
 def pytest_options() -> Iterator[str]:
-    options = {name: (f" {value}", text) for name, (value, text) in pytest_plugin.OPTIONS.items()}
-    options |= {name: ("", text) for name, text in pytest_plugin.SWITCHES.items()}
-    yield table(
-        ("option", "setting", "meaning"),
-        (
-            (f"`{pytest_plugin.option_name(name)}{value}`", f"`gauntlet_{name}`", prose(text))
-            for name, (value, text) in options.items()
-        ),
-    )
+    rows = []
+    for name, option in PYTEST_OPTIONS.items():
+        usage = option_name(name) if option.is_switch else f"{option_name(name)} {option.metavar}"
+        rows.append((f"`{usage}`", f"`{ini_name(name)}`", prose(pytest_help(name))))
+    yield table(("option", "setting", "meaning"), rows)
+
+
+def scopes() -> Iterator[str]:
+    rows = []
+    for scope in Scope:
+        flags = (option_of(name) for name in names_in(scope) if OPTIONS[name].usage)
+        rows.append((scope.name.lower(), scope.value, names(flags)))
+    yield table(("scope", "an option of this scope", "options"), rows)
 
 
 def workloads() -> Iterator[str]:
@@ -181,6 +187,7 @@ SECTIONS: dict[str, Callable[[], Iterator[str]]] = {
         marks,
         mark_arguments,
         pytest_options,
+        scopes,
         workloads,
         metrics,
     )

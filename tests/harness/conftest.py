@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import AsyncIterator, Callable
+import sys
+from collections.abc import AsyncIterator, Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import grpc
@@ -18,7 +20,8 @@ from gauntlet.api.messages import mvccpb
 
 # These are imported here, not in the fixture: pytester forgets what a test imports first.
 from gauntlet.harness import targets, testing  # noqa: F401
-from gauntlet.harness.engine import prepare
+from gauntlet.harness.settings import own_targets, pytest_layers  # noqa: F401
+from gauntlet.harness.settings.spec import TargetSpec
 from gauntlet.harness.targets import (
     NETWORK,
     Member,
@@ -26,7 +29,6 @@ from gauntlet.harness.targets import (
     Target,
     TargetError,
     TargetOptions,
-    create_target,
 )
 
 
@@ -219,22 +221,25 @@ class FakeTarget(Target):
 
 
 @pytest.fixture
-def fakes(monkeypatch: pytest.MonkeyPatch) -> list[FakeTarget]:
-    """Targets named fake... are made by FakeTarget while the test lasts; the list has those made."""
-    made: list[FakeTarget] = []
+def fakes(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[FakeTarget]]:
+    """Registers FakeTarget as `fake` while the test lasts; the list has those that were started."""
+    started: list[FakeTarget] = []
 
-    def create(spec: str, options: TargetOptions) -> Target:
-        if spec.partition(":")[0] != "fake":
-            return create_target(spec, options)
-        if spec == "fake:refuses":  # waiting longer cannot change its response
-            monkeypatch.setattr("gauntlet.harness.engine.liveness.PATIENCE", (0.25,))
-            monkeypatch.setattr("gauntlet.harness.engine.phases.OVERTIME", 0.0)
-        made.append(FakeTarget(spec, options))
-        return made[-1]
+    class Fake(FakeTarget):
+        accepts = ("flags", "env", "tls")
 
-    monkeypatch.setattr(prepare, "create_target", create)
-    monkeypatch.setattr(targets, "create_target", create)
-    return made
+        async def start(self) -> None:
+            if self.behaviour == "refuses":  # waiting longer cannot change its response
+                monkeypatch.setattr("gauntlet.harness.engine.liveness.PATIENCE", (0.25,))
+                monkeypatch.setattr("gauntlet.harness.engine.phases.OVERTIME", 0.0)
+            started.append(self)
+            await super().start()
+
+    monkeypatch.setitem(sys.modules, "fake_target", SimpleNamespace(Fake=Fake))
+    monkeypatch.setattr(own_targets, "registered_targets", lambda: {"fake": "fake_target:Fake"})
+    TargetSpec.parse.cache_clear()
+    yield started
+    TargetSpec.parse.cache_clear()
 
 
 @pytest.fixture

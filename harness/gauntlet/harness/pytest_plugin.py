@@ -20,7 +20,7 @@
     def test_no_seed_finds_anything(gauntlet_campaign):    # clusters in simulated time, one a core
         gauntlet_campaign.check()
 
-pytest_options.py has the settings and their order.
+settings/pytest_layers.py has the settings and their order.
 
 A verdict that is not valid gives a warning if the test never reads it (unseen.py), or if a rerun replaces it.
 
@@ -36,26 +36,13 @@ hook wrappers of the old style.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Generator, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
 from gauntlet.harness.runner.unseen import Ledger, watch
-from gauntlet.harness.settings.pytest_options import (
-    NUMBERS,
-    OPTIONS,
-    SWITCHES,
-    command_line,
-    configured,
-    for_conformance,
-    may_name_a_store,
-    merged,
-    option_name,
-    passed_over_by,
-    project_table,
-    setting,
-)
+from gauntlet.harness.settings.pytest_options import add_options, may_name_a_store, setting
 
 if TYPE_CHECKING:
     from gauntlet.harness.hunt.findings import Findings
@@ -78,6 +65,7 @@ _PROPERTIES = (
 _PASSED, _IGNORED = "gauntlet_passed", "gauntlet_ignored"  # attributes of an item
 _FAILED, _LEDGER, _REPLACED = "gauntlet_failed", "gauntlet_ledger", "gauntlet_replaced"
 _CAMPAIGN = "gauntlet_campaign_result"
+_KEEPS_DATA = "gauntlet_keeps_data"
 
 
 class UnseenVerdictWarning(UserWarning):
@@ -85,21 +73,14 @@ class UnseenVerdictWarning(UserWarning):
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    group = parser.getgroup("gauntlet", "clusters under faults")
-    for name, (metavar, text) in OPTIONS.items():
-        option = option_name(name)
-        group.addoption(option, metavar=metavar, help=text, type=NUMBERS.get(name, str))
-        parser.addini(f"gauntlet_{name}", help=f"default of {option}")
-    for name, text in SWITCHES.items():
-        group.addoption(option_name(name), action="store_true", default=None, help=text)
-        parser.addini(f"gauntlet_{name}", type="bool", help=f"default of {option_name(name)}")
+    add_options(parser)
 
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
         "markers",
         "gauntlet(workload, faults, nodes, duration, ...): what gauntlet_run and gauntlet_cluster do in this"
-        " test; takes rate, clients, keys, timeout, target and seed as well",
+        " test; takes every option of gauntlet run",
     )
     config.addinivalue_line(
         "markers",
@@ -114,28 +95,33 @@ def pytest_report_header(config: pytest.Config) -> list[str]:
     only_conformance = conformance and conformance == config.args
     lines = []
     if conformance:
-        lines.append(_announcement(lambda: for_conformance(config)[0]))
+        lines += _announcement(config, of_conformance=True)
     if not only_conformance and (setting(config, "target") or may_name_a_store(config)):
-        lines.append(_announcement(lambda: configured(config)))
-    return [line for line in dict.fromkeys(lines) if line]
+        lines += _announcement(config, of_conformance=False)
+    return list(dict.fromkeys(lines))
 
 
-def _announcement(values: Callable[[], dict[str, Any]]) -> str | None:
+def _announcement(config: pytest.Config, of_conformance: bool) -> list[str]:
     from gauntlet.harness.errors import HarnessError
     from gauntlet.harness.plan import Plan
+    from gauntlet.harness.settings.option import Scope
+    from gauntlet.harness.settings.pytest_layers import for_conformance, for_test
 
     try:
-        plan = Plan().changed(values())
+        resolved = for_conformance(config) if of_conformance else for_test(config)
+        plan = Plan().changed(resolved.values).redacted()
     except HarnessError:  # the first test that needs it says so
-        return None
-    plan = plan.redacted()
-    if not plan.confined:
-        return f"gauntlet: any data of {plan.target} may be destroyed" if plan.foreign else None
-    return (
-        f"gauntlet: unless a mark says otherwise, each run on {plan.target} uses only keys below"
-        f" {plan.prefix}/, at up to {plan.rate:g} steps a second,"
-        f" and writes at most {plan.write_budget:g} MiB"
-    )
+        return []
+    if plan.spec.features.managed:
+        return []
+    if plan.disposable:
+        use = f"any data of {plan.target} may be destroyed"
+    else:
+        use = (
+            f"unless a mark says otherwise, each run on {plan.target} uses only keys below {plan.prefix}/,"
+            f" at up to {plan.rate:g} steps a second, and writes at most {plan.write_budget:g} MiB"
+        )
+    return [f"gauntlet: {use}", *(f"  {note}" for note in resolved.notes(Scope.LIMIT))]
 
 
 @pytest.fixture
@@ -197,22 +183,23 @@ def gauntlet_campaign(request: pytest.FixtureRequest) -> Findings:
     from gauntlet.harness.errors import counted
     from gauntlet.harness.hunt.simulate import campaign
     from gauntlet.harness.plan import SIMULATED
-    from gauntlet.harness.settings.project import simulated_store, store_of
+    from gauntlet.harness.settings.project import simulated_store
+    from gauntlet.harness.settings.pytest_layers import for_campaign
     from gauntlet.harness.testing import plan_values
 
     mark = request.node.get_closest_marker("gauntlet_seeds")
     if mark is None:
         raise pytest.UsageError(f"{request.node.nodeid} needs the mark gauntlet_seeds(count)")
-    vars(request.node)[_IGNORED] = [
-        f"{option_name(name)} does not apply to gauntlet_campaign" for name in command_line(request.config)
-    ]
 
     def seeds(count: int = 100, first: int = 1, **changes: Any) -> Findings:
+        resolved = for_campaign(request.node, changes)
+        values = resolved.values
         if "target" not in changes:
-            store = store_of(project_table(request.config))
-            vars(request.node)[_IGNORED] += passed_over_by(request, store, ini_counts=False)
-            changes |= {"target": simulated_store(store)} if store else {}
-        return campaign(SIMULATED.changed(plan_values(changes)), range(first, first + count), say=print)
+            values["target"] = simulated_store(resolved.target)
+        plan = SIMULATED.changed(plan_values(values))
+        resolved.note_unused(plan)
+        _note_ignored(request.node, resolved.notes())
+        return campaign(plan, range(first, first + count), say=print)
 
     found = seeds(*mark.args, **mark.kwargs)
     seeds_run = counted(found.runs, "seed")
@@ -261,6 +248,7 @@ def pytest_runtest_teardown(item: pytest.Item) -> None:
     if failed or not problems:
         return
     from gauntlet.harness.settings.project import fails_unseen
+    from gauntlet.harness.settings.pytest_layers import project_table
 
     if setting(item.config, "fail_unseen") or fails_unseen(project_table(item.config)):
         pytest.fail("\n".join(problems), pytrace=False)
@@ -371,6 +359,7 @@ def _note(item: pytest.Item, result: RunResult) -> None:
     from gauntlet.harness.records.schema import members_of
 
     result.directory.update_plan(test=item.nodeid)
+    _note_ignored(item, result.directory.read_plan().get("unmet_needs", []))
     guard = members_of(result.directory).guard
     values = (
         result.directory.read_plan()["seed"],
@@ -418,9 +407,9 @@ def _check(name: str, value: Any) -> None:
 
         parse_faults(value)
     elif name == "target":
-        from gauntlet.harness.targets import TargetOptions, create_target
+        from gauntlet.harness.provision.cluster import provide
 
-        create_target(value, TargetOptions(Path()))
+        provide(Plan(target=value))
     elif name == "workload":
         Plan(workload=value).workloads()
     elif name == "checks":
@@ -431,14 +420,23 @@ def _check(name: str, value: Any) -> None:
 
 
 def _settings(request: pytest.FixtureRequest, keep_data: bool = True) -> Settings:
-    """keep_data: until we know what became of the test."""
+    """Returns the test's settings. With `keep_data`, members' data stays until its outcome is known."""
+    from gauntlet.harness.settings.pytest_layers import for_test
     from gauntlet.harness.testing import Settings
 
-    marks = [mark.kwargs for mark in request.node.iter_markers("gauntlet")]
-    given, vars(request.node)[_IGNORED] = merged(request.config, marks[::-1])
-    named = any("target" in mark for mark in marks) or request.config.getoption("gauntlet_target")
-    vars(request.node)[_IGNORED] += passed_over_by(request, given.get("target"), named=bool(named))
-    return Settings.of({"keep_data": keep_data, **given})
+    resolved = for_test(request.config, request.node)
+    vars(request.node)[_KEEPS_DATA] = resolved.values.get("keep_data", False)
+    try:
+        settings = Settings.of({"keep_data": keep_data, **resolved.values})
+        resolved.note_unused(settings.plan)
+    finally:
+        _note_ignored(request.node, resolved.notes())
+    return settings
+
+
+def _note_ignored(item: pytest.Item, sentences: list[str]) -> None:
+    """Adds to what the summary says of this test, which may have several fixtures and attempts."""
+    vars(item)[_IGNORED] = list(dict.fromkeys([*vars(item).get(_IGNORED, ()), *sentences]))
 
 
 def _directory(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
@@ -457,9 +455,11 @@ def _out(config: pytest.Config) -> Path | None:
 
 
 def _tidy(request: pytest.FixtureRequest, members: Path) -> None:
-    """The members' data stays where pytest would keep a tmp_path."""
+    """The members' data stays where pytest would keep a tmp_path, or where the test asks for it."""
     from gauntlet.harness.targets.data import remove_data
 
+    if vars(request.node).get(_KEEPS_DATA):
+        return
     try:
         policy = request.config.getini("tmp_path_retention_policy")
     except ValueError:  # before 7.3, pytest keeps them all
@@ -471,5 +471,6 @@ def _tidy(request: pytest.FixtureRequest, members: Path) -> None:
 def profile_workload(config: pytest.Config) -> str:
     """The only workload that the store's profile has; empty if it has all. The suites ask for it."""
     from gauntlet.harness.settings.profile import read_profile
+    from gauntlet.harness.settings.pytest_layers import for_test
 
-    return read_profile(configured(config).get("profile", "")).workload
+    return read_profile(for_test(config).values.get("profile", "")).workload

@@ -36,6 +36,7 @@ from gauntlet.harness.report.data import Log
 from gauntlet.harness.runner.soak import Soak
 from gauntlet.harness.runner.unseen import Watched, note_seen
 from gauntlet.harness.settings.instrumentation import delayed_sites
+from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.data import remove_data
 from gauntlet.harness.tools.signal_errors import cancelled_by_signal_errors, interrupted_by_signal_errors
 from porcupine.gc_paused import gc_paused
@@ -134,6 +135,7 @@ class RunResult(Watched):
             told += [printable(f"{name} {word}: {part.summary}") for name, word, part in parts.listed()]
             told += self.last_output
         told += ["", f"target: {self.tested}", f"report: {self.report}", f"repeat: {self.command}"]
+        told += map(printable, self.directory.read_plan().get("unmet_needs", ()))
         return "\n".join([*told, *map(printable, self.record.caveats)])
 
     def check(self) -> None:
@@ -172,16 +174,20 @@ async def record(
     path = path or default_directory(plan)
     members = path.resolve() / "members"
     prepared = prepare(plan, members, observer)
+    managed = plan.spec.features.managed
+
+    def new_target() -> Target:
+        return prepare(prepared.plan, members, observer).target
+
     with cancelled_by_signal_errors(), recording(prepared, path) as directory:
-        another = None if plan.foreign else lambda: prepare(prepared.plan, members, observer).target
-        play = Soak(prepared, directory, observer, stop, new_target=another)
+        play = Soak(prepared, directory, observer, stop, new_target=new_target if managed else None)
         try:
             play.phase(f"starting {plan.redacted().target}")
             await stop.unless(play.target.start())
             await play.run()
         finally:
             play.view.endpoints = ()
-            play.phase("disconnecting" if plan.foreign else "stopping the cluster")
+            play.phase("stopping the cluster" if managed else "disconnecting")
             await play.target.stop()
         if plan.delays_locks:
             directory.update_plan(delayed_at=delayed_sites(directory.members))

@@ -15,8 +15,10 @@ Call everything on the thread that made it. Calls block, in an event loop too; t
 from __future__ import annotations
 
 import asyncio
+import logging
 import secrets
 import shutil
+import warnings
 from collections.abc import Callable, Coroutine, Mapping
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextlib import ExitStack, closing
@@ -26,15 +28,19 @@ from types import TracebackType
 from typing import Any, Self, TypeVar
 
 from gauntlet.harness.application.process import ENDPOINTS
+from gauntlet.harness.engine.clients import turn_auth_off
 from gauntlet.harness.engine.observer import Observer, Stop
 from gauntlet.harness.engine.prepare import PreparedRun, prepare, standing_target
 from gauntlet.harness.errors import HarnessError, RunFailed
 from gauntlet.harness.plan import DEFAULT, DEFAULT_FAULTS, NotPossible, Plan, PlanError, for_applications
+from gauntlet.harness.provision.cluster import can_replace
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.run import RunResult, conclude, default_directory, discard, record, recording, tidy
 from gauntlet.harness.runner.soak import NewLogs, Soak
 from gauntlet.harness.runner.unseen import note_seen, watch
-from gauntlet.harness.settings.terms import withheld
+from gauntlet.harness.settings.option import Scope
+from gauntlet.harness.settings.options import names_in
+from gauntlet.harness.settings.resolve import from_code, resolve
 from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.data import remove_data
 from gauntlet.harness.text.redaction import redact_logs
@@ -59,9 +65,20 @@ __all__ = [
 T = TypeVar("T")
 
 DURATION = 10.0  # seconds of load where nothing else is said; tests should be short
-OF_THE_CLUSTER = frozenset(
-    ("target", "mutant", "nodes", "toxiproxy", "flags", "env", "tls", "auth", "failpoints", "credentials")
-) | {"lock_delays", "interleaving", "coverage"}
+OF_THE_CLUSTER = frozenset(("target", "credentials", *names_in(Scope.STARTUP)))
+
+
+class UnmetNeedWarning(UserWarning, HarnessError):
+    """A user's workload or fault runs without something that it declared."""
+
+
+class _TestObserver(Observer):
+    def unmet_need(self, sentence: str, of_the_user: bool) -> None:
+        """Built-in workloads draw their flags by the seed, so a warning would fail strict suites at random."""
+        if of_the_user:
+            warnings.warn(UnmetNeedWarning(sentence), stacklevel=1)
+        else:
+            logging.getLogger(__name__).warning(sentence)
 
 
 def plan_values(given: Mapping[str, Any]) -> dict[str, Any]:
@@ -102,9 +119,10 @@ class Settings:
 
     def changed(self, changes: Mapping[str, Any]) -> Plan:
         """The plan of one run. Permissions for an external cluster do not carry over to another target."""
-        if self.plan.foreign and isinstance(target := changes.get("target"), str):
-            names = withheld(self.plan.to_json(), self.plan.target, target)
-            changes = {**{name: getattr(DEFAULT, name) for name in names}, **changes}
+        if "target" in changes and not self.plan.spec.features.managed:
+            permissions = {name: getattr(self.plan, name) for name in names_in(Scope.PERMISSION)}
+            resolved = resolve([from_code(permissions, given_for=self.plan.target), from_code(changes)])
+            changes = {name: getattr(DEFAULT, name) for name in permissions} | resolved.values
         seed = {"seed": secrets.randbelow(2**31)} if self.draws_seed else {}
         if changes.get("application") and not changes.keys() & {
             "faults",
@@ -119,8 +137,8 @@ class Settings:
 def run_once(settings: Settings, parent: Path) -> RunResult:
     """A whole run on a cluster of its own, in a new directory below `parent`, judged."""
     plan = settings.changed({})
-    work = record(plan, default_directory(plan, parent))
-    with closing(Runner(not plan.spec.simulated)) as runner:
+    work = record(plan, default_directory(plan, parent), _TestObserver())
+    with closing(Runner(not plan.spec.features.virtual_time)) as runner:
         directory = runner.blocking(lambda: _play(plan, work, runner))
     result = conclude(directory, just_recorded=True)
     tidy(result)
@@ -157,10 +175,11 @@ class ClusterUnderTest:
         self.runs = self.directory / "runs"
         self.results: list[RunResult] = []
         self.on_result: Callable[[RunResult], None] = lambda _result: None
-        self._runner = Runner(not settings.plan.spec.simulated)
+        self._runner = Runner(not settings.plan.spec.features.virtual_time)
         self._busy: asyncio.AbstractEventLoop | None = None  # the loop, while `up` has it run in a thread
         self.target: Target = standing_target(settings.plan, self.directory / "members")
         self._logs = NewLogs(self.target)
+        self._auth_is_on = False  # since an earlier run
 
     @property
     def endpoints(self) -> dict[str, str]:
@@ -183,7 +202,7 @@ class ClusterUnderTest:
         belongs to the members' start stay as they are. The cluster is healed afterwards. Other clients may
         write and compact meanwhile, unless `shared=False` says that there are none."""
         prepared = self._prepare(changes)
-        work = self._record(prepared, Observer(), Stop())
+        work = self._record(prepared, _TestObserver(), Stop())
         return self._conclude(self._runner.blocking(lambda: _play(prepared.plan, work, self._runner)))
 
     def up(self, **changes: Any) -> Standing:
@@ -199,10 +218,11 @@ class ClusterUnderTest:
         self._require_idle()
         fixed = OF_THE_CLUSTER & set(changes)
         if fixed:
-            raise PlanError(f"{min(fixed)} cannot change while the cluster stands")
+            raise PlanError(f"{min(fixed)} cannot change while the cluster stands: set it in the test's mark")
         number = len(self.results) + 1
-        plan = self.settings.changed({"shared": not self.settings.plan.foreign, **changes})
-        if not plan.foreign and "prefix" not in changes:
+        managed = self.target.spec.features.managed
+        plan = self.settings.changed({"shared": managed, **changes})
+        if managed and "prefix" not in changes:
             plan = replace(plan, prefix=f"{plan.prefix}/{number}")
         return prepare(plan, self.target)
 
@@ -224,6 +244,9 @@ class ClusterUnderTest:
         return await self._runner.awaiting(lambda: self.call(work))
 
     async def _record(self, prepared: PreparedRun, observer: Observer, stop: Stop) -> RunDirectory:
+        if self._auth_is_on:
+            await turn_auth_off(self.target)
+        self._auth_is_on = prepared.plan.auth or any(kind.needs_auth for kind in prepared.workloads)
         with recording(prepared, default_directory(prepared.plan, self.runs)) as directory:
             await Soak(prepared, directory, observer, stop, self._logs).run()
         return directory
@@ -275,7 +298,7 @@ class ClusterUnderTest:
             redact_logs(self.target.options.directory.glob("*.log"))
 
 
-class _Announcement(Observer):
+class _Announcement(_TestObserver):
     def __init__(self) -> None:
         self.made: Future[tuple[Mapping[str, str], asyncio.AbstractEventLoop]] = Future()
 
@@ -352,7 +375,7 @@ class SharedCluster:
 
     A run gets the cluster that stands when it was started as this run wants it. There is a new one after a
     run that was not valid, because what that left behind could be held against the next; and for workloads
-    that need a cluster for themselves.
+    that need a cluster for themselves. A simulated run always has its own, so that it repeats exactly.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -366,7 +389,7 @@ class SharedCluster:
         plan = settings.changed({})
         alone = not all(kind.mixes for kind in plan.workloads())
         if (
-            plan.foreign
+            not plan.spec.features.managed
             and plan.disposable
             and any(kind.needs_auth and kind.makes_users for kind in plan.workloads())
         ):
@@ -375,7 +398,7 @@ class SharedCluster:
             alone
             or plan.auth
             or plan.relayed
-            or plan.spec.simulated_etcd
+            or plan.spec.features.virtual_time
             or plan.delays_locks
             or plan.coverage
         ):
@@ -399,7 +422,7 @@ class SharedCluster:
 
     def _cluster(self, plan: Plan) -> ClusterUnderTest:
         standing = self._standing
-        if standing is None or not _serves(standing.settings.plan, plan):
+        if standing is None or not can_replace(standing.target, standing_target(plan, self._folder)):
             self.close()
             standing = ClusterUnderTest(Settings(plan), self._folder)
             self._standing = standing.__enter__()
@@ -415,13 +438,3 @@ class SharedCluster:
 
     def __exit__(self, *_: object) -> None:
         self.close()
-
-
-def _serves(standing: Plan, wanted: Plan) -> bool:
-    """Would a cluster for the one plan have been started just so for the other? Members that keep a short log
-    do for runs that need none."""
-    if standing.target != wanted.target:
-        return False
-    has, wants = (standing_target(plan, Path()).options for plan in (standing, wanted))
-    alike = (replace(each, seed=0, short_log=False, say=print) for each in (has, wants))
-    return has.short_log >= wants.short_log and next(alike) == next(alike)

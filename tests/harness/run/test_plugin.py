@@ -408,7 +408,8 @@ def test_sessions_without_a_cluster_load_nothing_else(pytester: pytest.Pytester)
         """
         import sys
 
-        PLUGIN = {"pytest_plugin", "settings", "settings.pytest_options", "runner", "runner.unseen"}
+        PLUGIN = {"pytest_plugin", "runner", "runner.unseen", "settings", "settings.pytest_options"}
+        PLUGIN |= {"settings.option", "settings.options", "settings.validators"}
 
         def loaded():
             ours = {name for name in sys.modules if name.startswith("gauntlet.")} - {"gauntlet.harness"}

@@ -43,14 +43,15 @@ from gauntlet.harness.bench.meter import Cost, busy_share, cost, fdatasync_ms, f
 from gauntlet.harness.bench.plan import AUTO, LEADER, BenchPlan, split_target
 from gauntlet.harness.bench.results import PERCENTILES, Results, Sample
 from gauntlet.harness.bench.timed import TIMED
-from gauntlet.harness.confinement.claim import Claim
+from gauntlet.harness.confinement.claim import claim_cluster
 from gauntlet.harness.confinement.guard import Guard, put_cost
 from gauntlet.harness.confinement.room import affordable
 from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.provision.cluster import lacks, provide
+from gauntlet.harness.provision.needs import ALL_LINKS, Needs
 from gauntlet.harness.records.versions import commit, versions
-from gauntlet.harness.settings.spec import Kind
-from gauntlet.harness.settings.terms import MIB, disposable_warning, in_mib, new_run_prefix
-from gauntlet.harness.targets import Member, Target, TargetOptions, TargetSpecError, create_target
+from gauntlet.harness.settings.terms import MIB, in_mib, new_run_prefix
+from gauntlet.harness.targets import NETWORK, Member, Target, TargetSpecError
 from gauntlet.harness.targets.foreign import not_offered
 from gauntlet.harness.targets.links import Toxic
 from gauntlet.harness.targets.proxies import LEASING
@@ -59,7 +60,6 @@ from gauntlet.harness.tools.machine import machine
 from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
 
 STATUS: Final = "/etcdserverpb.Maintenance/Status"
-_KILLED: Final = (Kind.ETCD, Kind.REFERENCE)
 HOPS: Final = 4  # of a write and its response
 FILL: Final = 100  # keys written in one transaction
 FILL_BYTES: Final = 1 << 20
@@ -198,53 +198,56 @@ class _Visit:
     async def run(self, given: str, directory: Path, only: Sequence[Cell]) -> None:
         """`samples` has what was measured, also when it fails."""
         plan = self._plan
-        spec, flags = split_target(given)
-        options = TargetOptions(
-            directory=directory,
-            nodes=self._nodes,
+        needs = Needs(
             spares=TIMED[self._load].spares if self._load in TIMED else 0,
-            flags=flags,
-            tls=plan.tls,
-            proxied=bool(plan.delay),
-            toxiproxy=plan.toxiproxy,
-            say=self._say,
-            prefix=plan.prefix,
+            links=ALL_LINKS if plan.delay else frozenset(),
         )
+        target = provide(
+            plan.cluster(given, self._nodes), needs, directory, proxied=bool(plan.delay), say=self._say
+        )
+        if lacking := lacks(target, needs):
+            self._say(f"  {self._load}: {lacking}")
+            return
+        if plan.delay and not target.can(NETWORK):
+            raise TargetSpecError(
+                f"--delay needs links that Gauntlet can slow down, and {target.name} has none"
+            )
+        features = target.spec.features
         try:
-            async with create_target(spec, options) as target:
+            async with target:
                 if plan.delay:
                     slow = [Toxic("latency", way, {"latency": plan.delay}) for way in (UPSTREAM, DOWNSTREAM)]
                     await target.links.poison("delay", target.links.all(), slow)
                 self.version = ", ".join(dict.fromkeys(target.versions.values()))
-                if target.spec.external:
+                if not features.managed:
                     self.caveats.append(
-                        f"{spec} is a running cluster: it has its own size, whatever the tables say."
+                        f"{target.name} is a running cluster: it has its own size, whatever the tables say."
                     )
-                    if plan.disposable:
-                        self._say(disposable_warning(spec, f"{self._load} as fast as it responds"))
-                await (self._confined if plan.terms.confine(spec) else self._all_cells)(target, only)
-                for member in target.members.values() if target.spec.kind in _KILLED else ():
-                    if member.running:
-                        await member.kill()  # a leader would wait for a successor, and the data goes anyway
+                await self._within_the_terms(target, only)
+                if features.local_processes and not features.any_program:
+                    for member in target.members.values():
+                        if member.running:
+                            await member.kill()  # a leader would wait for a successor; the data goes anyway
         finally:
             shutil.rmtree(directory, ignore_errors=True)
 
-    async def _confined(self, target: Target, only: Sequence[Cell]) -> None:
-        """Beside its keys it gets a share of the write budget, by the number of its measurements."""
+    async def _within_the_terms(self, target: Target, only: Sequence[Cell]) -> None:
+        """Measures all cells. On an external cluster, the load gets room for its keys and a share of the
+        write budget by the number of its measurements."""
         plan, parts = self._plan, in_order(self._plan)
         keys = sum(_fill_mib(plan, *part) for part in parts)
         spare = plan.write_budget / (plan.rounds * len(plan.nodes)) - keys
         shares = sum(_cells(plan, *part) * writes(part[0]) or 1 for part in parts)
         budget = _fill_mib(plan, self._load, self._sizes) + spare * (self._writing or 1) / shares
         load = f"{self._load} as fast as it responds, up to {max(plan.in_flight):,} in flight"
-        async with Claim(
-            target, new_run_prefix(plan.prefix), budget, load, self._say, plan.allow_used_prefix
-        ) as claim:
-            self._guard = claim.guard
-            self._sizes = replace(self._sizes, prefix=_keys_of(claim.guard.prefix))
-            self.caveats += filter(None, [claim.warning and f"{claim.warning}."])
+        terms = replace(plan.terms, prefix=new_run_prefix(plan.prefix), write_budget=budget)
+        async with claim_cluster(target, terms, load, self._say) as claim:
+            if claim is not None:
+                self._guard = claim.guard
+                self._sizes = replace(self._sizes, prefix=_keys_of(claim.guard.prefix))
+                self.caveats += filter(None, [claim.warning and f"{claim.warning}."])
             await self._all_cells(target, only)
-        if claim.trouble:
+        if claim is not None and claim.trouble:
             raise BenchError(claim.trouble)
 
     async def _all_cells(self, target: Target, only: Sequence[Cell]) -> None:
@@ -331,9 +334,8 @@ class _Visit:
     async def _once(self, target: Target, load: str, sizes: Sizes) -> None:
         """Where the target lets us, and is large enough."""
         kind = TIMED[load]
-        enough = len(target.members) >= kind.members and len(target.spares) >= kind.spares
-        if not enough or not kind.possible(target):
-            few = len(target.members) < kind.members
+        few = len(target.members) < kind.members
+        if few or not kind.possible(target):
             self._say(f"  {load}: " + (f"needs --nodes {kind.members}" if few else "not on this target"))
             return
         await self._fill(target, sizes)  # also where there is nothing to read: so it is not an empty member
@@ -404,7 +406,7 @@ def _keys_of(run_prefix: str) -> bytes:
 
 def _processes(target: Target) -> dict[int | None, tuple[float, int]]:
     """Seconds of CPU and the most bytes of the members that run here, by process id."""
-    costs = {member.pid: process_cost(member.pid) for member in target.members.values()}
+    costs = {member.host_pid: process_cost(member.host_pid) for member in target.members.values()}
     return {pid: (each.cpu or 0.0, each.memory or 0) for pid, each in costs.items() if each}
 
 

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.settings.options import Options
 from gauntlet.harness.settings.spec import Kind, TargetSpec
 from gauntlet.harness.settings.terms import PREFIX, WRITE_BUDGET, Terms
 from gauntlet.harness.text.redaction import redact
@@ -51,10 +52,11 @@ class BenchPlan:
     toxiproxy: str = AUTO
     processes: int = 1  # that put the load on
     seed: int = 1
-    prefix: str = PREFIX  # these four are for external clusters
+    prefix: str = PREFIX  # these five are for external clusters
     write_budget: float = WRITE_BUDGET  # MiB on each, for all rounds together
     disposable: bool = False
     allow_used_prefix: bool = False
+    credentials: str = ""
     time_budget: float | None = None  # seconds in all; None: as `budget` says
 
     @property
@@ -79,12 +81,22 @@ class BenchPlan:
 
     @property
     def terms(self) -> Terms:
-        return Terms(self.prefix, self.write_budget, self.disposable, self.allow_used_prefix)
+        return Terms(
+            self.prefix, self.write_budget, self.disposable, self.allow_used_prefix, self.credentials
+        )
+
+    def cluster(self, target: str, nodes: int) -> Options:
+        """Returns the description of one of the targets at one of the sizes."""
+        spec, flags = split_target(target)
+        terms = dataclasses.asdict(self.terms)
+        return Options(
+            spec, nodes=nodes, flags=flags, tls=self.tls, toxiproxy=self.toxiproxy, seed=self.seed, **terms
+        )
 
     def __post_init__(self) -> None:
         if self.terms.mistake:
             raise BenchPlanError(self.terms.mistake)
-        if any(TargetSpec.parse(target).simulated for target in self.targets):
+        if any(TargetSpec.parse(target).features.virtual_time for target in self.targets):
             raise BenchPlanError("--target simulated has no speed: its time is virtual")
         for field in dataclasses.fields(self):
             value = getattr(self, field.name)
@@ -151,5 +163,8 @@ def split_target(target: str) -> tuple[str, tuple[str, ...]]:
     """`etcd:3.7.4 --snapshot-count=1000` is a target and flags for its members. A command line is one."""
     if TargetSpec.parse(target).kind is Kind.COMMAND:
         return target, ()
-    spec, *flags = shlex.split(target)
+    try:
+        spec, *flags = shlex.split(target)
+    except ValueError:
+        raise BenchPlanError(f"--target takes a target and flags for its members, not {target!r}") from None
     return spec, tuple(flags)

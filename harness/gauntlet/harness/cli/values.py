@@ -8,9 +8,9 @@ from typing import Any
 
 import click
 from gauntlet.harness.settings.config import seconds
+from gauntlet.harness.settings.option import join_lists, split_lists
 
 a_file = click.Path(path_type=Path)
-_ALONE = ("none", "auto")  # values that cannot be part of a list
 
 
 class Duration(click.types.FloatParamType):
@@ -39,13 +39,9 @@ def at_least_one(_ctx: click.Context, _param: click.Parameter, value: int | None
 
 def split(_ctx: click.Context, _param: click.Parameter, values: Sequence[str]) -> tuple[str, ...]:
     """The words of a repeated option, each of which may be a list with commas."""
-    return tuple(word.strip() for value in values for word in value.split(",") if word.strip())
+    return split_lists(values)
 
 
 def joined(_ctx: click.Context, _param: click.Parameter, values: Sequence[str]) -> str:
     """Merges the comma-separated lists of a repeated option. `none` and `auto` start the list again."""
-    words: list[str] = []
-    for value in values:
-        before = [] if value in _ALONE else [word for word in words if word not in _ALONE]
-        words = before + [word for word in value.split(",") if word and word not in before]
-    return ",".join(words)
+    return join_lists(values)

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable
-from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, aclosing, asynccontextmanager, suppress
 from typing import Final, Self
 
 from gauntlet.api.errors import PERMISSION_DENIED, USER_EMPTY, RpcError
@@ -26,7 +26,7 @@ from gauntlet.harness.confinement.room import Room
 from gauntlet.harness.confinement.session import Session
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.schema import Account
-from gauntlet.harness.settings.terms import MIB, chosen_prefix, disposable_warning, in_mib, probe_key
+from gauntlet.harness.settings.terms import MIB, Terms, chosen_prefix, disposable_warning, in_mib, probe_key
 from gauntlet.harness.targets.base import Target, TargetError
 from gauntlet.harness.tools.tasks import ended, shielded
 
@@ -170,16 +170,30 @@ class Claim:
 
 
 @asynccontextmanager
-async def claimed(plan: Plan, target: Target, say: Callable[[str], None]) -> AsyncIterator[Claim | None]:
-    """Says what is about to be done to an external cluster, and holds its prefix unless it is disposable."""
+async def claim_cluster(
+    target: Target, terms: Terms, load: str, say: Callable[[str], None]
+) -> AsyncIterator[Claim | None]:
+    """Says what is about to be done to an external cluster, and holds its prefix unless it is disposable.
+
+    The prefix of `terms` is one from `new_run_prefix`. `load` says in words what will be done at what rate.
+    """
+    if terms.confine(target.name):
+        async with Claim(
+            target, terms.prefix, terms.write_budget, load, say, terms.allow_used_prefix
+        ) as claim:
+            yield claim
+        return
+    if not target.spec.features.managed:
+        say(disposable_warning(target.name, load))
+    yield None
+
+
+def claimed(
+    plan: Plan, target: Target, say: Callable[[str], None]
+) -> AbstractAsyncContextManager[Claim | None]:
+    """Returns `claim_cluster` for a run."""
     load = f"{plan.clients} clients run {plan.workload} for {plan.duration:g} s"
     load += f", at up to {plan.rate:g} steps a second"
     if plan.relayed:
         load = f"the load is {plan.load}"
-    if plan.confined:
-        async with Claim(target, plan.prefix, plan.write_budget, load, say, plan.allow_used_prefix) as claim:
-            yield claim
-        return
-    if plan.foreign:
-        say(disposable_warning(plan.target, load))
-    yield None
+    return claim_cluster(target, plan.terms, load, say)

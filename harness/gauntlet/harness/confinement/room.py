@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import sys
 from contextlib import aclosing, suppress
-from pathlib import Path
 from typing import Final
 
 from gauntlet.api.errors import RpcError
@@ -17,10 +16,9 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.neighbours import look_at_prefix
 from gauntlet.harness.confinement.session import Session
-from gauntlet.harness.settings.spec import TargetSpec
+from gauntlet.harness.provision.cluster import attach
 from gauntlet.harness.settings.terms import MIB, Terms
-from gauntlet.harness.targets.base import Member, Target, TargetError, TargetOptions
-from gauntlet.harness.targets.endpoints import EndpointsTarget
+from gauntlet.harness.targets.base import Member, Target, TargetError
 
 CEILING: Final = 0.8
 SHARE: Final = 0.25
@@ -59,11 +57,10 @@ class Room:
         return max(0, int(SHARE * (CEILING * self._quotas[member.name] - size)))
 
 
-async def affordable(spec: str, terms: Terms, credentials: str = "") -> tuple[float, str]:
+async def affordable(spec: str, terms: Terms) -> tuple[float, str]:
     """For commands that make several runs: the part of the write budget, in MiB, that the cluster has room
     for, and any warning about the prefix. TargetError if it has no room, or the prefix is refused."""
-    target = EndpointsTarget(TargetSpec.parse(spec).members, TargetOptions(Path(), credentials=credentials))
-    target.attach()
+    target = attach(spec, terms)
     async with aclosing(Session(target)) as session:
         budget, warning = min(terms.write_budget, await Room(target, session).require() / MIB), ""
         with suppress(RpcError):  # each run meets it again, and explains it

@@ -20,7 +20,7 @@ import contextlib
 import shutil
 import sys
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import asdict, replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -28,14 +28,18 @@ from typing import Any
 from gauntlet.api.errors import AUTH_NOT_ENABLED, LEASE_NOT_FOUND, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
-from gauntlet.harness.confinement.claim import Claim
+from gauntlet.harness.confinement.claim import Claim, claim_cluster
 from gauntlet.harness.conformance.case import Needs
 from gauntlet.harness.conformance.talk import Place
+from gauntlet.harness.provision.cluster import lacks, provide
+from gauntlet.harness.provision.needs import Needs as ClusterNeeds
+from gauntlet.harness.settings.options import Options
 from gauntlet.harness.settings.spec import Kind, TargetSpec, Version
-from gauntlet.harness.settings.terms import Terms, disposable_warning, new_run_prefix, probe_key
-from gauntlet.harness.targets import Target, TargetOptions, create_target
+from gauntlet.harness.settings.terms import Terms, new_run_prefix, probe_key
+from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.base import MemberDied, TargetError, TargetSpecError
 from gauntlet.harness.targets.identity import identified_versions
+from gauntlet.harness.tools.machine import require_posix
 from gauntlet.harness.transport import http as http1
 from gauntlet.workloads.client import OLD_TOKEN
 from gauntlet.workloads.logins import LOGIN_SECONDS
@@ -43,6 +47,7 @@ from gauntlet.workloads.logins import LOGIN_SECONDS
 NEWEST = Version(99)  # of a target that tells no version: it is held to every promise
 _EXITED = 0.2  # seconds from a broken connection until the end of its process is known
 _THERE = 10.0  # seconds that somebody's cluster is given to answer: it runs already or it does not
+_START_SECONDS = 60.0
 _TOKEN_SECONDS = 15.0  # for which cases begin with the same token, unless it is refused
 _PATIENT = ("--election-timeout=3000",)  # no case expects an election, and a busy machine would bring one
 ROOT, PASSWORD = "root", "root-password"
@@ -72,16 +77,19 @@ class Arena:
         self.confined = terms.confine(spec)
         self.root = root or (new_run_prefix(terms.prefix) if self.confined else "")
         self._claim: Claim | None = None
-        if TargetSpec.parse(spec).simulated:
+        self._claimed: contextlib.AsyncExitStack | None = None
+        self._features = TargetSpec.parse(spec).features
+        if self._features.virtual_time:
             raise TargetSpecError("the simulated target is the reference node: use --target reference here")
         self.spec, self._traits = spec, traits
         self.version: Version | None = None
         self.version_text = ""
         self.etcd_versions: list[str] = []
         self._directory = directory
-        self._toxiproxy = toxiproxy
+        self._options = Options(
+            spec, toxiproxy=toxiproxy, **asdict(terms) | {"prefix": self.root or terms.prefix}
+        )
         self.whole = True  # of all of etcd's API
-        self._takes_flags = TargetSpec.parse(spec).takes_flags
         self._token: str | None = None
         self._next_login = 0.0
         self._pages: bool | None = None
@@ -90,7 +98,7 @@ class Arena:
 
     @property
     def ours(self) -> bool:
-        return not TargetSpec.parse(self.spec).external
+        return self._features.managed
 
     async def place(self, needs: Needs) -> Place:
         """A cluster as needed, started if need be. NotPossible; TargetError when it does not start."""
@@ -98,8 +106,6 @@ class Arena:
             if not needs.plain:
                 raise NotPossible("needs a cluster of its own")
             needs = Needs()
-        elif needs.flags and not self._takes_flags:
-            raise NotPossible("needs flags of etcd")
         target = self._clusters.get(needs)
         if target is None:
             target = self._clusters[needs] = await self._start(needs)
@@ -108,8 +114,7 @@ class Arena:
         assert self.version is not None
         await self._log_in(target)
         place = partial(Place, target.tested_endpoints, self.version, traits=self._traits)
-        if self.confined:
-            claim = self._claim = self._claim or await self._claimed(target)
+        if claim := await self._claim_once(target):
             return place(claim.connect, self._token, guard=claim.guard)
         return place(target.connect, self._token, whole=self.whole, restart=partial(_restart, target))
 
@@ -137,13 +142,16 @@ class Arena:
             return error.message not in OLD_TOKEN
         return True
 
-    async def _claimed(self, target: Target) -> Claim:
-        load = "conformance cases, one at a time and without a pause"
-        say = partial(print, file=sys.stderr, flush=True)
-        terms = self._terms
-        return await Claim(
-            target, self.root, terms.write_budget, load, say, terms.allow_used_prefix
-        ).__aenter__()
+    async def _claim_once(self, target: Target) -> Claim | None:
+        if self._claimed is None:
+            load = "conformance cases, one at a time and without a pause"
+            say = partial(print, file=sys.stderr, flush=True)
+            held = contextlib.AsyncExitStack()
+            self._claim = await held.enter_async_context(
+                claim_cluster(target, Terms.of(self._options), load, say)
+            )
+            self._claimed = held
+        return self._claim
 
     def crash(self, needs: Needs) -> str:
         """How a member ended by itself since the cluster started, with the line of its log that says most; or
@@ -173,8 +181,8 @@ class Arena:
         """Does the cluster of these needs serve the v2 API? etcd has had no flag for it since 3.6."""
         assert self.version is not None
         spec = TargetSpec.parse(self.spec)
-        if (spec.proxy or spec.kind is not Kind.REFERENCE) and not (
-            self.version < (3, 6, 0) and self._takes_flags
+        if (spec.features.behind_proxy or spec.kind is not Kind.REFERENCE) and not (
+            self.version < (3, 6, 0) and self._features.takes_flags
         ):
             return False
         address = next(iter((await self.place(needs)).addresses.values()))
@@ -208,11 +216,12 @@ class Arena:
     async def close(self) -> None:
         """TargetError if keys or leases may be left in an external cluster."""
         claim, self._claim = self._claim, None
+        held, self._claimed = self._claimed, None
         try:
-            if claim is not None:
-                await claim.__aexit__()
-                if claim.trouble:
-                    raise TargetError(claim.trouble)
+            if held is not None:
+                await held.aclose()
+            if claim is not None and claim.trouble:
+                raise TargetError(claim.trouble)
         finally:
             for needs in list(self._clusters):
                 await self.discard(needs)
@@ -220,15 +229,18 @@ class Arena:
     async def _start(self, needs: Needs) -> Target:
         self._count += 1
         folder = self._directory / f"cluster-{self._count}"
-        flags = (*(_PATIENT if needs.nodes > 1 and self._takes_flags else ()), *needs.flags)
-        options = TargetOptions(
-            folder, nodes=needs.nodes, toxiproxy=self._toxiproxy, proxied=False, flags=flags
+        require_posix()
+        of_the_case = ClusterNeeds(flags=needs.flags)
+        patient = ClusterNeeds(flags=_PATIENT if needs.nodes > 1 else ())
+        target = provide(
+            replace(self._options, nodes=needs.nodes),
+            patient | of_the_case,
+            folder,
+            proxied=False,
+            start_timeout=_START_SECONDS if self.ours else _THERE,
         )
-        if not self.ours:
-            options = replace(options, start_timeout=_THERE, prefix=self.root or self._terms.prefix)
-            if not self.confined:
-                print(disposable_warning(self.spec, "conformance cases"), file=sys.stderr, flush=True)
-        target = create_target(self.spec, options)
+        if lacking := lacks(target, of_the_case):
+            raise NotPossible(lacking)
         try:
             await target.start()
         except BaseException:

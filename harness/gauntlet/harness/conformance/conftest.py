@@ -15,7 +15,7 @@ from gauntlet.harness.conformance.case import Case
 from gauntlet.harness.conformance.runner import Result, as_profiled, run_case
 from gauntlet.harness.plan import Plan, describe_target
 from gauntlet.harness.settings.profile import Profile, read_profile
-from gauntlet.harness.settings.pytest_options import for_conformance
+from gauntlet.harness.settings.pytest_layers import for_conformance
 from gauntlet.harness.settings.terms import Terms
 from gauntlet.harness.tools.runner import Runner
 from gauntlet.harness.tools.tasks import run_until_interrupted
@@ -71,23 +71,14 @@ class _Summary:
 def conformance_bench(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Bench]:
-    option = request.config.getoption
-    values, notes = for_conformance(request.config)
-    toxiproxy = option("--gauntlet-toxiproxy", None) or "auto"
-    seed = option("--gauntlet-seed", None)
+    resolved = for_conformance(request.config)
+    plan = Plan(seed=secrets.randbelow(2**31)).changed(resolved.values)
+    resolved.note_unused(plan)
     folder = tmp_path_factory.mktemp("conformance")
-    plan = Plan().changed(values)
-    bench = Bench(
-        plan.target,
-        folder,
-        str(toxiproxy),
-        secrets.randbelow(2**31) if seed is None else int(seed),
-        plan.terms,
-        read_profile(plan.profile),
-    )
+    bench = Bench(plan.target, folder, plan.toxiproxy, plan.seed, plan.terms, read_profile(plan.profile))
     try:
         yield bench
     finally:
-        lines = [f"target: {bench.tested}", *notes]
+        lines = [f"target: {bench.tested}", *resolved.notes()]
         bench.close()
         request.config.pluginmanager.register(_Summary(lines))

@@ -314,7 +314,7 @@ async def run_suite(
     chosen = list(cases)
     specs = [target] if against is None else [target, against]
     work = deque(shares(chosen))
-    if any(TargetSpec.parse(spec).external for spec in specs):
+    if not all(TargetSpec.parse(spec).features.managed for spec in specs):
         jobs = 1
     terms, profile = terms or Terms(), profile or Profile()
     root = new_run_prefix(terms.prefix) if any(map(terms.confine, specs)) else ""

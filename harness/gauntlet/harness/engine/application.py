@@ -79,7 +79,7 @@ class Application:
         plan, target = self._plan, self._run.target
         login = Credentials(None, ROOT, ROOT) if plan.auth else Credentials()
         async with access(
-            target, Credentials.read(plan.credentials) if plan.foreign else login
+            target, login if target.spec.features.managed else Credentials.read(plan.credentials)
         ) as self._access:
             self._members, self.variables = target.members | target.spares, self._access.variables
             yield

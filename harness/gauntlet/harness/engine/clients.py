@@ -20,7 +20,7 @@ from gauntlet.harness.plan import NotPossible, Plan
 from gauntlet.harness.targets import Target, TargetError
 from gauntlet.harness.targets.foreign import not_offered
 from gauntlet.harness.transport.channel import Dial
-from gauntlet.workloads.client import Client
+from gauntlet.workloads.client import PATHS, Client
 from gauntlet.workloads.logins import Logins
 
 CONNECT_SECONDS = 20.0
@@ -169,3 +169,25 @@ class ClientPool:
         for login in list(self._logins.values()):
             await login.close()
         await self.release(client for client, _ in self._open)
+
+
+async def turn_auth_off(target: Target) -> None:
+    """Undoes `ClientPool.turn_auth_on` between two runs on one cluster, and records nothing.
+
+    Nothing happens if root cannot log in with Gauntlet's password, because then the state is the user's.
+    """
+    member = next((member for member in target.members.values() if member.running), None)
+    if member is None or target.user:
+        return
+    async with target.connect(member.direct, CONNECT_SECONDS) as client:
+        try:
+            await client.authenticate(ROOT, ROOT)
+        except RpcError:
+            return
+        try:
+            await client.call(PATHS["Auth/AuthDisable"], pb.AuthDisableRequest())
+            client.token = None
+            await client.call(PATHS["Auth/UserDelete"], pb.AuthUserDeleteRequest(name=ROOT))
+            await client.call(PATHS["Auth/RoleDelete"], pb.AuthRoleDeleteRequest(role=ROOT))
+        except RpcError as error:
+            raise TargetError(f"the authentication of the last run could not be undone: {error}") from error

@@ -64,7 +64,7 @@ class EpisodePlayer:
         self._scene, self._played = scene, played
         self._plan, self._load, self._members = scene.run.plan, scene.load, scene.run.target.members
         self._faults = stimuli.faults(self._plan)
-        self._election = 0.5 if self._plan.spec.simulated else 1.0  # seconds
+        self._election = 0.5 if self._plan.spec.features.virtual_time else 1.0  # seconds
         self._ids = (f"f{number}" for number in itertools.count(1))
         self._tasks: list[asyncio.Task[Any]] = []
         self._random = Random(0)

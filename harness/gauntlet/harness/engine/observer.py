@@ -71,6 +71,10 @@ class Observer:
         """What is about to be done to an external cluster. Even this observer says that."""
         print(message, file=sys.stderr, flush=True)
 
+    def unmet_need(self, sentence: str, of_the_user: bool) -> None:
+        """Before the load: a workload or a fault does not get something that it declared."""
+        self.say(sentence)
+
     def standing(self, variables: Mapping[str, str]) -> None:
         """A standing cluster takes clients now, with these settings of etcdctl."""
 

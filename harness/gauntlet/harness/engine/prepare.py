@@ -15,41 +15,37 @@ from gauntlet.checkers.txn.anomalies import NO_ORDER, STRICT_SERIALIZABLE, WRONG
 from gauntlet.harness.application.readiness import Readiness
 from gauntlet.harness.engine.epochs import count_epochs, has_own_classes, needs_new_clusters, plan_of
 from gauntlet.harness.engine.fault_choice import choose, possible
+from gauntlet.harness.engine.needs import UnmetNeed, needs_of_fault, needs_of_run, unmet_needs
 from gauntlet.harness.engine.observer import Observer
 from gauntlet.harness.engine.stimuli import faults_named
 from gauntlet.harness.errors import unknown
 from gauntlet.harness.faults import FaultPlan, parse_faults
 from gauntlet.harness.faults.application import NEXT, OfApplication
-from gauntlet.harness.faults.disaster import Disaster
-from gauntlet.harness.faults.fault import Fault
-from gauntlet.harness.faults.machine import Crowd, TornFile
 from gauntlet.harness.faults.plan import LONG
-from gauntlet.harness.faults.recovery import SnapshotRecovery
 from gauntlet.harness.known_bugs.table import SPOILING
 from gauntlet.harness.plan import (
     DEFAULT,
     NO_WORKLOAD,
-    OF_A_COMMAND,
-    OF_THE_RELAY,
     NotPossible,
     Plan,
     PlanError,
     option_of,
 )
+from gauntlet.harness.provision.cluster import provide
+from gauntlet.harness.provision.needs import ALL_LINKS, Needs
+from gauntlet.harness.settings.option import Scope
+from gauntlet.harness.settings.options import names_in
 from gauntlet.harness.settings.profile import Profile, read_profile
 from gauntlet.harness.settings.terms import DISPOSABLE, new_run_prefix
-from gauntlet.harness.targets import Target, TargetOptions, create_target
-from gauntlet.harness.targets.base import NETWORK, PACKETS, PEER_NETWORK, PEER_PACKETS
-from gauntlet.harness.targets.links import CLIENT, PEER
+from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.proxies import LEASING
 from gauntlet.harness.text.redaction import REDACTED
-from gauntlet.harness.tools.machine import require_linux
+from gauntlet.harness.tools.machine import require_posix
 from gauntlet.workloads.client import PATHS
 from gauntlet.workloads.registry import UnknownWorkload, checks
-from gauntlet.workloads.workload import Swarm, Workload
+from gauntlet.workloads.workload import Workload
 from porcupine.subclasses import as_meant
 
-GROWN = 5  # members, where a workload or a fault adds some
 START_SECONDS = 30.0  # until every member serves
 
 
@@ -65,6 +61,7 @@ class PreparedRun:
     epochs: int = 1
     epoch: int = 0
     profile: Profile = field(default_factory=Profile)
+    unmet: Sequence[UnmetNeed] = ()
 
     @property
     def prefix(self) -> str:
@@ -83,7 +80,9 @@ class PreparedRun:
         """With the flags that workloads and faults have added."""
         added = (flag for flag in self.target.options.flags if flag not in self.plan.flags)
         return (
-            replace(self.plan, flags=(*added, *self.plan.flags)) if self.plan.spec.takes_flags else self.plan
+            replace(self.plan, flags=(*added, *self.plan.flags))
+            if self.plan.spec.features.takes_flags
+            else self.plan
         )
 
     def on_cluster(self, target: Target, number: int, done: float) -> PreparedRun:
@@ -100,19 +99,21 @@ class PreparedRun:
 
 def prepare(plan: Plan, where: Path | Target, observer: Observer | None = None) -> PreparedRun:
     """Starts and writes nothing. where: the folder for the members of a new cluster, or a running one."""
-    if plan.confined or (plan.foreign and (plan.prefix == Plan().prefix or isinstance(where, Target))):
+    require_posix()
+    features, is_running = plan.spec.features, isinstance(where, Target)
+    if not features.managed and (not plan.disposable or plan.prefix == DEFAULT.prefix or is_running):
         plan = replace(plan, prefix=new_run_prefix(plan.prefix))  # keys that nobody has used
     profile = read_profile(plan.profile)
     plan = profile.applied_to(plan)
     _check_names(plan)
     check_options(plan)
-    if (name := plan.lacks_secret) and not plan.spec.simulated:
+    if (name := plan.lacks_secret) and not features.virtual_time:
         place = "the command" if name == "application" else option_of(name)
         raise PlanError(f"{place} has {REDACTED} in place of a secret, which was not saved: fill it in")
     workloads = plan.client_workloads()
-    target = where if isinstance(where, Target) else _new_target(plan, where, observer or Observer())
+    target = where if isinstance(where, Target) else provide(plan, directory=where)
     _check_confinable(plan, target)
-    epochs = count_epochs(plan, replaceable=target is not where and not plan.foreign)
+    epochs = count_epochs(plan, replaceable=features.managed and not is_running)
     clusters = epochs if needs_new_clusters(plan) else 1
     first, faults = choose(plan_of(plan, 1, plan.duration / clusters), target)
     if clusters > 1 and plan.phases and sum(each.seconds for each in faults.phases) > first.duration:
@@ -132,36 +133,38 @@ def prepare(plan: Plan, where: Path | Target, observer: Observer | None = None) 
             raise PlanError(
                 f"{plan.phases}: {unknown('copy', each.params['copy'], (NEXT, *plan.copy_names))}"
             )
-    if target is not where:
-        kinds = possible(plan, faults, more=epochs > 1)
-        _provide(target, plan, plan.workloads() if epochs > 1 else workloads, kinds)
-        target.configure(replace(target.options, unlinked=_unlinked(plan, possible(plan, faults, more=True))))
-    return PreparedRun(plan, target, workloads, faults.only(plan.only), epochs, profile=profile)
-
-
-def _unlinked(plan: Plan, faults: Sequence[type[Fault]]) -> frozenset[str]:
-    """The kinds of links that need no proxy. A user's fault may break any."""
-    if plan.relayed or plan.spec.proxy or plan.toxiproxy != DEFAULT.toxiproxy:
-        return frozenset()
-    unlinked = {CLIENT, PEER}
-    for kind in faults:
-        if issubclass(kind, Disaster) or not kind.__module__.startswith("gauntlet.harness.faults."):
-            return frozenset()
-        if kind.needs in (NETWORK, PACKETS):
-            unlinked.discard(CLIENT)
-        if kind.needs in (PEER_NETWORK, PEER_PACKETS) or issubclass(kind, SnapshotRecovery):
-            unlinked.discard(PEER)
-    return frozenset(unlinked)
+    all_workloads = plan.workloads() if epochs > 1 else workloads
+    kinds = possible(plan, faults, more=epochs > 1)
+    if not isinstance(where, Target):
+        needs = needs_of_run(plan, all_workloads, kinds)
+        for kind in possible(plan, faults, more=True):  # a schedule is extended until a fault takes effect
+            needs |= Needs(links=needs_of_fault(kind).links)
+        target = _provide_for(plan, needs, where, observer or Observer())
+    unmet = list(unmet_needs(plan, target, all_workloads, kinds))
+    return PreparedRun(plan, target, workloads, faults.only(plan.only), epochs, profile=profile, unmet=unmet)
 
 
 def standing_target(plan: Plan, members: Path) -> Target:
     """A cluster for many runs: ready for all faults that the plan names, not only for those of one seed."""
-    target = _new_target(plan, members, Observer())
-    faults = (
-        [each.fault for each in choose(plan, target)[1].faults] if plan.phases else parse_faults(plan.faults)
+    require_posix()
+    if plan.phases:
+        faults = possible(plan, choose(plan, provide(plan))[1])
+    else:
+        faults = [*parse_faults(plan.faults), *faults_named(plan)]
+    needs = needs_of_run(plan, plan.client_workloads(), faults) | Needs(links=ALL_LINKS)
+    return _provide_for(plan, needs, members, Observer())
+
+
+def _provide_for(plan: Plan, needs: Needs, members: Path, observer: Observer) -> Target:
+    return provide(
+        plan,
+        needs,
+        members,
+        start_timeout=START_SECONDS,
+        say=observer.say,
+        story=observer.story,
+        verbose=observer.verbose,
     )
-    _provide(target, plan, plan.client_workloads(), faults)
-    return target
 
 
 def check_options(plan: Plan) -> None:
@@ -198,12 +201,15 @@ def _check_instrumentation(plan: Plan) -> None:
             )
     if plan.coverage and len(etcds) > 1:
         raise PlanError(f"--coverage measures one etcd, and {plan.target} has {len(etcds)}")
-    if plan.interleaving and not plan.spec.simulated_etcd:
+    if plan.interleaving and not plan.spec.features.controls_goroutines:
         raise PlanError("--interleaving is for --target simulated:etcd:...")
 
 
 def _check_application(plan: Plan) -> None:
-    for name in OF_A_COMMAND * (not plan.application) + OF_THE_RELAY * (not plan.relayed):
+    unusable: tuple[str, ...] = ()
+    if not plan.application:
+        unusable = names_in(Scope.COMMAND) if plan.standing else names_in(Scope.COMMAND, Scope.RELAY)
+    for name in unusable:
         if getattr(plan, name) != getattr(DEFAULT, name):
             raise PlanError(f"{option_of(name)} needs a command: gauntlet run ... -- COMMAND")
     if not plan.relayed:
@@ -214,20 +220,19 @@ def _check_application(plan: Plan) -> None:
         return
     if plan.standing and plan.application:
         raise PlanError("a standing cluster takes no command")
-    if plan.spec.simulated:
+    if plan.spec.features.virtual_time:
         raise NotPossible("an application cannot connect to a simulated cluster; use --target reference")
     if plan.confined:
         raise NotPossible(
             "an application cannot be confined to a key prefix; if this cluster and its data may be"
             f" destroyed, add {DISPOSABLE}"
         )
-    if plan.spec.proxy and not plan.spec.local:
+    if plan.spec.features.behind_proxy and not plan.spec.features.local_processes:
         raise NotPossible("with an application, proxy: needs members that are local processes")
     if whole := [kind.name() for kind in plan.workloads() if not kind.mixes or kind.makes_users]:
         raise NotPossible(
             f"the workload {whole[0]} needs the whole cluster and cannot run beside an application"
         )
-    require_linux("a run with an application")
     Readiness(plan.ready)
     if any(re.search("[\0\ud800-\udfff]", word) for word in plan.application):
         raise PlanError("the command must be UTF-8 without NUL; put other bytes into a script")
@@ -260,60 +265,3 @@ def _find_checks(names: Iterable[str]) -> None:
             find_check(name)
     except UnknownCheck as error:
         raise PlanError(str(error)) from error
-
-
-def _by_member(settings: Sequence[str], nodes: int) -> dict[str, tuple[str, ...]]:
-    """Those for all members are under the empty name."""
-    found: dict[str, tuple[str, ...]] = {}
-    for setting in settings:
-        member, rest = Plan.for_member(setting)
-        if member not in (None, *(f"m{number + 1}" for number in range(nodes))):
-            raise PlanError(f"{setting}: there is no member {member} among {nodes}")
-        found[member or ""] = (*found.get(member or "", ()), rest)
-    return found
-
-
-def _new_target(plan: Plan, members: Path, observer: Observer) -> Target:
-    def may_come(*faults: type[Fault]) -> bool:
-        if plan.phases:
-            return True
-        kinds = faults_named(plan) if plan.episodes else parse_faults(plan.faults)
-        return any(issubclass(kind, faults) for kind in kinds)
-
-    flags, assigned = _by_member(plan.flags, plan.nodes), _by_member(plan.env, plan.nodes)
-    env = {member: dict(each.split("=", 1) for each in its) for member, its in assigned.items()}
-    same = ("seed", "mutant", "failpoints", "nodes", "toxiproxy", "tls", "credentials", "prefix", "relayed")
-    options = TargetOptions(
-        directory=members,
-        short_log=may_come(SnapshotRecovery, TornFile),
-        few_files=may_come(Crowd),
-        flags=flags.pop("", ()),
-        member_flags=flags,
-        env=env.pop("", {}),
-        member_env=env,
-        start_timeout=START_SECONDS,
-        lock_delays=plan.lock_delays if plan.delays_locks else "",
-        interleaving=plan.interleaving,
-        coverage=plan.coverage,
-        episodes=bool(plan.episodes),
-        story=observer.story,
-        verbose=observer.verbose,
-        say=observer.say,
-        **{name: getattr(plan, name) for name in same},
-    )
-    return create_target(plan.target, options)
-
-
-def _provide(
-    target: Target, plan: Plan, workloads: Sequence[type[Workload]], faults: Sequence[type[Fault]]
-) -> None:
-    """Gives the target the spare members and the flags that these need. The user's flags come last."""
-    spares = max([0, *(each.spares for each in workloads), *(each.spares for each in faults)])
-    flags = target.options.flags
-    if plan.spec.takes_flags:
-        flags = (
-            *(flag for kind in dict.fromkeys(workloads) for flag in kind.flags(Swarm(plan.seed))),
-            *flags,
-        )
-        flags = (*sorted({flag for each in faults for flag in each.flags} - {*flags}), *flags)
-    target.configure(replace(target.options, spares=spares and max(spares, GROWN - plan.nodes), flags=flags))

@@ -14,7 +14,6 @@ from __future__ import annotations
 from bisect import bisect
 from collections import defaultdict
 from dataclasses import replace
-from pathlib import Path
 from random import Random
 from typing import Final, NamedTuple
 
@@ -24,8 +23,9 @@ from gauntlet.harness.faults import parse_faults
 from gauntlet.harness.faults.episode import FOLLOWER, LEADER, OTHER, ROLES, Episode
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.plan import Plan
+from gauntlet.harness.provision.cluster import provide
 from gauntlet.harness.records.schema import Played
-from gauntlet.harness.targets import TargetOptions, create_target
+from gauntlet.harness.settings.options import Options
 from msgspec import Struct
 from porcupine.subclasses import as_meant
 
@@ -136,7 +136,7 @@ class _Way(NamedTuple):
 class _Drawing:
     def __init__(self, table: Table, plan: Plan) -> None:
         self._table, self._plan, self._random = table, plan, Random(f"{plan.seed}:episodes")
-        target = create_target(plan.target, TargetOptions(Path(), nodes=plan.nodes))
+        target = provide(Options(plan.target, nodes=plan.nodes))
         # A single member that crashes just after it has removed its last peer may wait for that for ever.
         kinds = [kind for kind in parse_faults(plan.faults) if plan.nodes > 1 or not kind.spares]
         self._faults = [
@@ -185,7 +185,7 @@ class _Drawing:
         (name, at), least = min(
             self._known.items(), key=lambda item: (item[1].surveys * item[1].price, random.random())
         )
-        if not self._plan.spec.simulated_etcd:
+        if not self._plan.spec.features.controls_goroutines:
             episode = self._unaimed()
         elif not self._ways or random.random() < (SURVEYS if least.surveys else FIRST_SURVEYS):
             least.surveys += 1

@@ -113,9 +113,11 @@ async def _on_a_foreign_cluster(plan: Plan, path: Path, observer: Observer | Non
 def attempt(plan: Plan, path: Path, observer: Observer | None = None) -> Outcome:
     """Runs the plan, and judges it with every known bug called by its name, whether it counts or not. A
     simulated cluster that does not come up is a finding; of a real one it is more likely the machine."""
-    simulated = plan.spec.simulated
+    simulated = plan.spec.features.virtual_time
     try:
-        directory = asyncio.run((_on_a_foreign_cluster if plan.foreign else record)(plan, path, observer))
+        directory = asyncio.run(
+            (record if plan.spec.features.managed else _on_a_foreign_cluster)(plan, path, observer)
+        )
     except HarnessError as error:
         if simulated and isinstance(error, TargetError) and not isinstance(error, TargetSpecError):
             return Outcome(plan, symptoms=(Symptom(START, alike(str(error))),), reasons=(f"start: {error}",))

@@ -109,7 +109,7 @@ async def repeatable(path: Path, workers: Workers, say: Callable[[str], None]) -
     else:
         raise HarnessError(f"{path} is neither a hunt's findings/NAME nor a run")
     plan = example.plan
-    if len(plan.spec.programs) != 1 or not plan.spec.etcds or plan.spec.proxy:
+    if len(plan.spec.programs) != 1 or not plan.spec.etcds or plan.spec.features.behind_proxy:
         raise HarnessError(
             f"only a finding on one release or checkout of etcd can be bisected, not {plan.target}"
         )

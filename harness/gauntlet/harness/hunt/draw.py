@@ -14,7 +14,6 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from itertools import combinations
-from pathlib import Path
 from random import Random
 from typing import Any, Final
 
@@ -25,10 +24,13 @@ from gauntlet.harness.faults.episode import Episode
 from gauntlet.harness.faults.recovery import SnapshotRecovery
 from gauntlet.harness.faults.registry import TRAFFIC
 from gauntlet.harness.plan import DEFAULT, NO_WORKLOAD, SIMULATED, Plan
+from gauntlet.harness.provision.cluster import provide, target_options
 from gauntlet.harness.settings.instrumentation import drawn_delays
+from gauntlet.harness.settings.member_settings import PlannedSettings, parse_flags
+from gauntlet.harness.settings.options import Options
 from gauntlet.harness.settings.profile import read_profile
-from gauntlet.harness.settings.spec import Kind, TargetSpec
-from gauntlet.harness.targets import Target, TargetOptions, create_target
+from gauntlet.harness.settings.spec import TargetSpec
+from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.base import FAILPOINTS, TargetSpecError
 from gauntlet.harness.targets.programs import Program, programs_of, respelled
 from gauntlet.workloads.registry import BUILT_IN, MIXED, find
@@ -151,12 +153,12 @@ def drawn(
     spec = TargetSpec.parse(target)
     if given.get("application"):
         return _for_a_command(seed, target, given)
-    if spec.simulated and not spec.simulated_etcd:
+    if spec.features.virtual_time and not spec.features.controls_goroutines:
         return with_seed(replace(SIMULATED, **given), seed)
     random = Random(f"{seed}:hunt")
-    confined = spec.external and not given.get("disposable")
+    confined = not (spec.features.managed or given.get("disposable"))
     cards, severe_cards = CONFINED_CARDS if confined else CARDS, {**dict.fromkeys(SEVERE, 1), "": CALM}
-    if spec.simulated:
+    if spec.features.virtual_time:
         cards, severe_cards = SIMULATED_CARDS, severe_cards | SIMULATED_FAULTS
     workload = (
         given.get("workload")
@@ -170,7 +172,7 @@ def drawn(
         "workload": workload,
         "faults": faults,
         "duration": _duration(random, there, faults, seed),
-        "rate": random.choice(SIMULATED_RATES if spec.simulated else RATES),
+        "rate": random.choice(SIMULATED_RATES if spec.features.virtual_time else RATES),
         "clients": random.choice(_crowds(workload)),
         "keys": random.choice((2, 4, 8, 20)),
         **given,
@@ -178,14 +180,14 @@ def drawn(
     }
     # Requests that are known to end a cluster keep others from being looked at: half of the runs do without.
     chosen["strict"] = given.get("strict", False) and random.random() < 0.5
-    chosen["flags"] = (*given.get("flags", ()), *_flags(random, _left_open(settings, given)))
-    if spec.local or spec.simulated:
+    chosen["flags"] = (*given.get("flags", ()), *_flags(random, _left_open(settings, spec, given)))
+    if spec.features.local_processes or spec.features.virtual_time:
         tls, verify = random.random() < 0.25, random.random() < 0.5
-        chosen.setdefault("tls", tls and spec.kind not in (Kind.COMMAND, Kind.SIMULATED))
+        chosen.setdefault("tls", tls and spec.features.takes_tls)
         chosen["env"] = (*[VERIFY] * verify, *given.get("env", ()))  # the last one counts
     if delays:
         chosen.setdefault("lock_delays", drawn_delays(seed))
-    if not spec.external:  # else the bugs of compaction and defragmentation come first in every run
+    if spec.features.managed:  # else the bugs of compaction and defragmentation come first in every run
         chosen.setdefault("unattended", random.random() < UNATTENDED)
     plan = Plan(target=target, seed=seed, **chosen)
     return replace(plan, epoch=plan.duration) if count_epochs(plan, True) > 1 else plan  # to shrink it
@@ -205,7 +207,9 @@ def has_episodes(seed: int, target: str, given: Mapping[str, Any]) -> bool:
     """Not where somebody has described a steady load, or has commands for faults."""
     if given.keys() & {"duration", "lock_delays", "application"} or commanded(given.get("faults", "none")):
         return False
-    return seed % STEADY != 0 if TargetSpec.parse(target).simulated_etcd else seed % EPISODIC == 0
+    return (
+        seed % STEADY != 0 if TargetSpec.parse(target).features.controls_goroutines else seed % EPISODIC == 0
+    )
 
 
 def commanded(faults: str) -> bool:
@@ -216,7 +220,7 @@ def commanded(faults: str) -> bool:
 def for_episodes(seed: int, target: str, given: Mapping[str, Any], settings: Sequence[Sequence[str]]) -> Plan:
     """As `drawn`, for a run that is yet to get its episodes, unless they are given."""
     spec, random = TargetSpec.parse(target), Random(f"{seed}:hunt")
-    confined = spec.external and not given.get("disposable")
+    confined = not (spec.features.managed or given.get("disposable"))
     cards = {name: times for name, times in EPISODE_CARDS.items() if name in CONFINED_CARDS or not confined}
     workload = given.get("workload") or read_profile(given.get("profile", "")).workload
     workload = workload or (Sizes.name() if "episodes" in given else _dealt(seed, "episodes", cards))
@@ -235,11 +239,11 @@ def for_episodes(seed: int, target: str, given: Mapping[str, Any], settings: Seq
     chosen["strict"] = given.get("strict", False) and random.random() < 0.5
     chosen["flags"] = (
         *given.get("flags", ()),
-        *_flags(random, _left_open(settings, given), (0.15, 0.6, 0.6)),
+        *_flags(random, _left_open(settings, spec, given), (0.15, 0.6, 0.6)),
     )
     if spec.etcds and random.random() < 0.5:
         chosen["env"] = (VERIFY, *given.get("env", ()))
-    defaults = replace(SIMULATED, faults=DEFAULT.faults) if spec.simulated else DEFAULT
+    defaults = replace(SIMULATED, faults=DEFAULT.faults) if spec.features.virtual_time else DEFAULT
     chosen |= {"target": target, "seed": seed, "nodes": nodes}
     return replace(defaults, **chosen)
 
@@ -267,8 +271,7 @@ def _cluster(
     """Of a size that the target can have, and that is enough for each named fault, and one of each group."""
 
     def of(nodes: int) -> tuple[int, Target]:
-        options = TargetOptions(Path(), nodes=nodes, failpoints=given.get("failpoints", False))
-        there = create_target(target, options)
+        there = provide(Options(target, nodes=nodes, failpoints=given.get("failpoints", False)))
         return len(there.member_names), there
 
     sizes = random.sample(among, len(among))
@@ -301,7 +304,7 @@ def _faults(random: Random, there: Target, severe: str) -> str:
     if chosen and random.random() < 0.5:  # members that come back by a snapshot meet more bugs than others
         chosen = [*dict.fromkeys((*(name for name in possible if name == SnapshotRecovery.name()), *chosen))]
     if (
-        there.spec.simulated and random.random() < 0.5
+        there.spec.features.virtual_time and random.random() < 0.5
     ):  # other faults and lock delays then meet background work
         chosen = [*dict.fromkeys((random.choice(("compact", "defragment")), *chosen))]
     if armed := [name for name in possible if known_faults()[name].needs == FAILPOINTS]:
@@ -322,12 +325,17 @@ def _duration(random: Random, there: Target, faults: str, seed: int) -> float:
     return seconds
 
 
-def _left_open(settings: Sequence[Sequence[str]], given: Mapping[str, Any]) -> list[Sequence[str]]:
+def _left_open(
+    settings: Sequence[Sequence[str]], spec: TargetSpec, given: Mapping[str, Any]
+) -> list[Sequence[str]]:
     """Without those that the user has set, by a flag or a variable. A retention depends on its mode."""
-    named = " ".join((*given.get("flags", ()), *given.get("env", ()))).lower().replace("_", "-")
-    return [
-        ways for ways in settings if ways[0][2:].partition("=")[0].removesuffix("-retention") not in named
-    ]
+    members = PlannedSettings(spec, given.get("flags", ()), given.get("env", ())).members.values()
+    if any(member.config_file for member in members):
+        return []
+    named = {setting for member in members for setting in member.values}
+    if "auto-compaction-mode" in named:
+        named.add("auto-compaction-retention")
+    return [ways for ways in settings if parse_flags(ways)[0].setting not in named]
 
 
 def _flags(
@@ -341,10 +349,8 @@ def found_programs(
     target: str, say: Callable[[str], None], lock_delays: str = "", coverage: bool = False
 ) -> list[Program]:
     """Those of the target, installed or built before runs would wait for that."""
-    spec, options = (
-        TargetSpec.parse(target),
-        TargetOptions(Path(), nodes=1, lock_delays=lock_delays, coverage=coverage),
-    )
+    spec = TargetSpec.parse(target)
+    options = target_options(Options(target, nodes=1, lock_delays=lock_delays, coverage=coverage))
     programs = [*dict.fromkeys(programs_of(spec, options))] if spec.programs else []
     for each in programs:
         each.find(say)
@@ -360,7 +366,7 @@ def settable(target: str, say: Callable[[str], None], coverage: bool = False) ->
         each.append(settings_of(done.stdout + done.stderr))
     offered = [{flag for ways in settings for flag in ways} for settings in each]
     shared = ([flag for flag in ways if all(flag in its for its in offered)] for ways in next(iter(each), []))
-    simulated = TargetSpec.parse(target).simulated
+    simulated = TargetSpec.parse(target).features.virtual_time
     return [ways for ways in shared if ways and not (simulated and OF_THE_SIMULATOR.search(ways[0]))]
 
 

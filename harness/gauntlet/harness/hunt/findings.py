@@ -65,7 +65,7 @@ class Finding:
     @property
     def sure(self) -> bool:
         """Is it more than a slow machine?"""
-        return self.symptom.proven or self.showed > 0 or self.first.plan.spec.simulated
+        return self.symptom.proven or self.showed > 0 or self.first.plan.spec.features.virtual_time
 
     @property
     def counts(self) -> bool:

@@ -107,7 +107,11 @@ async def measured(example: Outcome, symptom: Symptom, workers: Workers, shrunk:
 
 
 def _repetition(plan: Plan, number: int) -> Plan:
-    return replace(plan, interleaving=plan.interleaving + 1 + number) if plan.spec.simulated else plan
+    return (
+        replace(plan, interleaving=plan.interleaving + 1 + number)
+        if plan.spec.features.virtual_time
+        else plan
+    )
 
 
 async def tried_on(etcd: str, finding: Repeatable, workers: Workers, say: Callable[[str], None]) -> Tried:
@@ -166,7 +170,7 @@ def _nearest(site: str, reached: Collection[str]) -> list[str]:
 
 def _carried(plan: Plan, etcd: str, say: Callable[[str], None]) -> Plan:
     """ToolError if that etcd cannot be built."""
-    target = f"{'simulated:' * plan.spec.simulated}etcd:{etcd}"
+    target = f"{'simulated:' * plan.spec.features.virtual_time}etcd:{etcd}"
     [program] = found_programs(target, say, plan.lock_delays if plan.delays_locks else "")
     help = program.binary.help if program.binary else ask([*program.executable, "--help"])
     flags = []

@@ -32,8 +32,10 @@ from gauntlet.harness.engine.store_watch import StoreWatch
 from gauntlet.harness.hunt.symptoms import Symptom, evidence, symptoms
 from gauntlet.harness.known_bugs.matching import affecting, recognise
 from gauntlet.harness.plan import Plan
+from gauntlet.harness.provision.cluster import provide
 from gauntlet.harness.records.rundir import RunDirectory, read_lines
-from gauntlet.harness.targets import TargetError, TargetOptions, create_target
+from gauntlet.harness.settings.options import Options
+from gauntlet.harness.targets import TargetError
 from gauntlet.harness.targets.cluster import LocalCluster
 from gauntlet.harness.targets.programs import MemberPlan
 from gauntlet.harness.tools.ports import PortPool
@@ -100,7 +102,7 @@ class Bench:
 
     def __init__(self, plan: Plan, folder: Path) -> None:
         """TargetError where the target is no program that we can start."""
-        target = create_target(plan.spec.members, TargetOptions(folder, nodes=1))
+        target = provide(Options(plan.spec.members, nodes=1), directory=folder)
         if not isinstance(target, LocalCluster):
             raise TargetError(f"{plan.target} is no program of ours to start")
         target.prepare()

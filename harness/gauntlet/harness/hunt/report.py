@@ -148,7 +148,7 @@ def markdown(
         yield from ("These calls were the last before it crashed; one of them may be the cause.", "")
     yield from (f"    {printable(line)}".rstrip() for line in rest[1:] if line != about["text"])
     yield from told
-    if plan.spec.simulated_etcd or plan.delays_locks or plan.coverage:
+    if plan.spec.features.controls_goroutines or plan.delays_locks or plan.coverage:
         yield from _instrumented(finding.example, built)
     yield from ("", "**To reproduce:**", "")
     if script:
@@ -157,12 +157,12 @@ def markdown(
     else:
         yield f"This run showed it {_rate(finding)}:"
     yield ""
-    if not plan.spec.simulated:
+    if not plan.spec.features.virtual_time:
         yield from (f"    gauntlet tools install etcd@{version}" for version in plan.spec.releases)
     # A known bug makes a run invalid only where all of them count.
     command = replace(plan, strict=plan.strict or finding.symptom.known).command()
     yield from (f"    {line}" for line in command.splitlines())
-    if plan.spec.simulated_etcd and (run := finding.example.directory):
+    if plan.spec.features.controls_goroutines and (run := finding.example.directory):
         yield ""
         yield f"Its hash is {finding.example.digest}. In the hunt's folder, `gauntlet replay runs/{run.name}`"
         yield "checks that, and `--dump-at SECONDS` saves all goroutines at any time of the run."
@@ -187,7 +187,7 @@ def _title(finding: Finding, head: str) -> str:
 
 
 def _instrumented(outcome: Outcome, built: str) -> Iterator[str]:
-    where = "simulated time" if outcome.plan.spec.simulated else "real time"
+    where = "simulated time" if outcome.plan.spec.features.virtual_time else "real time"
     yield ""
     binary = as_text(built) or "etcd"
     yield f"**The binary was instrumented:** {binary} ran in {where}, with hooks in Go's library."
@@ -211,16 +211,20 @@ def _promised(about: Explanation) -> str:
 def _cluster(plan: Plan, versions: Mapping[str, str]) -> str:
     known = ", ".join(sorted(set(versions.values())))
     members = "a single member" if plan.nodes == 1 else f"{plan.nodes} members"
-    if plan.spec.simulated and not plan.spec.etcds:
+    if plan.spec.features.virtual_time and not plan.spec.etcds:
         node = f"Gauntlet's node{known and f' ({known})'}"
         return f"{node}{plan.mutant and f' with the mutant {plan.mutant}'}, simulated, {members}"
     members += plan.mutant and f", mutant {plan.mutant}"
-    name = "etcd" if plan.spec.releases == plan.spec.programs != [] and not plan.spec.proxy else plan.target
+    name = (
+        "etcd"
+        if plan.spec.releases == plan.spec.programs != [] and not plan.spec.features.behind_proxy
+        else plan.target
+    )
     return f"{name} {known}, {members}".replace(" ,", ",")
 
 
 def _rate(finding: Finding) -> str:
-    if finding.example.plan.spec.simulated and finding.showed == finding.tries == 1:
+    if finding.example.plan.spec.features.virtual_time and finding.showed == finding.tries == 1:
         return "again when it was repeated"
     return (
         f"in {finding.showed} of {finding.tries} tries" if finding.tries else "once, and was not tried again"

@@ -96,7 +96,7 @@ class Search:
 
     async def examine(self, left: Callable[[], float] = lambda: math.inf) -> None:
         """Makes every finding small that counts and was not looked at yet, while there are seconds left."""
-        if any(each.first.plan.spec.simulated_etcd for each in self.unexamined):
+        if any(each.first.plan.spec.features.controls_goroutines for each in self.unexamined):
             await self._examine_in_turn(left)
             return
         with suppress(_Broken, Spent):
@@ -123,7 +123,7 @@ class Search:
         """A few requests that show it on a single member say more than any smaller run."""
         plan = finding.first.plan
         if self.directory is not None and not (
-            plan.spec.simulated or plan.application or finding.symptom.check == DAMAGE
+            plan.spec.features.virtual_time or plan.application or finding.symptom.check == DAMAGE
         ):
             folder = self.directory.folder(finding)
             finding.showed = await self.workers.write_script(finding, folder, TRIES, left)
@@ -136,7 +136,7 @@ class Search:
 
     async def _make_small(self, finding: Finding, more: Callable[[], bool]) -> None:
         symptom, run = finding.symptom, self._run
-        start = (finding.first.plan.spec.simulated_etcd and finding.shortest) or finding.first
+        start = (finding.first.plan.spec.features.controls_goroutines and finding.shortest) or finding.first
         plan = replace(start.plan, strict=start.plan.strict or symptom.known)
         outcome = replace(start, plan=plan)
         repeats = Repeats.on(plan.target)
@@ -144,7 +144,7 @@ class Search:
         if at_once or (more() and await showing(plan, symptom, run, Repeats(1, repeats.of))):
             outcome = await shrink(outcome, symptom, run, self.workers.size, more)
         if repeats.always or more():
-            times = 1 if repeats.always and not plan.spec.simulated_etcd else TRIES
+            times = 1 if repeats.always and not plan.spec.features.controls_goroutines else TRIES
             await self._count(finding, outcome.plan, repeats.of if plan.application else times)
 
     async def _count(self, finding: Finding, plan: Plan, times: int) -> None:

@@ -42,7 +42,7 @@ class Repeats:
 
     @classmethod
     def on(cls, target: str) -> Repeats:
-        return cls(1, 1) if TargetSpec.parse(target).simulated else cls(2, 3)
+        return cls(1, 1) if TargetSpec.parse(target).features.virtual_time else cls(2, 3)
 
     @property
     def always(self) -> bool:
@@ -55,7 +55,7 @@ async def shrink(
 ) -> Outcome:
     """The smallest run that a number of tries comes upon, while `more` allows them. One thing is made smaller
     after the other. at_once: as many runs as go on side by side."""
-    if outcome.plan.spec.simulated_etcd:
+    if outcome.plan.spec.features.controls_goroutines:
         return await _shrink_race(outcome, symptom, run, at_once, more)
     repeats = Repeats.on(outcome.plan.target)
     tries = 0
@@ -164,7 +164,7 @@ def _no_delays(outcome: Outcome) -> Iterator[Plan]:
 
 
 def _administrator(outcome: Outcome) -> Iterator[Plan]:
-    if not (outcome.plan.unattended or outcome.plan.foreign):
+    if outcome.plan.spec.features.managed and not outcome.plan.unattended:
         yield replace(outcome.plan, unattended=True)
 
 

@@ -21,6 +21,8 @@ from gauntlet.harness.plan import SIMULATED, Plan
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.report import write_report
 from gauntlet.harness.run import default_directory
+from gauntlet.harness.settings.profile import read_profile
+from gauntlet.harness.tools.machine import require_posix
 from gauntlet.harness.tools.signal_errors import cancelled_by_signal_errors, interrupted_by_signal_errors
 
 
@@ -39,7 +41,9 @@ def campaign(
     It ends with the first finding, unless it is to keep going. `say` gets a line of progress every so many
     seconds.
     """
-    if plan.spec.simulated_etcd:
+    require_posix()
+    read_profile(plan.profile)  # else every seed would fail on a wrong one
+    if plan.spec.etcds:
         prepare(with_seed(plan, plan.seed), Path())
         found_programs(plan.target, say)
     warm_up()

@@ -39,7 +39,7 @@ from gauntlet.harness.records.rundir import RUNS
 from gauntlet.harness.settings.terms import MIB, disposable_warning
 from gauntlet.harness.tools.cache import ToolError
 from gauntlet.harness.tools.interrupt import answered_by
-from gauntlet.harness.tools.machine import cores, require_linux
+from gauntlet.harness.tools.machine import cores
 from gauntlet.harness.tools.releases import should_download
 
 EVERY = 10.0  # seconds between two lines of progress
@@ -74,10 +74,10 @@ def hunt_for(
         plan = next(_plans(directory.asked))
         budget = plan.write_budget
         if plan.confined:  # in a loop of its own, whose threads have ended before the workers are forked
-            budget, warning = asyncio.run(affordable(plan.target, plan.terms, plan.credentials))
+            budget, warning = asyncio.run(affordable(plan.target, plan.terms))
             if warning:
                 say(f"warning: {warning}")
-        if plan.spec.simulated and dask is None:
+        if plan.spec.features.virtual_time and dask is None:
             warm_up()
         workers = _workers(directory.asked["given"], jobs or directory.asked.get("jobs"), dask)
         search, interrupted = asyncio.run(_go(directory, fail_fast, workers, budget, say, out, shrink))
@@ -102,7 +102,9 @@ def _workers(given: Mapping[str, Any], jobs: int | None, dask: str | None) -> Wo
     if _one_at_a_time(given, jobs, dask):
         return Workers(1)
     if dask is None:
-        return Workers(jobs or cores() * (1 if Plan(given["target"]).spec.simulated else PER_CORE))
+        return Workers(
+            jobs or cores() * (1 if Plan(given["target"]).spec.features.virtual_time else PER_CORE)
+        )
     from gauntlet.harness.hunt.machines import Machines  # needs an extra
 
     return Machines(dask, jobs or 0)
@@ -127,8 +129,6 @@ def _begin(
 ) -> HuntDirectory:
     """Whatever is wrong with what was asked for shows here, before anything is written."""
     given = {"target": Plan().target, "first": secrets.randbelow(2**31), **given}
-    if dask is None and Plan(given["target"]).spec.local:
-        require_linux(given["target"])
     asked: dict[str, Any] = {"given": given, "seconds": seconds, "jobs": jobs, "settings": []}
     asked["episodes"] = True  # a hunt of an earlier release goes on without
     plan = prepare(next(_plans(asked)), path).plan
@@ -145,7 +145,7 @@ def _draws_delays(plan: Plan, dask: str | None, say: Say) -> bool:
         found_programs(plan.target, say, plan.lock_delays, plan.coverage)
     if plan.lock_delays or plan.failpoints or plan.application or not spec.etcds:
         return False
-    if spec.simulated or plan.coverage:
+    if spec.features.virtual_time or plan.coverage:
         return True
     if dask or (spec.releases and should_download()) or not all(map(can_build, spec.etcds)):
         return False
@@ -188,7 +188,7 @@ async def _go(
     loop, stop = asyncio.get_running_loop(), Stop()
     search = Search(workers, say, directory, bool(directory.asked["given"].get("strict")))
     findings, until = search.findings, directory.asked["seconds"]
-    before, exact = findings.runs, Plan(directory.asked["given"]["target"]).spec.simulated_etcd
+    before, exact = findings.runs, Plan(directory.asked["given"]["target"]).spec.features.controls_goroutines
     afterwards = max(until * AFTERWARDS, FOR_A_COMMAND * ("application" in directory.asked["given"]))
 
     def more() -> bool:
@@ -243,7 +243,7 @@ def _set_terms(search: Search, asked: Mapping[str, Any], budget: float, say: Say
         search.budget = Budget(budget, jobs)
         command = cleanup.command(plan.target, plan.prefix, plan.credentials)
         say(announcement(load, plan.prefix, budget * MIB, command))
-    elif plan.foreign:
+    elif not plan.spec.features.managed:
         say(disposable_warning(plan.target, load))
 
 

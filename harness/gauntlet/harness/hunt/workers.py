@@ -86,7 +86,7 @@ class Workers:
     async def attempt(self, plan: Plan, place: Path) -> Outcome:
         """The run stays in the place."""
         outcome: Outcome = await self._do(
-            plan.duration + PATIENCE * LONGEST, outcome_of, plan, place, heals=plan.foreign
+            plan.duration + PATIENCE * LONGEST, outcome_of, plan, place, heals=not plan.spec.features.managed
         )
         return outcome
 

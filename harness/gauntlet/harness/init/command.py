@@ -13,17 +13,18 @@ from pathlib import Path
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.init import wheel
 from gauntlet.harness.init.settings import with_settings
+from gauntlet.harness.provision.cluster import provide
 from gauntlet.harness.settings.config import FILE, Config, read_config
+from gauntlet.harness.settings.options import Options
 from gauntlet.harness.settings.project import (
     FAIL_UNSEEN,
     STORE,
-    USE_STORE,
-    other_pytest_targets,
-    passed_over,
+    project_layers,
     store_of,
+    unread_pytest_targets,
 )
+from gauntlet.harness.settings.resolve import Resolved
 from gauntlet.harness.settings.spec import Kind, TargetSpec
-from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.harness.text.redaction import redact
 
 TEMPLATES = Path(__file__).with_name("templates")
@@ -70,15 +71,14 @@ def init(repository: Path, given: str | None, ci: str | None, source: str | None
         store_of(config)  # refuses what the other entry points would
     if given and store not in (None, given):
         raise HarnessError(f"{config.path} names the {STORE} {store}: change it there, or leave --target out")
-    target = given or store or Kind.REFERENCE.value
+    target = given or store or Options().target
     if redact(target) != target and not store:
         raise HarnessError("--target holds a secret, which would be committed: use an environment variable")
     # This machine need not have one.
     toxiproxy = "IMAGE" if TargetSpec.parse(target).kind is Kind.DOCKER else "auto"
-    create_target(target, TargetOptions(Path(), toxiproxy=toxiproxy))
+    provide(Options(target, toxiproxy=toxiproxy))
     ci = ci or ("gitlab" if (repository / PIPELINE).exists() else "github")
-    others = passed_over(config.path, {"target"} & config.values.keys(), USE_STORE) * (not store)
-    others += other_pytest_targets(target, repository)
+    others = _other_targets(config, repository, target)
     wanted = {STORE: target} if given or not others else {}  # the default must not pass for a choice
     settings = with_settings(config, repository, wanted | {FAIL_UNSEEN: True})
     for name, content in dict(_files(target, ci, source, _lacks_test_stage(repository))).items():
@@ -93,6 +93,8 @@ def init(repository: Path, given: str | None, ci: str | None, source: str | None
     spec = TargetSpec.parse(target)
     if needs := SIMULATED_ETCD if spec.simulated_etcd else NEEDS.get(spec.kind):
         print(f"For {target}, the job needs {needs}.")
+    elif spec.own_class:
+        print(f"For {target}, the job needs {spec.own_class} and whatever that starts.")
     else:
         print(f"The target {target} is Gauntlet's own node. Name yours as `{STORE}` in {FILE}.")
     for note in others:
@@ -100,10 +102,18 @@ def init(repository: Path, given: str | None, ci: str | None, source: str | None
     return 0
 
 
+def _other_targets(config: Config, repository: Path, target: str) -> list[str]:
+    """Returns a sentence for each narrower setting that names a target, and that the job will not read."""
+    others = [setting for setting in unread_pytest_targets(repository) if setting.value != target]
+    if STORE not in config.values:
+        others += [setting for setting in project_layers(config)[-1] if setting.name == "target"]
+    return Resolved(passed_over=[(setting, setting.unread) for setting in others]).notes()
+
+
 def _files(target: str, ci: str, source: str | None, other_stages: bool) -> Iterator[tuple[str, bytes]]:
     """Path in the repository, and content."""
     tests, spec = (TEMPLATES / "test_faults.py.txt").read_bytes(), TargetSpec.parse(target)
-    if spec.external or not spec.takes_flags:  # which may have no members to isolate
+    if spec.own_class or not spec.features.takes_flags:  # which may have no members to isolate
         tests = tests.replace(b"isolate,", b"client-cut,")
     yield "chaos/test_faults.py", tests
     yield "chaos/pytest.ini", _lines("[pytest]", "gauntlet_out = runs")

@@ -61,6 +61,8 @@ class Soak:
         self._observer.phase(self.view)
 
     async def run(self) -> None:
+        for need in self._prepared.unmet:
+            self._observer.unmet_need(need.sentence, need.of_the_user)
         checking = asyncio.create_task(self._check_in_turn(), name="checks of epochs")
         checking.add_done_callback(lambda _: self._enough.set())
         try:
@@ -75,7 +77,11 @@ class Soak:
         prepared = self._prepared.on_cluster(self.target, self._first, view.earlier)
         play = Play(prepared, epochs, view, self._observer, self._stop, self._enough)
         early: list[asyncio.Task[None]] = []
-        if self._observer.impatient and not view.plan.spec.simulated and view.plan.duration >= CHECKED_EARLY:
+        if (
+            self._observer.impatient
+            and not view.plan.spec.features.virtual_time
+            and view.plan.duration >= CHECKED_EARLY
+        ):
             check = partial(check_early, self._directory, self._observer.say)
             play.after_load = lambda: early.append(asyncio.create_task(check(), name="early check"))
         try:
@@ -92,7 +98,7 @@ class Soak:
         members = play.members
         down = members.died or members.unhealthy or members.faults_broke_off
         planned = needs_new_clusters(view.plan) and not down
-        if finished or not planned or epochs.sealed.qsize() > 1 or view.plan.spec.simulated:
+        if finished or not planned or epochs.sealed.qsize() > 1 or view.plan.spec.features.virtual_time:
             await self._wait_for_checks(checking)
         if finished or self._violated:
             return False
@@ -128,7 +134,7 @@ class Soak:
             directory.update_plan(**{SPOILED_BY: self._spoiled_by})
         gc.collect()
         return_free_memory()
-        if self._prepared.plan.spec.simulated:  # where no time passes meanwhile
+        if self._prepared.plan.spec.features.virtual_time:  # where no time passes meanwhile
             judge(directory)
         else:
             await shielded(self._judge(directory, epoch.number))

@@ -18,13 +18,15 @@ from __future__ import annotations
 import json
 from dataclasses import replace
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
 import msgspec
 from gauntlet.checkers.traits import MEANINGS, Trait
 from gauntlet.harness.errors import unknown
-from gauntlet.harness.plan import Plan
 from gauntlet.harness.settings.config import ConfigError, read_toml
+from gauntlet.harness.settings.options import Options
+
+AnyOptions = TypeVar("AnyOptions", bound=Options)
 
 
 class Api(NamedTuple):
@@ -62,8 +64,8 @@ class Profile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     def workload(self) -> str:
         return APIS[self.api].workload
 
-    def applied_to(self, plan: Plan) -> Plan:
-        workload = self.workload if plan.workload == Plan().workload else ""
+    def applied_to(self, plan: AnyOptions) -> AnyOptions:
+        workload = self.workload if plan.workload == Options().workload else ""
         known = tuple(dict.fromkeys((*plan.known, *self.known)))
         return replace(plan, known=known, workload=workload or plan.workload)
 

@@ -1,20 +1,19 @@
-"""Which store a project names, for the command line and for pytest.
+"""The settings of a project, as layers for the resolver.
 
-`store` in [tool.gauntlet] counts everywhere. `target` there counts for `run`, `up` and `cleanup`, and
-`gauntlet_target` for pytest when it reads that file; each comes before `store`. An entry point that passes
-over a setting says so beside its verdict.
+In [tool.gauntlet], `store` and `profile` count at every entry point, and the limits follow the store. A table
+inherits these from the tables above it. Its other keys count for `run`, `up` and `cleanup`.
 """
 
 from __future__ import annotations
 
 import configparser
+import os
+import sys
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from dataclasses import fields
 from pathlib import Path
 from typing import Any, Final
 
-from gauntlet.harness.plan import Plan, option_of
 from gauntlet.harness.settings.config import (
     FILE,
     TABLE,
@@ -26,16 +25,18 @@ from gauntlet.harness.settings.config import (
     read_toml,
     shown,
 )
+from gauntlet.harness.settings.option import Option, Paths, Scope
+from gauntlet.harness.settings.options import OPTIONS, names_in
+from gauntlet.harness.settings.resolve import Setting, Source
 from gauntlet.harness.settings.spec import Kind, TargetSpec
 
 STORE: Final = "store"
 PROFILE: Final = "profile"
 FAIL_UNSEEN: Final = "fail-unseen"
-_WITHOUT_AN_OPTION: Final = ("application", "standing", "default_duration")  # fields of a plan
-KEYS: Final = (
-    *(STORE, FAIL_UNSEEN, "out", "ui", "ui-listen", "verbose", "json"),
-    *(option_of(field.name)[2:] for field in fields(Plan) if field.name not in _WITHOUT_AN_OPTION),
-)
+TARGET_VARIABLE: Final = "GAUNTLET_TARGET"
+OUTPUT_KEYS: Final = ("out", "ui", "ui-listen", "verbose", "json")  # options of `run` that are in no plan
+_NAMES: Final = {option.key: name for name, option in OPTIONS.items() if option.usage}
+KEYS: Final = (STORE, FAIL_UNSEEN, *OUTPUT_KEYS, *_NAMES)
 SUITE: Final = "chaos"  # the folder that `gauntlet init` writes
 USE_STORE: Final = f"`{STORE}` in [tool.{TABLE}] of {FILE} names the store for every command and for pytest"
 ONLY_RUNS: Final = "only run, up and cleanup read that"
@@ -76,11 +77,117 @@ def store_of(config: Config) -> str | None:
     return None if store is None else target_from(config.folder, store)
 
 
-def profile_of(config: Config) -> str | None:
-    """Like `store`, it counts everywhere. A file as seen from the working directory."""
-    config = _defining(config, PROFILE)
-    name = config.get(PROFILE, str)
-    return path_from(config.folder, name) if name and (config.folder / name).is_file() else name
+def project_layers(config: Config, reads_all: bool = False) -> list[list[Setting]]:
+    """Returns what every entry point reads, and then the rest of the nearest table.
+
+    The rest is marked as unread unless `reads_all`. Raises ConfigError for a wrong value that is read.
+    """
+    everywhere = [*_store_settings(config), *_limits(config)]
+    rest = []
+    for key in sorted(config.values, key=lambda key: key == "target"):  # its note stands next to the verdict
+        name = _NAMES.get(key, key)
+        if key in (STORE, PROFILE, FAIL_UNSEEN):
+            continue
+        if key == "target":
+            rest.append(_read(config, name, unread="" if reads_all else USE_STORE))
+        elif not reads_all:
+            if name not in names_in(Scope.LIMIT):
+                rest.append(
+                    Setting(name, config.values[key], Source.PROJECT, key, _in(config.path), unread=ONLY_RUNS)
+                )
+        elif name in names_in(Scope.PERMISSION):
+            rest.append(_read(config, name, given_for=_targets_named(config)[-1:]))
+        elif name in OPTIONS:
+            rest.append(_read(config, name))
+    return [everywhere, rest]
+
+
+def _store_settings(config: Config) -> Iterator[Setting]:
+    if store := store_of(config):
+        yield Setting("target", store, Source.PROJECT, STORE, _in(_defining(config, STORE).path))
+    if (table := _defining(config, PROFILE)).get(PROFILE, str):
+        yield _read(table, PROFILE)
+
+
+def _limits(config: Config) -> Iterator[Setting]:
+    """A table further up gives its limits only for a cluster that it names."""
+    for name in names_in(Scope.LIMIT):
+        table = _defining(config, OPTIONS[name].key)
+        if OPTIONS[name].key in table.values:
+            targets = _targets_named(table)
+            if targets or table is config:
+                yield _read(table, name, given_for=targets, only_external=True)
+
+
+def _targets_named(config: Config) -> tuple[str, ...]:
+    """Returns the table's `store` and then its `target`, as far as it has them."""
+    targets = [store_of(config)]
+    if "target" in config.values:
+        targets.append(_read(config, "target").value)
+    return tuple(target for target in targets if target)
+
+
+def _read(config: Config, name: str, **details: Any) -> Setting:
+    """Returns the setting of a key that the table has. Text does for any type, as on the command line."""
+    option = OPTIONS[name]
+    value = config.get(option.key, *_toml_types(name))
+    texts = value if isinstance(value, list) else [str(value)]
+    try:
+        parsed = parse_in_file(option, texts, config.folder)
+    except ValueError as error:
+        raise ConfigError(f"{config.path}: {option.key} {error}") from None
+    return Setting(name, parsed, Source.PROJECT, option.key, _in(config.path), **details)
+
+
+def _toml_types(name: str) -> tuple[type, ...]:
+    option = OPTIONS[name]
+    if option.is_repeated or option.commas or name in ("target", "lock_delays"):
+        return str, list
+    if name == "bugs_of":
+        return str, int, float
+    if isinstance(option.default, float):
+        return float, int, str
+    return type(option.default), str
+
+
+def parse_in_file(option: Option, texts: list[str], folder: Path) -> Any:
+    """Returns `option.parse` for a file in this folder, with paths as seen from the working directory."""
+    if not option.is_repeated:
+        texts = [",".join(texts)]
+    return option.parse([_located(text, option.paths, folder) for text in texts])
+
+
+def _located(text: str, paths: Paths, folder: Path) -> str:
+    match paths:
+        case Paths.TARGET:
+            return target_from(folder, text)
+        case Paths.FILE:
+            return path_from(folder, text)
+        case Paths.NAME_OR_FILE if (folder / text).is_file():
+            return path_from(folder, text)
+        case Paths.WORDS | Paths.COMMAND:
+            return command_from(folder, text, quoted=paths is Paths.COMMAND)
+        case Paths.MODULES if ":" in text:
+            _import_from(folder)
+    return text
+
+
+def _import_from(folder: Path) -> None:
+    """Lets a `module:Class` be found beside the file that names it."""
+    if str(folder) not in sys.path:
+        sys.path.append(str(folder))
+
+
+def _in(path: Path | None) -> str:
+    return f"in {shown(path)}" if path else ""
+
+
+def target_variable(reads_it: bool = False) -> list[Setting]:
+    """Returns the layer of GAUNTLET_TARGET."""
+    if not (target := os.environ.get(TARGET_VARIABLE)):
+        return []
+    unread = "" if reads_it else "only the conformance cases under pytest read that"
+    return [Setting("target", target, Source.VARIABLE, TARGET_VARIABLE, unread=unread)]
 
 
 def fails_unseen(config: Config) -> bool:
@@ -88,6 +195,18 @@ def fails_unseen(config: Config) -> bool:
     config = _defining(config, FAIL_UNSEEN)
     value = config.values.get(FAIL_UNSEEN)
     return bool(value == "true" or (value != "false" and config.get(FAIL_UNSEEN, bool)))
+
+
+def simulated_target(text: str) -> str:
+    """Returns the --target of a command that only simulates, where `simulated:` may be left out."""
+    spec = TargetSpec.parse(text)
+    if spec.kind is Kind.ETCD and not spec.proxy:
+        return f"{Kind.SIMULATED}:{text}"
+    if spec.mistake or not spec.simulated:
+        raise ConfigError(
+            spec.mistake or f"--target {text} cannot be simulated; use simulated or simulated:etcd:VERSION"
+        )
+    return text
 
 
 def simulated_store(store: str) -> str:
@@ -105,15 +224,11 @@ def simulated_store(store: str) -> str:
 
 def target_from(folder: Path, target: str) -> str:
     """A target that a file in this folder names, as seen from the working directory."""
+    if TargetSpec.parse(target).own_class:
+        _import_from(folder)
     return TargetSpec.parse(target).with_paths(
         lambda path: path_from(folder, path), lambda line: command_from(folder, line)
     )
-
-
-def passed_over(path: Path | None, names: Iterable[str], why: str) -> list[str]:
-    """The sentence that says so, if there are any."""
-    listed = ", ".join(names)
-    return [f"passed over {listed} in {shown(path)}: {why}"] if path and listed else []
 
 
 def pytest_settings(path: Path) -> dict[str, Any]:
@@ -140,12 +255,16 @@ def pytest_files(folders: Iterable[Path]) -> Iterator[tuple[Path, dict[str, Any]
             yield path, settings
 
 
-def other_pytest_targets(target: str, folder: Path | None = None, read: Path | None = None) -> list[str]:
-    """What an entry point says that tests `target`, if pytest's settings in or above the folder name another.
-    read: a file of those that has been read."""
+def unread_pytest_targets(folder: Path | None = None, read: Path | None = None) -> list[Setting]:
+    """Returns the layer of each `gauntlet_target` in or above the folder, except in the file `read`."""
     here = (folder or Path.cwd()).absolute()
+    layer = []
     for path, settings in pytest_files((here, here / SUITE, *here.parents)):
-        named = path != read and settings.get("gauntlet_target")
-        if named and target_from(path.parent, str(named)) != target:
-            return passed_over(path, ["gauntlet_target"], USE_STORE)
-    return []
+        if path != read and (target := settings.get("gauntlet_target")):
+            layer.append(unread_pytest_target(path, str(target)))
+    return layer
+
+
+def unread_pytest_target(path: Path, target: str) -> Setting:
+    located = target_from(path.parent, target)
+    return Setting("target", located, Source.PYTEST_FILE, "gauntlet_target", _in(path), unread=USE_STORE)

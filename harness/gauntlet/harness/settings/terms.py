@@ -2,30 +2,25 @@
 
 Each run has a prefix of its own below the user's, PREFIX/run-ID. So it shares no key with another run, nor
 with an application. That may be harmed all the same: see neighbours.py.
-
-A permission holds only for the cluster that it was given beside. Whoever combines settings from several
-places asks `withheld` which permissions of each place must not reach the target that is tested.
 """
 
 from __future__ import annotations
 
 import re
 import secrets
-from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 from typing import Final
 
+from gauntlet.harness.settings.options import PREFIX as PREFIX
+from gauntlet.harness.settings.options import WRITE_BUDGET as WRITE_BUDGET
+from gauntlet.harness.settings.options import Options
 from gauntlet.harness.settings.spec import TargetSpec
 from gauntlet.harness.text.redaction import redact
 
-PREFIX: Final = "/gauntlet"
-WRITE_BUDGET: Final = 64.0  # MiB
 MIB: Final = 1 << 20
 RUN: Final = "/run-"
 DISPOSABLE: Final = "--disposable (in pytest: --gauntlet-disposable)"
 ALLOW_USED_PREFIX: Final = "--allow-used-prefix (in pytest: --gauntlet-allow-used-prefix)"
-PERMISSIONS: Final = ("disposable", "allow_used_prefix", "credentials")  # fields of a plan
-
 _OF_A_RUN: Final = re.compile(rf"{RUN}[0-9a-f]{{12}}\Z")
 _MOST: Final = 1 << 20  # MiB
 
@@ -38,6 +33,12 @@ class Terms:
     write_budget: float = WRITE_BUDGET
     disposable: bool = False
     allow_used_prefix: bool = False
+    credentials: str = ""
+
+    @classmethod
+    def of(cls, options: Options) -> Terms:
+        """Returns the limits and permissions among these options."""
+        return cls(**{field.name: getattr(options, field.name) for field in fields(cls)})
 
     def confine(self, target: str) -> bool:
         """Do the limits apply to this --target?"""
@@ -51,25 +52,6 @@ class Terms:
         if not 0 < self.write_budget <= _MOST:
             return f"--write-budget takes MiB, above 0 and up to {_MOST}, not {self.write_budget:g}"
         return None
-
-
-def withheld(values: Mapping[str, object], given_for: str | None, target: str) -> list[str]:
-    """Returns the names of the permissions among these values that do not hold for `target`.
-
-    `given_for` is the target that was named beside them. Where there is none, they hold for any.
-    """
-    if given_for is None or _is_part_of(target, given_for):
-        return []
-    return [name for name in PERMISSIONS if values.get(name)]
-
-
-def _is_part_of(target: str, cluster: str) -> bool:
-    """Some of a cluster's endpoints, in any order, are still that cluster."""
-    specs = TargetSpec.parse(target), TargetSpec.parse(cluster)
-    if not all(spec.external for spec in specs):
-        return target == cluster
-    asked, named = (set(spec.argument.split(",")) for spec in specs)
-    return asked <= named
 
 
 def disposable_warning(target: str, load: str) -> str:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 import click
 from click.core import ParameterSource
 from gauntlet.harness.bench.intervals import LEAST_ROUNDS
-from gauntlet.harness.bench.plan import BenchPlan
+from gauntlet.harness.bench.plan import BenchPlan, split_target
 from gauntlet.harness.cli import completion, settings
 from gauntlet.harness.cli.commands.lists import Entry, show
 from gauntlet.harness.cli.completion import offer
@@ -165,7 +165,7 @@ def bench(
         del values["value_size"]
     if source("rounds") is not ParameterSource.DEFAULT and values["rounds"] == _BENCH.rounds:
         values["time_budget"] = values["time_budget"] or 0.0
-    plan = BenchPlan(loads=tuple(loads.split(",")), delay=int(delay_ms), **values)
+    plan = _make_plan(values | {"loads": tuple(loads.split(",")), "delay": int(delay_ms)})
     if listed:
         entries = [Entry(name, "Requests", each.about()) for name, each in LOADS.items()]
         entries += [Entry(name, "What happens once", each.about()) for name, each in TIMED.items()]
@@ -181,7 +181,7 @@ def bench(
     if again is not None:
         (results := Results.load(again)).check_about(again)
     else:
-        settings.note_unread(plan.targets[0], settings.is_typed("targets"))
+        settings.warn_of_cluster_settings()
         wanted = undecided if before is None else partial(_undecided, before, threshold)
         with answered_by(interrupted), scratch("gauntlet-bench-", place) as directory:
             comparison = Comparison(plan, directory.resolve(), say, wanted)
@@ -213,6 +213,24 @@ def bench(
     elif failures:
         raise HarnessError(f"not everything was measured: {failures[0]}")
     return code
+
+
+def _make_plan(values: dict[str, Any]) -> BenchPlan:
+    """Returns the plan for the command's values, with the project's store and its limits."""
+    given = settings.typed(values)
+    others: list[str] = []
+    if settings.is_typed("targets"):
+        given["target"], *others = (split_target(target)[0] for target in values["targets"])
+    resolved = settings.resolve_command(given, others)
+    resolved.drop(["profile"], "a benchmark checks no responses")
+    if "target" not in given:
+        values["targets"] = (resolved.target,)
+    plan = BenchPlan(**values | {name: value for name, value in resolved.values.items() if name in TERMS})
+    clusters = [plan.cluster(target, plan.nodes[0]) for target in plan.targets]
+    resolved.note_unused(*clusters)
+    if not any(plan.terms.confine(cluster.target) for cluster in clusters):
+        resolved.drop(["prefix"], "the loads keep to it only on an external cluster that is not disposable")
+    return plan
 
 
 def _undecided(before: Results, threshold: float, now: Results) -> set[Cell]:

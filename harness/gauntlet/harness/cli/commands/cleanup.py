@@ -6,15 +6,16 @@ import sys
 from collections.abc import Callable
 from contextlib import aclosing
 from functools import partial
-from pathlib import Path
 from typing import TYPE_CHECKING
 
+import click
 from gauntlet.harness.cli import settings
-from gauntlet.harness.cli.commands.run import no_config
 from gauntlet.harness.cli.help import command
 from gauntlet.harness.cli.options import cluster, plan_options, result_as_json
+from gauntlet.harness.cli.terminal import layout
 from gauntlet.harness.cli.terminal.as_json import print_json
 from gauntlet.harness.errors import HarnessError, printable
+from gauntlet.harness.settings.options import Options
 from gauntlet.harness.settings.spec import TargetSpec
 from gauntlet.harness.settings.terms import Terms
 
@@ -23,29 +24,33 @@ if TYPE_CHECKING:
 
 
 @command()
-@cluster("--target", metavar="TARGET", required=True, help="The cluster, as endpoints:HOST:PORT,...")
+@cluster("--target", metavar="TARGET", help="The cluster, as endpoints:HOST:PORT,...")
 @plan_options("credentials", "prefix")
 @result_as_json
-@no_config
-def cleanup(target: str, prefix: str, credentials: str, as_json: bool) -> int:
+@settings.no_config(reads_all=True)
+def cleanup(as_json: bool, **values: str) -> int:
     """Remove the keys and leases that killed runs have left in an external cluster.
 
     Active runs, and other clients' keys and leases, are left alone. If a run on this machine has left a
     member broken, because your `undo` never succeeded, it says how to repair that, and exits with 3.
     """
     from gauntlet.api.errors import RpcError
-    from gauntlet.harness.targets import TargetOptions
-    from gauntlet.harness.targets.endpoints import EndpointsTarget
+    from gauntlet.harness.provision.cluster import attach
     from gauntlet.harness.tools.tasks import run_until_interrupted
     from gauntlet.harness.tools.undo import needing_repair
 
-    if not (spec := TargetSpec.parse(target)).external:
-        raise HarnessError(f"cleanup is for --target endpoints:HOST:PORT,..., not for {target}")
-    if mistake := Terms(prefix).mistake:
-        raise HarnessError(mistake)
-    permitted = settings.without_others_permissions({"target": target, "credentials": credentials})
-    cluster = EndpointsTarget(spec.members, TargetOptions(Path(), credentials=permitted["credentials"]))
-    cluster.attach()
+    resolved = settings.resolve_command(settings.typed(values))
+    resolved.keep_only(values, "cleanup has no use for that")
+    if "target" not in resolved.settings:
+        raise click.UsageError("Missing option '--target'.")
+    if TargetSpec.parse(resolved.target).features.managed:
+        raise HarnessError(f"cleanup is for --target endpoints:HOST:PORT,..., not for {resolved.target}")
+    terms = Terms.of(Options(**resolved.values))
+    if terms.mistake:
+        raise HarnessError(terms.mistake)
+    for note in resolved.notes():
+        layout.say(note)
+    cluster, prefix = attach(resolved.target, terms), terms.prefix
     addresses = list(cluster.direct_endpoints.values())
     say = partial(print, file=sys.stderr if as_json else sys.stdout, flush=True)
     try:

@@ -6,6 +6,7 @@ import tempfile
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import nullcontext
+from dataclasses import replace
 from functools import partial
 from json import dumps
 from pathlib import Path
@@ -14,14 +15,13 @@ from typing import TYPE_CHECKING, Any
 from gauntlet.harness.cli import completion, settings
 from gauntlet.harness.cli.completion import offer
 from gauntlet.harness.cli.help import command, option
-from gauntlet.harness.cli.options import TERMS, plan_options, seed_option
+from gauntlet.harness.cli.options import TERMS, plan_options
 from gauntlet.harness.cli.terminal.as_json import print_json
 from gauntlet.harness.cli.terminal.layout import say
 from gauntlet.harness.cli.values import a_file, at_least_one
 from gauntlet.harness.errors import HarnessError, printable, unknown
-from gauntlet.harness.plan import option_of
-from gauntlet.harness.settings.spec import TargetSpec
-from gauntlet.harness.settings.terms import Terms, withheld
+from gauntlet.harness.settings.options import Options
+from gauntlet.harness.settings.terms import Terms
 from gauntlet.harness.text.redaction import redact
 from gauntlet.harness.tools.interrupt import answered_by, interrupted
 
@@ -67,26 +67,22 @@ PRINTED = Path("-")  # as the file of --json
 )
 @option("--html", metavar="FILE", type=a_file, help="Write an HTML report to this file.")
 @option("--random", metavar="N", type=int, callback=at_least_one, help="Compare N random steps, not cases.")
-@seed_option(help="Seed for names and random steps; random by default.")
+@plan_options("seed", group="Options", help="Seed for names and random steps; random by default.")
 @option("--jobs", metavar="N", type=int, callback=at_least_one, help="Cases at once, on separate members.")
 @option("--list", "list_cases", is_flag=True, help="Print the cases and exit.")
 @plan_options(*TERMS)
 @settings.no_config()
 def conformance(
-    target: str,
     against: str | None,
-    profile: str,
     draft: Path | None,
     areas: Sequence[str],
     globs: Sequence[str],
     json: Path | None,
     html: Path | None,
     random: int | None,
-    seed: int,
     jobs: int | None,
-    toxiproxy: str,
     list_cases: bool,
-    **terms: Any,
+    **values: Any,
 ) -> int:
     """Test a target's API against etcd's, case by case.
 
@@ -100,7 +96,11 @@ def conformance(
     from gauntlet.harness.tools.tasks import run_until_interrupted
     from rich.console import Console
 
-    differences = read_profile(profile)
+    others = [against] if against else []
+    resolved = settings.resolve_command(settings.typed(values), others)
+    options = Options(**{"seed": values["seed"], **resolved.values})
+    target, seed, toxiproxy = options.target, options.seed, options.toxiproxy
+    differences = read_profile(options.profile)
     cases = _chosen(differences, areas, globs)
     if draft is not None and (draft.exists() or against or random):
         raise HarnessError(f"--draft takes a new file and one target, without --random; {draft} is unchanged")
@@ -109,12 +109,23 @@ def conformance(
         lines = ("{name}: {about} ({offered})".format_map(each) for each in listed)
         print(dumps(listed, indent=2) if json == PRINTED else "\n".join(lines))
         return 0
-    settings.note_unread(target, settings.is_typed("target"))
+    resolved.note_unused(options, *(replace(options, target=other) for other in others))
+    if not any(map(Terms.of(options).confine, (target, *others))):
+        resolved.drop(["prefix"], "the cases keep to it only on an external cluster that is not disposable")
+    settings.warn_of_cluster_settings()
     if random is not None:
-        of_cases = {"profile": "--profile", "areas": "--area", "globs": "--case", "json": "--json"}
-        for name, flag in (of_cases | {"html": "--html", "jobs": "--jobs"}).items():
+        only_cases = "it is for cases, not for --random"
+        resolved.drop(["profile"], only_cases)
+        of_cases = {
+            "areas": "--area",
+            "globs": "--case",
+            "json": "--json",
+            "html": "--html",
+            "jobs": "--jobs",
+        }
+        for name, flag in of_cases.items():
             if settings.is_typed(name) and (name, json) != ("json", PRINTED):
-                settings.notes().append(f"passed over {flag}: it is for cases, not for --random")
+                settings.pass_over_option(flag, only_cases)
         return _compare_at_random(target, against, random, seed, toxiproxy, json == PRINTED)
     console = Console(stderr=json == PRINTED)
 
@@ -130,7 +141,7 @@ def conformance(
         against=against,
         seed=seed,
         toxiproxy=toxiproxy,
-        terms=_terms(terms, target, against),
+        terms=Terms.of(options),
         jobs=jobs or JOBS,
         tell=tell,
     )
@@ -147,22 +158,12 @@ def conformance(
                 raise HarnessError(f"{path} cannot be written: {error}") from error
             say(f"wrote {path}")
     if json == PRINTED:
+        for note in settings.notes():
+            say(note)
         print(as_json(outcome))
     else:
         print(*map(printable, as_text(outcome, settings.notes()).split("\n")), sep="\n")
     return 0 if outcome.ok else 1
-
-
-def _terms(given: dict[str, Any], target: str, against: str | None) -> Terms:
-    """A permission that is typed beside an external --against does not reach the project's external store."""
-    both_external = against and TargetSpec.parse(against).external and TargetSpec.parse(target).external
-    names = withheld(given, against, target) if both_external and settings.is_from_file("target") else []
-    for name in names:
-        settings.notes().append(
-            f"passed over {option_of(name)}: it does not carry over from --against to the project's store;"
-            " name that with --target"
-        )
-    return Terms(**{name: value for name, value in given.items() if name not in names})
 
 
 def _chosen(profile: Profile, areas: Sequence[str], globs: Sequence[str]) -> list[Case]:

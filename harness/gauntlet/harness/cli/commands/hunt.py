@@ -15,12 +15,12 @@ from gauntlet.harness.cli.options import FIELDS, output, plan_options, result_as
 from gauntlet.harness.cli.terminal.layout import near, say, width_of
 from gauntlet.harness.cli.values import Duration, a_file, at_least_one
 from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.settings.options import OPTIONS, Options
+from gauntlet.harness.settings.resolve import Source
 from gauntlet.harness.settings.spec import TargetSpec
 
 if TYPE_CHECKING:
     from gauntlet.harness.instrumented.patch import Patch
-
-_DRAWN = ("interleaving", "avoid", "until", "calls", "phases", "only", "epoch")
 
 
 @click.command(cls=Wrapper)
@@ -41,7 +41,7 @@ _DRAWN = ("interleaving", "avoid", "until", "calls", "phases", "only", "epoch")
     metavar="REF",
     help="With a checkout: list the lines changed since this git ref and not reached.",
 )
-@plan_options(*(name for name in FIELDS if name not in _DRAWN), defaults=None)
+@plan_options(*(name for name in FIELDS if OPTIONS[name].in_hunts), defaults=None)
 @output("--out", metavar="DIR", type=a_file, help="A new folder, or a hunt to resume. Else in gauntlet-runs.")
 @result_as_json
 @settings.no_config()
@@ -70,14 +70,11 @@ def hunt(
     """
 
     from gauntlet.harness.cli.terminal import hunt_result
-    from gauntlet.harness.hunt.directory import HUNT
     from gauntlet.harness.hunt.sitting import hunt_for
 
     if seconds == math.inf:
         raise click.BadParameter("--for must be finite")
-    given = {name: value for name, value in asked.items() if value or type(value) in (int, float)}
-    if out and (out / HUNT).exists() and settings.is_from_file("target"):
-        del given["target"]  # a hunt goes on with its own
+    given = _with_the_projects_settings(asked, out)
     patch = _patch(since, given.get("target"), out) if since else None
     given |= {"coverage": True} if since else {}
     directory, search, interrupted = hunt_for(seconds, out, given, jobs, dask, fail_fast, say, not no_shrink)
@@ -88,8 +85,6 @@ def hunt(
     if findings.failed and findings.failed.total() == findings.runs:
         reason, _ = findings.failed.most_common(1)[0]
         raise _error(f"no run could be completed: {reason}", repairs)
-    target = directory.asked["given"]["target"]
-    settings.note_unread(target, settings.is_typed("target"))
     cut_short = bool(interrupted or search.broken or repairs)
     result = hunt_result.HuntResult(search, directory, page, missed, cut_short, settings.notes())
     print(result.as_json() if as_json else "\n".join(result.lines(width_of(sys.stdout))))
@@ -102,13 +97,31 @@ def hunt(
     return result.exit_code
 
 
+def _with_the_projects_settings(asked: Mapping[str, Any], out: Path | None) -> dict[str, Any]:
+    """Returns the values that the seeds do not choose. A hunt that is resumed keeps those that it has."""
+    from gauntlet.harness.hunt.directory import HUNT, read_asked
+
+    given = {name: value for name, value in asked.items() if value or type(value) in (int, float)}
+    resolved = settings.resolve_command({name: value for name, value in given.items() if name in OPTIONS})
+    target = resolved.target
+    if out and (out / HUNT).exists():
+        saved = read_asked(out)["given"]
+        target = saved["target"]
+        for name in resolved.names_from(Source.PROJECT):
+            if resolved.values[name] != saved.get(name):
+                resolved.drop([name], f"a hunt goes on with its own {OPTIONS[name].key}")
+    resolved.note_unused(Options(**resolved.values | {"target": target}))
+    settings.warn_of_cluster_settings()
+    return given | resolved.values
+
+
 def _repairs(given: Mapping[str, Any]) -> list[str]:
     """Returns a sentence for each member that the hunt's fault commands have left broken."""
     from gauntlet.harness.hunt.draw import commanded
     from gauntlet.harness.tools.undo import needing_repair
 
     spec = TargetSpec.parse(given["target"])
-    if not (spec.external and commanded(given.get("faults", "none"))):
+    if spec.features.managed or not commanded(given.get("faults", "none")):
         return []
     return [str(note) for note in needing_repair(TargetSpec.parse(spec.members).endpoints)]
 

@@ -5,12 +5,13 @@ from __future__ import annotations
 from pathlib import Path
 
 import click
-from gauntlet.harness.cli.commands.simulate import dump_option, run_one, simulated_target
+from gauntlet.harness.cli.commands.simulate import dump_option, run_one
 from gauntlet.harness.cli.help import command, option
 from gauntlet.harness.cli.options import output, result_as_json, verbose
 from gauntlet.harness.cli.values import a_file
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.rundir import COMPLETE, EPOCH_OF, RUNS, RunDirectory
+from gauntlet.harness.settings.project import simulated_target
 
 
 @command()
@@ -42,7 +43,7 @@ def replay(
     plan, _ = planned(original, stored := original.read_plan())
     if EPOCH_OF in stored:
         raise HarnessError(f"{directory} is one epoch; replay its run: {original.path.parent.parent}")
-    if not plan.spec.simulated:
+    if not plan.spec.features.virtual_time:
         raise HarnessError(f"only a simulated run replays exactly; to try this one again: {plan.command()}")
     if stored.get("state") != COMPLETE:
         raise HarnessError(f"{directory} did not run to its end; to run it again: {plan.command()}")

@@ -11,14 +11,11 @@ import click
 from gauntlet.harness.cli import settings
 from gauntlet.harness.cli.help import Wrapper
 from gauntlet.harness.cli.options import (
-    FAULTS,
     FIELDS,
     F,
-    make_plan,
     output,
     plan_options,
     result_as_json,
-    seed_option,
     verbose,
 )
 from gauntlet.harness.cli.terminal.layout import folded, near, width_of
@@ -36,26 +33,14 @@ if TYPE_CHECKING:
 YOUNG_OBJECTS = 20_000  # between two collections: most belong to calls in flight, and are no garbage yet
 
 
-def no_config(function: F) -> F:
-    return settings.no_config(settings.read_all(lambda: run), "the defaults in")(function)
-
-
 def run_options(function: F) -> F:
     """What `run` and `up` take beside the fields of a plan."""
     options = (
-        seed_option(
-            group=FAULTS, help="The same seed gives the same operations and faults. Random by default."
-        ),
         output(
             "--out",
             metavar="DIR",
             type=a_file,
             help="An empty or new folder. Else a new one in gauntlet-runs.",
-        ),
-        output(
-            "--keep-data",
-            is_flag=True,
-            help="Keep members' data after a valid run, and logs of a failed start.",
         ),
         output(
             "--ui", is_flag=True, help="Follow the run on a read-only web page, which stays until Ctrl-C."
@@ -67,7 +52,7 @@ def run_options(function: F) -> F:
         ),
         verbose,
         result_as_json,
-        no_config,
+        settings.no_config(reads_all=True),
     )
     for add in reversed(options):
         function = add(function)
@@ -94,8 +79,7 @@ def run(**values: Any) -> int:
 def run_with(
     out: Path | None, ui: bool, ui_listen: str | None, verbose: bool, as_json: bool, **values: Any
 ) -> int:
-    plan = make_plan(**settings.without_others_permissions(values))
-    settings.note_other_targets(values["target"], settings.is_typed("target"))
+    plan = settings.make_plan(values, settings.resolve_command(settings.typed(values)))
     if not (ui or ui_listen):
         return execute(plan, out, verbose, as_json)
     from gauntlet.harness.cli.terminal.live_page import live_page

@@ -5,13 +5,14 @@ from __future__ import annotations
 import math
 import secrets
 import sys
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import click
 from gauntlet.harness.cli import settings
 from gauntlet.harness.cli.help import command, option
-from gauntlet.harness.cli.options import make_plan, output, plan_options, result_as_json, verbose
+from gauntlet.harness.cli.options import FIELDS, output, plan_options, result_as_json, verbose
 from gauntlet.harness.cli.terminal import layout
 from gauntlet.harness.cli.terminal.as_json import print_json
 from gauntlet.harness.cli.terminal.layout import near, say
@@ -20,11 +21,16 @@ from gauntlet.harness.errors import HarnessError, counted
 from gauntlet.harness.plan import SIMULATED, Plan, describe_target
 from gauntlet.harness.records.rundir import RUNS, RunDirectory
 from gauntlet.harness.settings.instrumentation import goroutines_file
-from gauntlet.harness.settings.project import simulated_store
-from gauntlet.harness.settings.spec import Kind, TargetSpec
+from gauntlet.harness.settings.option import Scope
+from gauntlet.harness.settings.options import names_in
+from gauntlet.harness.settings.project import simulated_store, simulated_target
 
 FOUND, UNDECIDED = 1, 2
-
+# The options of a plan that simulated members have no use for, or that this command describes itself.
+_LEFT_OUT = (
+    *names_in(Scope.LIMIT, Scope.PERMISSION, Scope.COMMAND, Scope.RELAY),
+    *("tls", "failpoints", "toxiproxy", "keep_data", "target", "seed"),
+)
 dump_option = option(
     "--dump-at",
     metavar="TIME",
@@ -48,22 +54,7 @@ dump_option = option(
     defaults=SIMULATED,
     help="simulated, simulated:etcd:VERSION or simulated:etcd:/path/to/checkout.",
 )
-@plan_options("auth", "unattended", "coverage", "strict", "avoid", defaults=SIMULATED)
-@plan_options("mutant", "nodes", "shared", "flags", "env", "workload", "checks", defaults=SIMULATED)
-@plan_options("duration", "epoch", "until", "calls", "rate", "clients", "keys", "timeout", defaults=SIMULATED)
-@plan_options(
-    "faults",
-    "phases",
-    "episodes",
-    "only",
-    "left_out",
-    "allow_missing_faults",
-    "known",
-    "bugs_of",
-    "profile",
-    defaults=SIMULATED,
-)
-@plan_options("fault_scale", "lock_delays", "interleaving", defaults=SIMULATED)
+@plan_options(*(name for name in FIELDS if name not in _LEFT_OUT), defaults=SIMULATED)
 @output("--out", metavar="DIR", type=a_file, default=RUNS, help="Where findings go, and the run of --seed.")
 @verbose
 @result_as_json
@@ -77,7 +68,6 @@ def simulate(
     jobs: int | None,
     story: bool,
     dump_at: tuple[float, ...],
-    target: str,
     out: Path,
     verbose: bool,
     as_json: bool,
@@ -102,10 +92,11 @@ def simulate(
         raise click.BadParameter("--story is for one run: name it with --seed")
     if seed is None and (dump_at or values["coverage"]):
         raise click.BadParameter("--dump-at and --coverage are for one run: name it with --seed")
-    settings.note_unread(target, settings.is_typed("target"))
-    if settings.is_from_file("target"):
-        target = simulated_store(target)
-    plan = make_plan(target=simulated_target(target), **values)
+    resolved = settings.resolve_command(settings.typed(values))
+    if target := resolved.settings.get("target"):
+        simulated = simulated_store if target.is_default else simulated_target
+        resolved.settings["target"] = replace(target, value=simulated(target.value))
+    plan = settings.make_plan(values, resolved)
     if seed is not None:
         return run_one(with_seed(plan, seed), out, story, dump_at, verbose, as_json=as_json)
     begin = secrets.randbelow(2**31) if first is None else first
@@ -128,6 +119,7 @@ def simulate(
                 "findings": findings,
                 "known_bugs": known_bugs,
                 "tested": found.tested,
+                "passed_over": settings.notes(),
             }
         )
         return FOUND if found.counting else UNDECIDED * found.proves_little
@@ -155,18 +147,6 @@ def simulate(
     return UNDECIDED if found.proves_little else 0
 
 
-def simulated_target(text: str) -> str:
-    """Where everything is simulated, `simulated:` may be left out."""
-    spec = TargetSpec.parse(text)
-    if spec.kind is Kind.ETCD and not spec.proxy:
-        return f"{Kind.SIMULATED}:{text}"
-    if spec.mistake or not spec.simulated:
-        raise HarnessError(
-            spec.mistake or f"--target {text} cannot be simulated; use simulated or simulated:etcd:VERSION"
-        )
-    return text
-
-
 def run_one(
     plan: Plan,
     out: Path,
@@ -189,7 +169,9 @@ def run_one(
         def say(self, message: str) -> None:
             print(message, flush=True, file=sys.stderr if as_json else sys.stdout)
 
-    if dump_at and not (plan.spec.etcds and all(0 <= seconds < math.inf for seconds in dump_at)):
+    if dump_at and not (
+        plan.spec.features.controls_goroutines and all(0 <= seconds < math.inf for seconds in dump_at)
+    ):
         raise click.BadParameter("--dump-at takes a time from 0 on, and needs --target simulated:etcd:...")
     teller = Teller()
     teller.story, teller.dump_at, teller.verbose = story, dump_at, verbose or story

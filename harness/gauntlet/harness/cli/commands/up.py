@@ -7,11 +7,13 @@ from typing import Any
 from gauntlet.harness.cli.commands.run import run_options, run_with
 from gauntlet.harness.cli.help import command
 from gauntlet.harness.cli.options import FIELDS, plan_options
-from gauntlet.harness.plan import FOR_APPLICATIONS, OF_A_COMMAND
+from gauntlet.harness.plan import FOR_APPLICATIONS
+from gauntlet.harness.settings.option import Scope
+from gauntlet.harness.settings.options import names_in
 
 
 @command()
-@plan_options(*(name for name in FIELDS if name not in (*OF_A_COMMAND, *FOR_APPLICATIONS)))
+@plan_options(*(name for name in FIELDS if name not in (*names_in(Scope.COMMAND), *FOR_APPLICATIONS)))
 @plan_options("workload", show_default="none")
 @plan_options("duration", show_default="until Ctrl-C")
 @run_options

@@ -61,7 +61,7 @@ class HuntResult:
             report = directory.folder(finding) / REPORT
             yield f"  {near(page if (page := report.with_suffix('.html')).exists() else report)}"
             yield command(_command(finding), width, "  ", "    ")
-            if finding.example.plan.spec.simulated_etcd and finding.example.directory:
+            if finding.example.plan.spec.features.controls_goroutines and finding.example.directory:
                 yield f"  gauntlet replay {shlex.quote(str(near(finding.example.directory)))}"
         known = [f"{each.symptom} ({each.times})" for each in findings if each.symptom.known]
         if known and not search.strict:

@@ -21,7 +21,6 @@ from gauntlet.harness.cli.terminal.layout import near
 from gauntlet.harness.engine.observer import Observer, View
 from gauntlet.harness.errors import printable
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.settings.spec import Kind
 from gauntlet.harness.text.redaction import redact
 from rich.console import Console, Group
 from rich.live import Live
@@ -117,7 +116,7 @@ class Display(Observer):
     def standing(self, variables: Mapping[str, str]) -> None:
         self.announce("the cluster is up; press Ctrl-C for the verdict")
         for name, value in variables.items():
-            if not (self.view.plan.foreign and name == "ETCDCTL_PASSWORD"):  # that one is the user's
+            if self.view.plan.spec.features.managed or name != "ETCDCTL_PASSWORD":  # else it is the user's
                 self.announce(f"export {name}={shlex.quote(value)}")
 
     def say(self, message: str) -> None:
@@ -215,8 +214,7 @@ class LiveDisplay(Display):
 
 def title(plan: Plan) -> str:
     members = f"{plan.nodes} member{'s' if plan.nodes > 1 else ''}"
-    alone = plan.spec.kind is Kind.COMMAND and "{cluster}" not in plan.target
-    cluster = plan.target if plan.foreign or alone else f"{plan.target}, {members}"
+    cluster = plan.target if plan.why_unused("nodes") else f"{plan.target}, {members}"
     if plan.mutant:
         cluster += f", mutant {plan.mutant}"
     return f"{plan.load} on {cluster}; faults {plan.phases or plan.faults}; seed {plan.seed}"

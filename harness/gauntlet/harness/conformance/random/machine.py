@@ -257,7 +257,7 @@ def run_random(
 ) -> Found:
     """About so many steps on both targets, or fewer when a difference is found; then its shortest form."""
     for spec in (target, against):
-        if TargetSpec.parse(spec).external:
+        if not TargetSpec.parse(spec).features.managed:
             raise TargetSpecError(f"{spec}: random steps delete everything; give a target that we start")
     arenas = (
         Arena(target, directory / "target", toxiproxy),

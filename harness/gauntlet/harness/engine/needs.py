@@ -1,0 +1,112 @@
+"""What the workloads and faults of a run need of its cluster, and which of that they do not get."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
+
+from gauntlet.harness.engine.fault_choice import named_faults
+from gauntlet.harness.engine.stimuli import faults_named
+from gauntlet.harness.faults import parse_faults
+from gauntlet.harness.faults.disaster import Disaster
+from gauntlet.harness.faults.fault import Fault
+from gauntlet.harness.faults.machine import Crowd, TornFile
+from gauntlet.harness.faults.recovery import SnapshotRecovery
+from gauntlet.harness.plan import DEFAULT, FaultUnavailable, NotPossible, Plan
+from gauntlet.harness.provision.cluster import lacks
+from gauntlet.harness.provision.needs import ALL_LINKS, Needs
+from gauntlet.harness.targets.base import NETWORK, PACKETS, PEER_NETWORK, PEER_PACKETS, Target
+from gauntlet.harness.targets.links import CLIENT, PEER
+from gauntlet.harness.text.redaction import redact
+from gauntlet.workloads.registry import BUILT_IN
+from gauntlet.workloads.workload import Swarm, Workload
+
+GROWN: Final = 5  # members, where a workload or a fault adds some
+_REMEDY: Final = "name it in the test's mark, or in the settings that start the cluster"
+
+
+class UnmetNeed(NamedTuple):
+    """`of_the_user`: a user's own class declared it. Built-in classes only test less without theirs."""
+
+    sentence: str
+    of_the_user: bool
+
+
+def needs_of_workload(workload: type[Workload], seed: int) -> Needs:
+    return Needs(flags=tuple(workload.flags(Swarm(seed))), spares=workload.spares)
+
+
+def needs_of_fault(fault: type[Fault]) -> Needs:
+    links: set[str] = set()
+    if issubclass(fault, Disaster) or not _is_built_in(fault):  # a user's fault may break any link
+        links.update(ALL_LINKS)
+    if fault.needs in (NETWORK, PACKETS):
+        links.add(CLIENT)
+    if fault.needs in (PEER_NETWORK, PEER_PACKETS) or issubclass(fault, SnapshotRecovery):
+        links.add(PEER)
+    return Needs(
+        flags=tuple(fault.flags),
+        spares=fault.spares,
+        short_log=issubclass(fault, SnapshotRecovery | TornFile),
+        few_files=issubclass(fault, Crowd),
+        links=frozenset(links),
+    )
+
+
+def needs_of_run(plan: Plan, workloads: Sequence[type[Workload]], faults: Sequence[type[Fault]]) -> Needs:
+    """Returns what these workloads and faults need together."""
+    needs = _needs_of_any_seed(plan)
+    for fault in dict.fromkeys(faults):
+        needs |= needs_of_fault(fault)
+    for workload in dict.fromkeys(workloads):
+        needs |= needs_of_workload(workload, plan.seed)
+    if needs.spares:
+        needs |= Needs(spares=GROWN - plan.nodes)
+    if plan.relayed or plan.spec.features.behind_proxy or plan.toxiproxy != DEFAULT.toxiproxy:
+        needs |= Needs(links=ALL_LINKS)
+    return needs
+
+
+def _needs_of_any_seed(plan: Plan) -> Needs:
+    """The length of the log and the limit of files depend on the faults that are asked for, drawn or not."""
+    if plan.phases:
+        return Needs(short_log=True, few_files=True)
+    needs = Needs()
+    for fault in faults_named(plan) if plan.episodes else parse_faults(plan.faults):
+        needs |= needs_of_fault(fault)
+    return Needs(short_log=needs.short_log, few_files=needs.few_files)
+
+
+def unmet_needs(
+    plan: Plan, target: Target, workloads: Sequence[type[Workload]], faults: Sequence[type[Fault]]
+) -> Iterator[UnmetNeed]:
+    """Yields what the run has to do without.
+
+    Raises NotPossible where a running cluster has no spare members for a built-in workload or a named
+    built-in fault, because those would do nothing.
+    """
+    for workload in dict.fromkeys(workloads):
+        needs = needs_of_workload(workload, plan.seed)
+        if lacking := lacks(target, needs):
+            sentence = redact(f"the workload {workload.name()} {lacking}")
+            if workload in BUILT_IN and _started_without_spares(target, needs):
+                raise NotPossible(f"{sentence}; {_REMEDY}")
+            declared = workload.spares or not workload.flags.__module__.startswith("gauntlet.workloads.")
+            yield UnmetNeed(sentence, bool(declared) and workload not in BUILT_IN)
+    for fault in dict.fromkeys(faults):
+        needs = needs_of_fault(fault)
+        if lacking := lacks(target, needs):
+            sentence = redact(f"the fault {fault.name()} {lacking}")
+            is_named = plan.phases or plan.episodes or fault.name() in named_faults(plan)
+            is_required = is_named and _is_built_in(fault) and not plan.allow_missing_faults
+            if is_required and _started_without_spares(target, needs):
+                raise FaultUnavailable(f"{sentence}; {_REMEDY}")
+            yield UnmetNeed(sentence, not _is_built_in(fault))
+
+
+def _started_without_spares(target: Target, needs: Needs) -> bool:
+    return target.spec.features.managed and target.options.spares < needs.spares
+
+
+def _is_built_in(fault: type[Fault]) -> bool:
+    return fault.__module__.startswith("gauntlet.harness.faults.")

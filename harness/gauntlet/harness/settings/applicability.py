@@ -1,0 +1,66 @@
+"""Which options a target excludes, and which make no difference to it."""
+
+from __future__ import annotations
+
+from gauntlet.harness.errors import unknown
+from gauntlet.harness.settings.option import Scope
+from gauntlet.harness.settings.options import MUTANTS, Options, names_in
+from gauntlet.harness.settings.spec import Kind, TargetSpec
+
+ONLY_EXTERNAL = "it is for --target endpoints:..."
+
+
+def conflict(options: Options) -> str | None:
+    """Returns a sentence about an option that cannot go with the target, or None."""
+    spec = TargetSpec.parse(options.target)
+    if options.credentials and not spec.external:
+        return "--credentials is for --target endpoints:..., whose members are not ours"
+    if (options.tls or options.auth) and spec.external:
+        return f"--{'tls' if options.tls else 'auth'} is for members that Gauntlet starts"
+    if options.tls and spec.simulated:
+        return "--tls is for members that are processes, not for --target simulated"
+    if options.tls and spec.own_class and not spec.features.takes_tls:
+        return f"--tls: {why_unused(options, 'tls')}"
+    if options.failpoints and (options.mutant or not spec.local):
+        return "--failpoints is for --target reference, etcd:... and command:..., without a mutant"
+    if options.mutant and options.mutant not in MUTANTS:
+        return unknown("mutant", options.mutant, MUTANTS)
+    if options.mutant and (spec.kind not in (Kind.REFERENCE, Kind.SIMULATED) or spec.etcds):
+        return "--mutant is for Gauntlet's own node: --target reference or simulated"
+    return None
+
+
+def why_unused(options: Options, name: str) -> str:
+    """Returns why this option makes no difference beside the others, or an empty text if it does."""
+    spec = TargetSpec.parse(options.target)
+    if name == "flags" and spec.proxy:  # some are the proxy's own
+        return ""
+    if reason := why_target_ignores(spec, name):
+        return reason
+    if options.episodes:
+        has_built_in_faults = options.faults != "none" and ":" not in options.faults
+        of_a_schedule = name in ("duration", "left_out", "allow_missing_faults", "fault_scale")
+        if of_a_schedule or (name == "faults" and has_built_in_faults):
+            return "--episode decides about the faults and the time"
+    if options.phases and name in ("faults", "left_out", "allow_missing_faults"):
+        return "--plan says what the faults are"
+    return ""
+
+
+def why_target_ignores(spec: TargetSpec, name: str) -> str:
+    """Returns why the members of this target cannot be given the option, or an empty text if they can."""
+    features = spec.features
+    if spec.external:
+        return "Gauntlet does not start these members" if name in ("nodes", "flags", "env", "tls") else ""
+    if name in names_in(Scope.LIMIT, Scope.PERMISSION) and name != "prefix":
+        return ONLY_EXTERNAL
+    if spec.own_class:
+        accepted = {"flags": features.takes_flags, "env": features.takes_env, "tls": features.takes_tls}
+        return "" if accepted.get(name, True) else f"{spec.own_class} does not list {name} in `accepts`"
+    if name == "flags" and not features.takes_flags:
+        return "the command has no {flags}"
+    if name == "nodes" and not features.takes_flags and "{cluster}" not in spec.argument:
+        return "a command without {cluster} or {flags} is one member"
+    if name == "toxiproxy" and spec.simulated:
+        return "the simulator has a network of its own"
+    return ""

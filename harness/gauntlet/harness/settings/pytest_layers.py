@@ -1,0 +1,261 @@
+"""The layers of settings that count for a test, for a campaign, and for the conformance cases.
+
+For a test they are the project's table, pytest's settings, the command line and the marks, in rising
+precedence. --gauntlet-override-marks puts the command line last.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+from argparse import ArgumentParser
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, Final
+
+import pytest
+from gauntlet.harness.settings.config import Config, ConfigError, read_config, shown
+from gauntlet.harness.settings.option import Option, Paths, Scope
+from gauntlet.harness.settings.options import OPTIONS, names_in
+from gauntlet.harness.settings.project import (
+    USE_STORE,
+    check_table,
+    parse_in_file,
+    project_layers,
+    pytest_files,
+    pytest_settings,
+    store_of,
+    target_from,
+    target_variable,
+    unread_pytest_target,
+    unread_pytest_targets,
+)
+from gauntlet.harness.settings.pytest_options import (
+    PLAN_OPTIONS,
+    ini_name,
+    ini_value,
+    option_name,
+    setting,
+    typed_value,
+)
+from gauntlet.harness.settings.resolve import Resolved, Setting, Source, from_code, resolve
+
+_OF_A_MARK: Final = "of a mark"
+_FOR_CONFORMANCE: Final = (*names_in(Scope.STORE, Scope.LIMIT, Scope.PERMISSION), "toxiproxy", "seed")
+
+
+def for_test(config: pytest.Config, item: pytest.Item | None = None) -> Resolved:
+    """Returns the settings of a test. Without an item, they are those of a test that has no mark."""
+    default_target = typed_value(config, "target") or _own_target(config)
+    layers = [*project_layers(project_table(config)), _ini_layer(config, default_target), target_variable()]
+    typed = _typed_layer(config, default_target)
+    if item is None:
+        return resolve([*layers, typed])
+    layers.append(_unread_files(item))
+    marks = _marks(item)
+    if not setting(config, "override_marks"):
+        return resolve([*layers, typed, *_mark_layers(marks, None)])
+    # A mark's permission was meant for the target that the test would have had without the command line.
+    intended = _own_target(config) or OPTIONS["target"].default
+    for mark in marks:
+        intended = mark.get("target", intended)
+    return resolve([*layers, *_mark_layers(marks, intended), typed])
+
+
+def for_campaign(item: pytest.Item, values: Mapping[str, Any]) -> Resolved:
+    """Returns the settings of a campaign, where `values` are those of the mark gauntlet_seeds."""
+    config = item.config
+    for_runs = [*_ini_layer(config, None), *_typed_layer(config, None)]
+    for mark in _marks(item):
+        for_runs += from_code(mark, "of the mark gauntlet")
+    unread = [replace(given, unread="that does not apply to gauntlet_campaign") for given in for_runs]
+    unread += [*target_variable(), *_unread_files(item)]
+    resolved = resolve([*project_layers(project_table(config)), unread, from_code(values, _OF_A_MARK)])
+    resolved.drop(["seed"], "a campaign takes its seeds from `first` and `count`")
+    resolved.drop(["keep_data"], "a campaign keeps no runs")
+    return resolved
+
+
+def for_conformance(config: pytest.Config) -> Resolved:
+    """Returns the settings of the conformance cases.
+
+    Their target is --gauntlet-target, the variable GAUNTLET_TARGET, the project's `store` or the node.
+    """
+    variable = target_variable(reads_it=True)
+    default_target = typed_value(config, "target") or (variable[0].value if variable else _own_target(config))
+    ini = _ini_layer(config, default_target)
+    resolved = resolve(
+        [
+            *project_layers(check_table(read_config(config.invocation_params.dir))),
+            unread_pytest_targets(read=config.inipath if ini else None),
+            [replace(given, unread=USE_STORE) if given.name == "target" else given for given in ini],
+            variable,
+            _typed_layer(config, default_target),
+        ]
+    )
+    resolved.keep_only(_FOR_CONFORMANCE, "that does not apply to the conformance cases")
+    return resolved
+
+
+def _marks(item: pytest.Item) -> list[Mapping[str, Any]]:
+    """Returns the arguments of the test's marks, the closest last."""
+    return [mark.kwargs for mark in item.iter_markers("gauntlet")][::-1]
+
+
+def _mark_layers(marks: Sequence[Mapping[str, Any]], target: str | None) -> list[list[Setting]]:
+    """A permission is for the target of its mark, or else of a mark further out, or else for `target`."""
+    layers = []
+    for mark in marks:
+        target = mark.get("target", target)
+        layers.append(from_code(mark, _OF_A_MARK, target))
+    return layers
+
+
+def _ini_layer(config: pytest.Config, default_target: str | None) -> list[Setting]:
+    folder = config.inipath.parent if config.inipath else Path.cwd()
+    place = f"in {shown(config.inipath)}" if config.inipath else ""
+    layer = []
+    for name, option in PLAN_OPTIONS.items():
+        if (given := ini_value(config, name)) is None:
+            continue
+        try:
+            value = parse_in_file(option, _texts(option, given), folder)
+        except ValueError as error:
+            if typed_value(config, name) is not None:
+                continue
+            raise ConfigError(f"{ini_name(name)} {error}") from None
+        if option.paths in (Paths.FILE, Paths.NAME_OR_FILE) and os.path.isfile(value):
+            value = os.path.abspath(value)  # a test may change the working directory before it runs
+        targets = _given_for(config, name, default_target, by_option=False)
+        layer.append(Setting(name, value, Source.PYTEST_FILE, ini_name(name), place, targets))
+    return layer
+
+
+def _typed_layer(config: pytest.Config, default_target: str | None) -> list[Setting]:
+    layer = []
+    for name, option in PLAN_OPTIONS.items():
+        given = typed_value(config, name)
+        if given is None or (given == "" and option.scope is Scope.STORE):  # as from an unset shell variable
+            continue
+        targets = _given_for(config, name, default_target, by_option=True)
+        value = option.parse(_texts(option, given))
+        layer.append(Setting(name, value, Source.COMMAND_LINE, option_name(name), given_for=targets))
+    return layer
+
+
+def _texts(option: Option, given: object) -> list[str]:
+    """Returns the items of a value. In text, a repeatable option has one on each line."""
+    if isinstance(given, list):
+        return [str(item) for item in given]
+    if not option.is_repeated:
+        return [str(given)]
+    if option.commas:
+        return str(given).split()
+    return [line.strip() for line in str(given).splitlines() if line.strip()]
+
+
+def _unread_files(item: pytest.Item) -> list[Setting]:
+    """Returns the settings in the files around a test that pytest did not read."""
+    config, test_file = item.config, Path(item.location[0])
+    layer = unread_pytest_targets(config.rootpath, config.inipath)
+    nearest = read_config((config.rootpath / test_file).resolve().parent)
+    if nearest.path and nearest.path != project_table(config).path:
+        for given in project_layers(nearest)[0]:
+            layer.append(replace(given, unread="it is below pytest's root directory"))
+    folders = [config.rootpath / folder for folder in test_file.parents if ".." not in folder.parts]
+    for path, values in pytest_files(folders):
+        for key, value in values.items():
+            if path == config.inipath or key == ini_name("out") or config.getoption(key, None) is not None:
+                continue
+            if key == ini_name("target"):
+                layer.append(unread_pytest_target(path, str(value)))
+            else:
+                why = "pytest did not read that file"
+                layer.append(Setting(key, value, Source.PYTEST_FILE, key, f"in {shown(path)}", unread=why))
+    return layer
+
+
+def _own_target(config: pytest.Config) -> str | None:
+    """Returns the target in pytest's settings, or else the project's store."""
+    if target := ini_value(config, "target"):
+        folder = config.inipath.parent if config.inipath else Path.cwd()
+        return target_from(folder, ",".join(_texts(OPTIONS["target"], target)))
+    return store_of(project_table(config))
+
+
+def _given_for(
+    config: pytest.Config, name: str, default_target: str | None, by_option: bool
+) -> tuple[str, ...]:
+    """Returns `Setting.given_for`. A permission without a target beside it is for `default_target`."""
+    if OPTIONS[name].scope is not Scope.PERMISSION:
+        return ()
+    target = _target_beside(config, name, by_option) or default_target
+    return (target,) if target else ()
+
+
+def _target_beside(config: pytest.Config, name: str, by_option: bool) -> str | None:
+    """Returns the target that is named in the place where this permission is given.
+
+    pytest joins the file's `addopts`, PYTEST_ADDOPTS, the arguments and any @FILE among them into one command
+    line, and lets `-o` replace single settings of the file. So the target that it ends up with may be from
+    another place.
+    """
+    typed = list(map(str, config.invocation_params.args))
+    addopts = _expanded(config, config.getini("addopts"))
+
+    def turned_on_in(arguments: Sequence[str]) -> bool:
+        if by_option:
+            return any(argument.partition("=")[0] == option_name(name) for argument in arguments)
+        return any(f"{ini_name(name)}=" in argument for argument in arguments)
+
+    without_a_target = None if by_option else _own_target(config)
+    if turned_on_in(typed):
+        return without_a_target
+    for place in (
+        [argument for argument in typed if argument.startswith("@")],
+        shlex.split(os.environ.get("PYTEST_ADDOPTS", "")),
+    ):
+        if turned_on_in(arguments := _expanded(config, place)):
+            return _target_among(config, arguments) or without_a_target
+    if turned_on_in(addopts):
+        return _target_among(config, addopts) or _target_of_the_file(config) or without_a_target
+    if by_option:
+        return None
+    return _target_of_the_file(config) or _target_among(config, addopts) or without_a_target
+
+
+def _expanded(config: pytest.Config, arguments: Sequence[str]) -> list[str]:
+    """Returns the arguments with the lines of each @FILE in its place."""
+    expanded = []
+    for argument in arguments:
+        if argument.startswith("@") and (file := config.invocation_params.dir / argument[1:]).is_file():
+            expanded += _expanded(config, os.fsdecode(file.read_bytes()).splitlines())
+        else:
+            expanded.append(argument)
+    return expanded
+
+
+def _target_among(config: pytest.Config, arguments: Sequence[str]) -> str | None:
+    """Returns the target of --gauntlet-target, or else of `-o gauntlet_target=`."""
+    parser = ArgumentParser(add_help=False, allow_abbrev=False)
+    parser.add_argument(option_name("target"), dest="target")
+    parser.add_argument("-o", "--override-ini", dest="settings", action="append", default=[])
+    given = parser.parse_known_args(arguments)[0]
+    settings = dict(text.partition("=")[::2] for text in given.settings)
+    if not given.target and (target := settings.get("gauntlet_target")):
+        return target_from(config.rootpath, target)
+    return str(given.target) if given.target else None
+
+
+def _target_of_the_file(config: pytest.Config) -> str | None:
+    """Returns what `_own_target` would if no `-o` replaced it."""
+    if config.inipath and (target := pytest_settings(config.inipath).get("gauntlet_target")):
+        return target_from(config.inipath.parent, str(target))
+    return store_of(project_table(config))
+
+
+def project_table(config: pytest.Config) -> Config:
+    """[tool.gauntlet], from pytest's root upwards, or else from where it was started. HarnessError."""
+    found = read_config(config.rootpath)
+    return check_table(found if found.path else read_config(config.invocation_params.dir))

@@ -1,0 +1,214 @@
+"""Combines the settings of several places into one value for each option. Every entry point uses this.
+
+Rules:
+1. Places come in layers, and a later layer wins. `faults` and `phases` exclude each other, so either
+   replaces both.
+2. A permission that was given beside a target holds only for that target, or for some of its endpoints.
+3. A limit that was given beside a target holds wherever one of that target's endpoints is used.
+4. A setting that does not apply gets a sentence that says why. A default that the user has replaced on
+   purpose needs none.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from typing import Any, Final
+
+from gauntlet.harness.settings.applicability import ONLY_EXTERNAL, why_unused
+from gauntlet.harness.settings.option import Scope
+from gauntlet.harness.settings.options import OPTIONS, Options, names_in
+from gauntlet.harness.settings.spec import TargetSpec
+from gauntlet.harness.text.redaction import redact
+
+EXCLUDED: Final = "the command line excludes that"
+_ALTERNATIVE: Final = {"faults": "phases", "phases": "faults"}
+
+
+class Source(Enum):
+    PROJECT = auto()
+    PYTEST_FILE = auto()
+    VARIABLE = auto()
+    COMMAND_LINE = auto()
+    CODE = auto()  # a mark, or the arguments of a call
+
+
+@dataclass(frozen=True, slots=True)
+class Setting:
+    """One value, as one place gives it."""
+
+    name: str
+    """The field of `Options`."""
+    value: Any
+    source: Source
+    key: str
+    """How that place spells the name, such as `--gauntlet-plan`."""
+    place: str = ""
+    """The words that follow the key in a message, such as `in pyproject.toml`."""
+    given_for: tuple[str, ...] = ()
+    """The targets beside which it was given. If there are none, it holds for any."""
+    unread: str = ""
+    """Why the entry point does not read it, if it does not."""
+    only_external: bool = False
+    """Whether it leaves the clusters that Gauntlet starts alone."""
+
+    @property
+    def is_default(self) -> bool:
+        """Whether it stands in a file, and so was not chosen for this command or test."""
+        return self.source in (Source.PROJECT, Source.PYTEST_FILE)
+
+
+@dataclass(slots=True)
+class Resolved:
+    """The settings that count, by name, and the others with their reasons."""
+
+    settings: dict[str, Setting] = field(default_factory=dict)
+    passed_over: list[tuple[Setting, str]] = field(default_factory=list)
+
+    @property
+    def values(self) -> dict[str, Any]:
+        return {name: setting.value for name, setting in self.settings.items()}
+
+    @property
+    def target(self) -> str:
+        return str(self.values.get("target", OPTIONS["target"].default))
+
+    def names_from(self, source: Source) -> list[str]:
+        return [name for name, setting in self.settings.items() if setting.source is source]
+
+    def drop(self, names: Iterable[str], why: str) -> None:
+        """Passes over those of the named settings that count so far."""
+        for name in list(names):
+            if name in self.settings:
+                self.passed_over.append((self.settings.pop(name), why))
+
+    def keep_only(self, names: Collection[str], why: str) -> None:
+        self.drop((name for name in self.settings if name not in names), why)
+
+    def note_unused(self, *clusters: Options) -> None:
+        """Notes the settings that make no difference to any of the clusters that were made of them."""
+        for name, setting in self.settings.items():
+            reasons = [why_unused(options, name) for options in clusters]
+            if all(reasons) and getattr(clusters[0], name) != OPTIONS[name].default:
+                self.passed_over.append((setting, reasons[0]))
+
+    def notes(self, *scopes: Scope) -> list[str]:
+        """Returns sentences that say what was passed over: everything, or the options of these scopes."""
+        keys: dict[tuple[str, str], list[str]] = {}
+        for setting, why in self.passed_over:
+            if not scopes or setting.name in names_in(*scopes):
+                keys.setdefault((setting.place, why), []).append(setting.key)
+        sentences = []
+        for (place, why), named in keys.items():
+            subject = f"{', '.join(dict.fromkeys(named))} {place}".rstrip()
+            sentences.append(f"passed over {subject}: {why}")
+        return sentences
+
+
+def from_code(values: Mapping[str, Any], place: str = "", given_for: str | None = None) -> list[Setting]:
+    """Returns a layer of keyword arguments. Its permissions hold only for `given_for`, if that is a target."""
+    layer = []
+    for name, value in values.items():
+        targets = (given_for,) if given_for and name in names_in(Scope.PERMISSION) else ()
+        layer.append(Setting(name, value, Source.CODE, name, place, targets))
+    return layer
+
+
+def resolve(layers: Sequence[Sequence[Setting]], other_targets: Sequence[str] = ()) -> Resolved:
+    """Applies the rules above. `other_targets` get the same values, as in a comparison."""
+    targets = [_target(layers), *other_targets]
+    resolved = Resolved()
+    not_applied: list[tuple[Setting, str]] = []
+    for layer in layers:
+        applied = {}
+        for setting in layer:
+            if why := setting.unread or _why_not_for(setting, targets):
+                not_applied.append((setting, why))
+            else:
+                applied[setting.name] = setting
+        for name, later in applied.items():
+            for replaced in (name, _ALTERNATIVE.get(name, name)):
+                earlier = resolved.settings.pop(replaced, None)
+                if earlier and (why := _why_replaced(earlier, later)):
+                    not_applied.append((earlier, why))
+        resolved.settings |= applied
+    for setting, why in not_applied:
+        if _is_missed(setting, resolved):
+            resolved.passed_over.append((setting, why))
+    return resolved
+
+
+def _target(layers: Sequence[Sequence[Setting]]) -> str:
+    target = OPTIONS["target"].default
+    for layer in layers:
+        for setting in layer:
+            if setting.name == "target" and not setting.unread:
+                target = setting.value
+    return str(target)
+
+
+def _why_not_for(setting: Setting, targets: Sequence[str]) -> str:
+    """Returns why a limit or a permission does not hold for these targets, or an empty text if it does."""
+    external = [target for target in targets if TargetSpec.parse(target).external]
+    if setting.only_external and not external:
+        return ONLY_EXTERNAL
+    if not (setting.given_for and setting.value):
+        return ""
+    if OPTIONS[setting.name].scope is Scope.LIMIT:
+        others = [] if _addresses(targets) & _addresses(setting.given_for) else external
+    else:
+        others = [target for target in external or targets if not _is_part_of(target, setting.given_for)]
+    if others:
+        return f"it does not carry over to another target, {redact(others[0])}"
+    return ""
+
+
+def _addresses(targets: Iterable[str]) -> set[str]:
+    """Returns the `HOST:PORT`s of the external clusters among the targets."""
+    addresses: set[str] = set()
+    for spec in map(TargetSpec.parse, targets):
+        if spec.external:
+            with suppress(ValueError):  # which is reported when the target is created
+                addresses.update(spec.endpoints)
+    return addresses
+
+
+def _is_part_of(target: str, clusters: Sequence[str]) -> bool:
+    """Some of a cluster's endpoints, in any order, are still that cluster.
+
+    They have to be spelled alike, so that a password for https:// is never sent to http://.
+    """
+    spec = TargetSpec.parse(target)
+    for cluster in map(TargetSpec.parse, clusters):
+        if (
+            spec.external
+            and cluster.external
+            and {*spec.argument.split(",")} <= {*cluster.argument.split(",")}
+        ):
+            return True
+    return target in clusters
+
+
+def _why_replaced(earlier: Setting, later: Setting) -> str:
+    """Returns the reason to tell the user, or an empty text where replacing a value is what they expect."""
+    if earlier.source is Source.COMMAND_LINE and later.source is Source.CODE:
+        return f"a mark overrides {earlier.key}; --gauntlet-override-marks reverses that"
+    if earlier.source is Source.PROJECT and earlier.name != later.name:
+        return EXCLUDED
+    if earlier.name == "target" and later.is_default:
+        return f"`{later.key}` comes first"
+    return ""
+
+
+def _is_missed(setting: Setting, resolved: Resolved) -> bool:
+    """Returns whether the user would have got something else if this setting had applied."""
+    if setting.name == "target" and setting.value == resolved.target:
+        return False
+    winner = resolved.settings.get(setting.name)
+    if winner is None:
+        return True
+    if winner.value == setting.value:
+        return False
+    return winner.is_default or setting.source in (Source.COMMAND_LINE, Source.CODE)
