@@ -15,13 +15,13 @@ from gauntlet.harness.settings.applicability import conflict, why_unused
 from gauntlet.harness.settings.config import applies_here, seconds
 from gauntlet.harness.settings.instrumentation import NONE
 from gauntlet.harness.settings.member_settings import PlannedSettings
-from gauntlet.harness.settings.option import Scope
+from gauntlet.harness.settings.option import Scope, as_typed
 from gauntlet.harness.settings.options import DEFAULT_FAULTS as DEFAULT_FAULTS
 from gauntlet.harness.settings.options import MUTANTS as MUTANTS
 from gauntlet.harness.settings.options import OPTIONS, Options, names_in
 from gauntlet.harness.settings.options import option_of as option_of
 from gauntlet.harness.settings.spec import TargetSpec
-from gauntlet.harness.settings.terms import Terms, as_typed, chosen_prefix
+from gauntlet.harness.settings.terms import Terms, chosen_prefix
 from gauntlet.harness.text.redaction import REDACTED, redact, redact_arguments, remember_arguments
 
 if TYPE_CHECKING:

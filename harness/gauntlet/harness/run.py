@@ -134,6 +134,7 @@ class RunResult(Watched):
         if parts := self.record.parts:
             told += [printable(f"{name} {word}: {part.summary}") for name, word, part in parts.listed()]
             told += self.last_output
+        told += map(printable, self.record.setup_notes)
         told += ["", f"target: {self.tested}", f"report: {self.report}", f"repeat: {self.command}"]
         told += map(printable, self.directory.read_plan().get("unmet_needs", ()))
         return "\n".join([*told, *map(printable, self.record.caveats)])

@@ -74,7 +74,7 @@ class UnmetNeedWarning(UserWarning, HarnessError):
 
 class _TestObserver(Observer):
     def unmet_need(self, sentence: str, of_the_user: bool) -> None:
-        """Built-in workloads draw their flags by the seed, so a warning would fail strict suites at random."""
+        """Built-in workloads draw their flags, so a warning would fail strict suites at random."""
         if of_the_user:
             warnings.warn(UnmetNeedWarning(sentence), stacklevel=1)
         else:

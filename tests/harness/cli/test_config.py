@@ -87,7 +87,7 @@ def test_the_command_that_repeats_a_run_needs_no_file(planned: Planned) -> None:
         ("[tool.gauntlet]\nfaults = 'kil'", "did you mean kill?"),
         (
             "[tool.gauntlet]\nnodes = 'three'",
-            "Invalid value for '--nodes': 'three' is not a whole number (in ",
+            "pyproject.toml: nodes takes a whole number, not 'three'",
         ),
         ("[tool.gauntlet\n", "cannot read"),
         ("# caf\udce9", "save the file as UTF-8"),

@@ -55,11 +55,6 @@ def test_values(line, name, value):
     assert parsed(line)[name] == value
 
 
-def test_units_in_the_project_file(tmp_path):
-    (tmp_path / "pyproject.toml").write_text('[tool.gauntlet]\nduration = "1m30s"\ntimeout = 2')
-    assert parsed("run").items() >= {("duration", 90), ("timeout", 2)}
-
-
 def test_a_list_from_the_environment(monkeypatch):
     monkeypatch.setenv("ETCDCTL_ENDPOINTS", "a:1, b:2")
     assert parsed("ui")["endpoints"] == "a:1,b:2"

@@ -105,6 +105,12 @@ def test_values_as_on_the_command_line_still_work(planned):
     assert (plan.nodes, plan.keys, plan.rate, plan.bugs_of, plan.known) == (5, 2, 7, "3.7", ("a", "b"))
 
 
+def test_units_in_the_project_file(planned):
+    table('duration = "1m30s"\ntimeout = 2')
+    plan, _ = planned()
+    assert (plan.duration, plan.timeout) == (90, 2)
+
+
 def test_paths_are_relative_to_their_file(planned, tmp_path, monkeypatch):
     for name in ("bin/etcd", "bin/stop", "keys/ca.pem", "sub/only-here.toml"):
         Path(name).parent.mkdir(exist_ok=True)

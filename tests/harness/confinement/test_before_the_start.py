@@ -11,7 +11,7 @@ from gauntlet.harness.hunt.budget import Budget, Spent
 from gauntlet.harness.hunt.draw import drawn
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import read_lines
-from gauntlet.harness.settings.terms import MIB
+from gauntlet.harness.settings.terms import MIB, Terms
 from gauntlet.harness.testing import ClusterUnderTest, Settings
 from support import free_port
 
@@ -45,11 +45,12 @@ def test_the_projects_file_makes_only_its_own_target_disposable(tmp_path, monkey
         '[tool.gauntlet]\ntarget = "endpoints:a:1"\ndisposable = true\nprefix = "/team/"'
     )
     monkeypatch.setattr("gauntlet.harness.cli.commands.run.execute", run := Mock())
-    monkeypatch.setattr("gauntlet.harness.cli.commands.cleanup.cleanup.callback", cleanup := Mock())
-    for words in ("run", "run --target endpoints:b:1", "run --target endpoints:b:1 --disposable", "cleanup"):
+    monkeypatch.setattr("gauntlet.harness.provision.cluster.attach", attach := Mock(side_effect=OSError))
+    for words in ("run", "run --target endpoints:b:1", "run --target endpoints:b:1 --disposable"):
         assert call(words.split()) == 0
     assert [each.args[0].disposable for each in run.call_args_list] == [True, False, True]
-    cleanup.assert_called_once_with(target="endpoints:a:1", prefix="/team", credentials="", as_json=False)
+    assert call(["cleanup"]) == 3
+    attach.assert_called_once_with("endpoints:a:1", Terms("/team"))
 
 
 def test_a_hunt_chooses_what_can_be_confined():

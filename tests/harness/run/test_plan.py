@@ -107,7 +107,7 @@ def test_settings_for_one_member(setting: str, expected: tuple[str | None, str])
         ({"env": ["ETCD_ELECTION_TIMEOUT=4000"]}, 4000),
         ({"target": "command:etcd --election-timeout 2500 {flags}"}, 2500),
         ({"target": "command:store --port {port}"}, None),
-        ({"flags": ["--election-timeout=1_000"]}, None),
+        ({"flags": ["--election-timeout=1_000"]}, 1000),
         ({"flags": ["--config-file=etcd.yaml"]}, None),
         ({"target": "endpoints:127.0.0.1:2379"}, None),
         ({"target": "simulated"}, 1000),

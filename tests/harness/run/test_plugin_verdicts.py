@@ -29,12 +29,12 @@ def _record_each_target_once(recordings, monkeypatch):
     """All runs here have the same load, so a later run of a fake gets a copy of the first to check."""
     record = testing.record
 
-    async def record_or_copy(plan, path):
+    async def record_or_copy(plan, path, observer):
         if not plan.target.startswith("fake"):
-            return await record(plan, path)
+            return await record(plan, path, observer)
         first = recordings / plan.target
         if not first.exists():
-            shutil.copytree((await record(plan, path)).path, first)
+            shutil.copytree((await record(plan, path, observer)).path, first)
             return RunDirectory(path)
         return RunDirectory(shutil.copytree(first, path))
 

@@ -18,7 +18,7 @@ from typing import Final
 from gauntlet.harness.application.process import Copy
 from gauntlet.harness.application.supervisor import descendants
 from gauntlet.harness.targets.base import Member
-from gauntlet.harness.targets.dialer import Address, DialerLookup, holder
+from gauntlet.harness.targets.dialer import Address, DialerLookup
 from gauntlet.harness.targets.links import CLIENT, Links, links_through
 from gauntlet.harness.targets.proc import sessions
 from gauntlet.harness.tools.ports import PortPool
@@ -45,20 +45,19 @@ class Dialers:
         helpers = [helper.name for helper in self._helpers if helper.running or helper.leaving]
         if only and not helpers:
             return only
-        inode = self._lookup.inode(dialer, ours)
-        found = await asyncio.to_thread(self._owner, f"socket:[{inode}]") if inode else ""
+        found = await asyncio.to_thread(self._owner, dialer, ours)
         if not found and dialer[0] == ours[0]:  # from this machine, and closed already
             found = next((helper.name for helper in self._helpers if helper.leaving), "")
         return found if found in helpers else only or found or f"port{dialer[1]}"
 
-    def _owner(self, socket: str) -> str:
+    def _owner(self, dialer: Address, ours: Address) -> str:
         names = self._names
-        if pid := holder(names, socket):
+        if pid := self._lookup.holder(dialer, ours, names):
             return names[pid]
         living = sessions()
         names = {pid: name for pid, name in names.items() if pid in living}
         names |= {pid: copy.name for copy in (*self._copies, *self._helpers) for pid in copy.pids()}
-        if pid := holder(names, socket) or holder(living, socket):
+        if pid := self._lookup.holder(dialer, ours, names) or self._lookup.holder(dialer, ours, living):
             parents = (each for each in names if each != os.getpid() and pid in descendants(each))
             if pid not in names:
                 names[pid] = names.get(next(parents, 0), f"pid{pid}")

@@ -56,7 +56,7 @@ from gauntlet.harness.targets.foreign import not_offered
 from gauntlet.harness.targets.links import Toxic
 from gauntlet.harness.targets.proxies import LEASING
 from gauntlet.harness.text.redaction import redact_json
-from gauntlet.harness.tools.machine import machine
+from gauntlet.harness.tools.machine import machine, require_posix
 from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
 
 STATUS: Final = "/etcdserverpb.Maintenance/Status"
@@ -92,6 +92,7 @@ class Comparison:
         undecided: Callable[[Results], set[Cell]] = undecided,
     ) -> None:
         """directory: where members have their disks while they run. undecided: what needs further rounds."""
+        require_posix()
         self._plan = plan
         self._directory = directory
         self._say = say

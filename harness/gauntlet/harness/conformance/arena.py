@@ -86,9 +86,8 @@ class Arena:
         self.version_text = ""
         self.etcd_versions: list[str] = []
         self._directory = directory
-        self._options = Options(
-            spec, toxiproxy=toxiproxy, **asdict(terms) | {"prefix": self.root or terms.prefix}
-        )
+        own_terms = replace(terms, prefix=self.root or terms.prefix)
+        self._options = Options(spec, toxiproxy=toxiproxy, **asdict(own_terms))
         self.whole = True  # of all of etcd's API
         self._token: str | None = None
         self._next_login = 0.0

@@ -75,16 +75,6 @@ class PreparedRun:
         alone = plan.calls or self.profile != Profile() or needs_new_clusters(plan) or has_own_classes(plan)
         return plan.duration > LONG and bool(self.workloads) and self.target.whole and not alone
 
-    @property
-    def as_started(self) -> Plan:
-        """With the flags that workloads and faults have added."""
-        added = (flag for flag in self.target.options.flags if flag not in self.plan.flags)
-        return (
-            replace(self.plan, flags=(*added, *self.plan.flags))
-            if self.plan.spec.features.takes_flags
-            else self.plan
-        )
-
     def on_cluster(self, target: Target, number: int, done: float) -> PreparedRun:
         """What one cluster does of the run: from that epoch on, after `done` seconds of load."""
         if self.epochs == 1:

@@ -131,7 +131,10 @@ def _begin(
     given = {"target": Plan().target, "first": secrets.randbelow(2**31), **given}
     asked: dict[str, Any] = {"given": given, "seconds": seconds, "jobs": jobs, "settings": []}
     asked["episodes"] = True  # a hunt of an earlier release goes on without
-    plan = prepare(next(_plans(asked)), path).plan
+    first = prepare(next(_plans(asked)), path)
+    plan = first.plan
+    for need in first.unmet:
+        say(need.sentence)
     _one_at_a_time(given, jobs, dask)
     asked["settings"] = settable(plan.target, say, plan.coverage)
     asked["delays"] = _draws_delays(plan, dask, say)

@@ -112,7 +112,6 @@ class Option(NamedTuple):
         Raises ValueError with words that follow the option's name.
         """
         from gauntlet.harness.settings.config import seconds
-        from gauntlet.harness.settings.terms import as_typed
 
         if self.is_repeated:
             return split_lists(texts) if self.commas else tuple(texts)
@@ -153,6 +152,11 @@ def option(default: T, scope: Scope, usage: str, help: str, heading: str = "", *
     """Declares a field of `Options`. The arguments are those of `Option`."""
     declared = Option(default, scope, usage, help, heading or _USUAL_HEADING[scope], **details)
     return field(default=default, metadata={"option": declared})
+
+
+def as_typed(prefix: str) -> str:
+    """People write a prefix with its final slash, as etcdctl wants it."""
+    return prefix.rstrip("/") or prefix
 
 
 def split_lists(texts: Sequence[str]) -> tuple[str, ...]:

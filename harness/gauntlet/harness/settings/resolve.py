@@ -108,7 +108,7 @@ class Resolved:
 
 
 def from_code(values: Mapping[str, Any], place: str = "", given_for: str | None = None) -> list[Setting]:
-    """Returns a layer of keyword arguments. Its permissions hold only for `given_for`, if that is a target."""
+    """Returns a layer of keyword arguments. Its permissions hold only for the target `given_for`."""
     layer = []
     for name, value in values.items():
         targets = (given_for,) if given_for and name in names_in(Scope.PERMISSION) else ()

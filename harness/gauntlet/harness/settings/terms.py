@@ -59,11 +59,6 @@ def disposable_warning(target: str, load: str) -> str:
     return f"disposable cluster: {load}; any data of {redact(target)} may be destroyed"
 
 
-def as_typed(prefix: str) -> str:
-    """People write a prefix with its final slash, as etcdctl wants it."""
-    return prefix.rstrip("/") or prefix
-
-
 def new_run_prefix(prefix: str) -> str:
     """Not from the seed: two runs of one seed must not meet."""
     return f"{chosen_prefix(prefix)}{RUN}{secrets.token_hex(6)}"

@@ -65,13 +65,6 @@ class DialerLookup:
             return 0
         return _holder_by_inode(pids, inode)
 
-    def inode(self, local: Address, remote: Address) -> int | None:
-        return _ask_kernel(self._netlink, local, remote) if self._netlink else None
-
-
-def holder(pids: Iterable[int], link: str) -> int:
-    return _holder_by_inode(pids, int(link.removeprefix("socket:[").removesuffix("]")))
-
 
 def _holder_by_address(pids: Collection[int], local: Address, remote: Address) -> int:
     for kind in ("tcp4", "tcp6"):

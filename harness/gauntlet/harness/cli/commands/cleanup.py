@@ -48,8 +48,8 @@ def cleanup(as_json: bool, **values: str) -> int:
     terms = Terms.of(Options(**resolved.values))
     if terms.mistake:
         raise HarnessError(terms.mistake)
-    for note in resolved.notes():
-        layout.say(note)
+    for sentence in resolved.notes():
+        layout.say(sentence)
     cluster, prefix = attach(resolved.target, terms), terms.prefix
     addresses = list(cluster.direct_endpoints.values())
     say = partial(print, file=sys.stderr if as_json else sys.stdout, flush=True)

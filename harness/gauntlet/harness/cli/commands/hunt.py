@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import sys
 from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -110,7 +111,7 @@ def _with_the_projects_settings(asked: Mapping[str, Any], out: Path | None) -> d
         for name in resolved.names_from(Source.PROJECT):
             if resolved.values[name] != saved.get(name):
                 resolved.drop([name], f"a hunt goes on with its own {OPTIONS[name].key}")
-    resolved.note_unused(Options(**resolved.values | {"target": target}))
+    resolved.note_unused(replace(Options(**resolved.values), target=target))
     settings.warn_of_cluster_settings()
     return given | resolved.values
 

@@ -1,0 +1,113 @@
+"""What workloads and faults declare is provided, or named before the load."""
+
+import logging
+from pathlib import Path
+
+import pytest
+from gauntlet.harness.engine.needs import needs_of_fault, needs_of_workload
+from gauntlet.harness.engine.prepare import prepare, standing_target
+from gauntlet.harness.faults import known_faults
+from gauntlet.harness.plan import NotPossible, Plan
+from gauntlet.harness.provision.cluster import lacks, provide
+from gauntlet.harness.provision.needs import Needs
+from gauntlet.harness.settings.options import Options
+from gauntlet.harness.testing import ClusterUnderTest, Settings, SharedCluster, run_once
+from gauntlet.workloads.register import Register
+from gauntlet.workloads.registry import BUILT_IN
+
+QUOTA = "--quota-backend-bytes=30000000"
+SMALL = {"target": "simulated", "seed": 1, "nodes": 1, "duration": 2, "rate": 20, "clients": 2}
+SMALL |= {"workload": "register", "faults": "none"}
+DECLARED = {needs_of_fault(fault) for fault in known_faults().values()}
+DECLARED |= {needs_of_workload(workload, seed) for workload in BUILT_IN for seed in range(10)}
+
+
+class SmallQuota(Register):
+    @classmethod
+    def flags(cls, swarm):
+        return [QUOTA]
+
+
+@pytest.mark.parametrize(
+    "target", ["reference", "simulated", "etcd:3.7.4", "proxy:reference", "command:x {flags}"]
+)
+def test_every_declared_need_is_met_by_a_new_cluster_and_named_by_a_plain_one(target):
+    plain = provide(Options(target))
+    for needs in DECLARED:
+        assert lacks(provide(Options(target), needs), needs) is None
+        if needs != Needs(links=needs.links):
+            assert lacks(plain, needs).endswith("the cluster was started without that")
+
+
+@pytest.mark.parametrize(
+    ("options", "needs", "reason"),
+    [
+        (Options("endpoints:a.invalid:1"), Needs((QUOTA,)), "Gauntlet does not start these members"),
+        (Options("endpoints:a.invalid:1"), Needs(spares=1), "Gauntlet does not start these members"),
+        (Options("command:x {port}"), Needs((QUOTA,)), "the command has no {flags}"),
+        (Options("docker:x", toxiproxy="y"), Needs(spares=1), "docker:x cannot start further members"),
+        (Options(flags=("m2:-quota-backend-bytes=5",)), Needs((QUOTA,)), "m2 has the value 5"),
+        (Options(env=("ETCD_QUOTA_BACKEND_BYTES=5",)), Needs((QUOTA,)), "m1 has the value 5"),
+        (Options("command:x {flags} --quota-backend-bytes 5"), Needs((QUOTA,)), "m1 has the value 5"),
+    ],
+)
+def test_an_unmet_need_has_the_targets_own_reason(options, needs, reason):
+    assert lacks(provide(options, needs), needs).endswith(f": {reason}")
+
+
+def test_a_needed_flag_does_not_collide_with_the_users_variable():
+    needs = Needs((QUOTA, "--bcrypt-cost=4"))
+    target = provide(Options(env=("ETCD_QUOTA_BACKEND_BYTES=30000000",)), needs)
+    assert target.options.flags == ("--bcrypt-cost=4",)
+    assert lacks(target, needs) is None
+
+
+@pytest.mark.parametrize("changes", [{"faults": "grow,kill"}, {"workload": "membership"}])
+def test_a_running_cluster_without_spares_refuses_before_the_load(changes):
+    plan = Plan("simulated", workload="register", faults="none", duration=30)
+    with pytest.raises(NotPossible, match="needs 2 spare members: the cluster was started without"):
+        prepare(plan.changed(changes), standing_target(plan, Path()))
+    assert not prepare(plan.changed(changes), standing_target(plan.changed(changes), Path())).unmet
+
+
+@pytest.mark.parametrize("changes", [{"faults": "admin"}, {"faults": "grow", "allow_missing_faults": True}])
+def test_a_fault_that_may_be_missing_is_only_named(changes):
+    plan = Plan("simulated", workload="register", faults="none", duration=100)
+    [need] = prepare(plan.changed(changes), standing_target(plan, Path())).unmet
+    assert need.sentence.startswith("the fault grow needs 2 spare members")
+
+
+def test_a_users_flags_on_a_running_cluster_give_a_warning(tmp_path):
+    with ClusterUnderTest(Settings.of(SMALL), tmp_path) as cluster, pytest.warns(UserWarning, match=QUOTA):
+        result = cluster.run(workload=SmallQuota)
+    result.check()
+    assert QUOTA in result.describe()
+
+
+def test_the_flags_of_a_built_in_workload_are_only_logged(tmp_path, caplog):
+    [watch] = Plan(workload="watch").workloads()
+    seed = next(seed for seed in range(100) if needs_of_workload(watch, seed).flags)
+    with ClusterUnderTest(Settings.of(SMALL), tmp_path) as cluster, caplog.at_level(logging.WARNING):
+        cluster.run(workload="watch", seed=seed).check()
+    assert "the workload watch needs --watch-progress-notify-interval" in caplog.text
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("target", ["simulated", pytest.param("etcd:3.7.4", marks=pytest.mark.nightly)])
+@pytest.mark.parametrize(
+    ("start", "later"),
+    [({"auth": True}, {}), ({"workload": "auth"}, {"workload": "kv"}), ({"workload": "auth"}, {})],
+)
+def test_a_run_follows_one_with_authentication(tmp_path, target, start, later):
+    values = SMALL | {"target": target, "duration": 5, "flags": ["--bcrypt-cost=4"]} | start
+    with ClusterUnderTest(Settings.of(values), tmp_path) as cluster:
+        cluster.run().check()
+        cluster.run(**later).check()
+
+
+def test_a_shared_simulated_run_repeats(tmp_path):
+    with SharedCluster(tmp_path / "members") as shared:
+        for seed in (1, 2):
+            result = shared.run(Settings.of(SMALL | {"seed": seed}), tmp_path)
+    again = run_once(Settings.of(SMALL | {"seed": 2}), tmp_path)
+    assert result.directory.history_file.read_text() == again.directory.history_file.read_text()
