@@ -96,11 +96,13 @@ nav:
       - extend/write-a-workload.md
       - extend/write-a-fault.md
       - extend/write-a-check.md
+      - extend/write-a-target.md
 
   - Reference:
       - Command line: reference/cli.md
       - Runs and settings: reference/runs.md
       - Targets: reference/targets.md
+      - Member settings: reference/member-settings.md
       - Workloads: reference/workloads.md
       - Faults: reference/faults.md
       - Guarantees: reference/guarantees.md

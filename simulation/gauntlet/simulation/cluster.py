@@ -11,8 +11,10 @@ import dataclasses
 import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
+from gauntlet.harness.settings.member_settings import parse_flags, read_settings
+from gauntlet.harness.targets.launch import HTTP_URLS, check_addresses
 from gauntlet.reference.server.config import Config, build
-from gauntlet.reference.server.flags import parse
+from gauntlet.reference.server.flags import UsageError, parse
 from gauntlet.simulation.net import LinkState, Network
 from gauntlet.simulation.options import Options
 from gauntlet.simulation.process import Life, NodeLife, Process
@@ -86,6 +88,12 @@ class Cluster:
             f"--backend-batch-interval={options.commit_ms}ms",
             "--bcrypt-cost=4",
         ]
+        given = read_settings(self._flags(name), self._environment(name))
+        if given.config_file:
+            raise UsageError("simulated members read no config file: give its settings by --flag or --env")
+        if given.values.get(HTTP_URLS):
+            raise UsageError(f"simulated members have one port for clients: leave --{HTTP_URLS} out")
+        check_addresses(read_settings(self._flags(name)), self.own_flags[name], len(cluster.split(",")))
         return self._parsed(name)
 
     def install(self, name: str, new_life: Callable[[Process], Life]) -> None:
@@ -98,6 +106,8 @@ class Cluster:
         flags, environment = (
             (self._flags(name), self._environment(name)) if self._runs_node[name] else ((), {})
         )
+        by_variable = read_settings(env=environment).values  # A flag of ours would override these.
+        own = [flag.words[0] for flag in parse_flags(own) if flag.setting not in by_variable]
         return dataclasses.replace(
             build(parse([*own, *flags], environment)),
             segment_bytes=options.segment_bytes,

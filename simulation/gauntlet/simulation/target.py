@@ -29,6 +29,7 @@ from gauntlet.harness.targets.base import (
     TargetOptions,
     TargetSpecError,
 )
+from gauntlet.harness.targets.launch import without_planned_variables
 from gauntlet.harness.targets.programs import REFERENCE
 from gauntlet.harness.text.redaction import redact_arguments
 from gauntlet.harness.transport.channel import Dial, wire_channel
@@ -90,6 +91,7 @@ class SimulatedTarget(Target):
         return {name: self._simulated[name] for name in clients}
 
     async def start(self) -> None:
+        self.options = without_planned_variables(self.options)
         cluster = self._cluster = self._make_cluster()
         if self.options.mutant:
             self._mutation.enter_context(mutated(self.options.mutant))

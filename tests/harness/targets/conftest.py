@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
+import re
+import sys
+from collections.abc import Callable, Coroutine, Iterator
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -49,3 +51,14 @@ def toxiproxy(request: pytest.FixtureRequest) -> str:
 @pytest.fixture
 def options(tmp_path: Path, toxiproxy: str) -> TargetOptions:
     return TargetOptions(directory=tmp_path / "members", toxiproxy=toxiproxy, start_timeout=30.0)
+
+
+@pytest.fixture
+def guides_target(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    """Makes the module `my_target` of the guide importable, and returns its file."""
+    page = Path(__file__).parents[3] / "docs" / "extend" / "write-a-target.md"
+    (source,) = re.findall(r'```python title="my_target.py"\n(.*?)```', page.read_text(), re.DOTALL)
+    (tmp_path / "my_target.py").write_text(source)
+    monkeypatch.syspath_prepend(tmp_path)
+    yield tmp_path / "my_target.py"
+    sys.modules.pop("my_target", None)

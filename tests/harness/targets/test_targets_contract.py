@@ -8,6 +8,7 @@ from collections.abc import Callable, Coroutine, Iterator
 from pathlib import Path
 from typing import Any
 
+import psutil
 import pytest
 import support
 from gauntlet.api.errors import RpcError
@@ -22,7 +23,9 @@ from gauntlet.harness.targets import (
     containers,
     create_target,
 )
+from gauntlet.harness.targets.capabilities import NETWORK, PART_FOR
 from gauntlet.harness.targets.links import PEER
+from gauntlet.harness.targets.member import find_part
 from support.docker_daemon import docker_daemon
 from support.needs import RELEASE
 
@@ -52,6 +55,8 @@ TARGETS: dict[str, tuple[Callable[[], str], bool]] = {  # name -> its words, wit
     "gateway": (lambda: f"proxy:gateway:etcd:{support.etcd()}", True),
     "etcd proxy": (lambda: f"proxy:grpc@{support.etcd()}:etcd:{support.etcd()}", False),
     "etcd gateway": (lambda: f"proxy:gateway@{support.etcd()}:reference", False),
+    "guide": (lambda: f"my_target:MyCluster:{support.etcd()}", False),
+    "proxy guide": (lambda: f"proxy:my_target:MyCluster:{support.etcd()}", False),
     "mixed": (mixed, False),
     "docker": (lambda: f"docker:{support.etcd()}", False),
     "proxy docker": (lambda: f"proxy:docker:{support.etcd()}", False),
@@ -60,7 +65,7 @@ TARGETS: dict[str, tuple[Callable[[], str], bool]] = {  # name -> its words, wit
 
 def marked(name: str) -> Any:
     marks = [] if name == "simulated" else [pytest.mark.integration]
-    if name in ("mixed", "proxy docker", "gateway", "etcd proxy", "etcd gateway"):
+    if name in ("mixed", "proxy guide", "proxy docker", "gateway", "etcd proxy", "etcd gateway"):
         marks = [pytest.mark.nightly]
     return pytest.param(name, marks=marks)
 
@@ -70,6 +75,8 @@ def test_a_target(name: str, tmp_path: Path, run: Run, request: pytest.FixtureRe
     spec, tls = TARGETS[name]
     if "docker" in name:
         request.getfixturevalue("daemon")
+    if "guide" in name:
+        request.getfixturevalue("guides_target")
     options = TargetOptions(
         tmp_path / "members",
         toxiproxy="auto" if "docker" in name else "embedded",
@@ -82,12 +89,16 @@ def test_a_target(name: str, tmp_path: Path, run: Run, request: pytest.FixtureRe
         target = create_target(spec(), options)
         with pytest.raises(TargetError):
             assert target.links
+        announced = target.capabilities
         async with target:
             assert list(target.members) == target.member_names == ["m1", "m2", "m3"]
             assert all(version.startswith(f"{RELEASE}.") for version in target.versions.values())
-            assert target.capabilities >= {PEER_NETWORK, PROCESS}
+            assert target.capabilities == announced
+            assert announced >= ({PROCESS} if "guide" in name else {NETWORK, PEER_NETWORK, PROCESS})
+            parts_match_capabilities(target)
             await every_member_serves(target, b"at first")
-            await links_break_and_heal(target)
+            if target.can(NETWORK):
+                await links_break_and_heal(target)
             await processes_come_and_go(target)
             await every_member_serves(target, b"at last")
             target.check()
@@ -111,6 +122,7 @@ def test_somebodys_cluster(tmp_path: Path, run: Run) -> None:
                 assert list(target.members) == target.member_names == ["m1", "m2", "m3"]
                 assert target.versions == own.versions
                 assert not target.capabilities & {PEER_NETWORK, PROCESS}
+                parts_match_capabilities(target)
                 await every_member_serves(target, b"at first")
                 await links_break_and_heal(target)
                 with pytest.raises(TargetError):
@@ -118,6 +130,16 @@ def test_somebodys_cluster(tmp_path: Path, run: Run) -> None:
                 await every_member_serves(target, b"at last")
 
     run(main())
+
+
+def parts_match_capabilities(target: Target) -> None:
+    """Only a member with a process has a `pid`, and a `host_pid` is a process that the test started."""
+    children = {child.pid for child in psutil.Process().children(recursive=True)}
+    for member in target.members.values():
+        for capability, part in PART_FOR.items():
+            assert find_part(member, part) if target.can(capability) else target.missing_for(capability)
+        assert (member.pid is not None) == target.can(PROCESS)
+        assert member.host_pid in (children if target.spec.features.local_processes else {None})
 
 
 async def every_member_serves(target: Target, value: bytes) -> None:

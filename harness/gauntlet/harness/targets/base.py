@@ -50,6 +50,7 @@ from gauntlet.harness.targets.parts import (
     declared_parts,
 )
 from gauntlet.harness.targets.parts import DiskCounts as DiskCounts
+from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.transport.tls import Tls
 
 if TYPE_CHECKING:
@@ -123,6 +124,7 @@ class Target(ABC):
     """The classes of the parts that every member has. The `capabilities` follow from them."""
     accepts: tuple[str, ...] = ()
     """Which of `flags`, `env` and `tls` a user's class obeys. Gauntlet reports the others as unused."""
+    _gauntlet_ports: PortPool | None = None  # of `free_address`
 
     def __init__(self, name: str, options: TargetOptions) -> None:
         self.name = name  # as on the command line
@@ -187,6 +189,12 @@ class Target(ABC):
     def gateway(self) -> Dial | None:
         """Makes channels to the JSON gateways of its members, where they have them for certain."""
         return None
+
+    def free_address(self) -> str:
+        """Reserves a `127.0.0.1:PORT` on which a member of a user's target can listen until `stop`."""
+        if self._gauntlet_ports is None:
+            self._gauntlet_ports = PortPool()
+        return f"127.0.0.1:{self._gauntlet_ports.take()}"
 
     def reserved_addresses(self, count: int) -> Sequence[str]:
         """So many `HOST:PORT` for members to dial in vain, reserved until the target stops. None where the

@@ -33,6 +33,7 @@ from gauntlet.harness.targets.base import (
     POWER,
     PROGRAMS,
     TRACED,
+    Member,
     MemberDied,
     Target,
     TargetError,
@@ -47,6 +48,14 @@ from gauntlet.harness.targets.data import (
 )
 from gauntlet.harness.targets.disk import missing_for_tracing
 from gauntlet.harness.targets.failpoints import VARIABLE
+from gauntlet.harness.targets.hidden_settings import (
+    ListenerWatch,
+    busy_port,
+    busy_port_error,
+    colliding_variable,
+    collision_error,
+)
+from gauntlet.harness.targets.launch import Launch, Launcher, without_planned_variables
 from gauntlet.harness.targets.links import CLIENT, PEER, links_through
 from gauntlet.harness.targets.local_member import (
     DELAYING,
@@ -101,6 +110,10 @@ class LocalCluster(Target):
         self._switchboard: SwitchboardClient | None = None
         self._ports: PortPool | None = None
         self._local: dict[str, LocalMember] = {}
+        self._launcher = Launcher(options, ())
+        self._launches: dict[str, Launch] = {}  # the latest of each member
+        self._own_ports: set[str] = set()
+        self._listeners: ListenerWatch | None = None  # only while the cluster starts
         self._unguard: Callable[[], None] = lambda: None
 
     def missing_for(self, capability: str) -> str | None:
@@ -130,7 +143,9 @@ class LocalCluster(Target):
     def gateway(self) -> Dial | None:
         from gauntlet.harness.transport.gateway import GatewayChannel  # loads grpcio
 
-        return None if self.options.tls else GatewayChannel
+        if self.options.tls or not all(launch.has_gateway for launch in self._launches.values()):
+            return None
+        return GatewayChannel
 
     @property
     def programs(self) -> Sequence[str]:
@@ -139,6 +154,22 @@ class LocalCluster(Target):
     def command(self, plan: MemberPlan) -> Sequence[str]:
         """What starts the first member, without flags of the user's, after `prepare`."""
         return self._given[0].command(plan)
+
+    def launch_of(self, member: LocalMember) -> Launch:
+        """Returns the flags and variables for the member's next start."""
+        launch = self._launcher.on_this_machine(member.plan, member.runs, self._new_address)
+        self._launches[member.name] = launch
+        return launch
+
+    def _new_address(self) -> str:
+        """Reserves a `HOST:PORT` for a member to listen on."""
+        return f"{HOST}:{self._new_port()}"
+
+    def _new_port(self) -> int:
+        assert self._ports is not None, "the cluster is started"
+        port = self._ports.take()
+        self._own_ports.add(str(port))
+        return port
 
     def program_for(self, member: LocalMember, name: str) -> Program:
         """TargetError when the member cannot go on with it, beside the others as they are."""
@@ -210,10 +241,12 @@ class LocalCluster(Target):
         ports = self._ports = PortPool(HOST)
         self._reserved: list[str] = []
         names = [*self.member_names, *self.spare_names]
+        options = without_planned_variables(self.options) if self._given[0].follows_plan else self.options
+        self._launcher = Launcher(options, names)
         certificates = await asyncio.to_thread(self._certificates)
         scheme = "http" if certificates is None else "https"
-        clients = {name: f"{HOST}:{ports.take()}" for name in names}
-        peers = clients if self.one_port else {name: f"{HOST}:{ports.take()}" for name in names}
+        clients = {name: self._new_address() for name in names}
+        peers = clients if self.one_port else {name: self._new_address() for name in names}
         reached, shared = clients, peers
         if self.options.proxied and {CLIENT, PEER} - self.options.unlinked:
             tls = certificates.tls() if certificates is not None else None
@@ -232,7 +265,7 @@ class LocalCluster(Target):
                 initial_cluster=cluster,
                 token=token,
                 certificates=certificates,
-                failpoint_port=ports.take() if self.options.failpoints else None,
+                failpoint_port=self._new_port() if self.options.failpoints else None,
             )
             program = self._given[min(number, len(self._given) - 1)]
             log = self.options.directory / f"{name}.log"
@@ -244,8 +277,43 @@ class LocalCluster(Target):
                 continue
             self.members[name] = member
             member.process.start()
-        await self.members_changed()
-        await self._wait_started()
+        self._listeners = ListenerWatch()
+        while True:
+            await self.members_changed()
+            try:
+                await self._wait_started()
+                break
+            except MemberDied as error:
+                self._recover_start(error)
+        self._listeners = None
+
+    def _recover_start(self, error: MemberDied) -> None:
+        """Restarts a member without the variable of Gauntlet's that it has refused, or raises the cause."""
+        member = next(member for member in self._local.values() if member.process.died)
+        log = "\n".join(member.log_tail())
+        if variable := colliding_variable(log):
+            if variable not in self._launches[member.name].env or variable in self.options.env_of(
+                member.name
+            ):
+                raise collision_error(variable, log) from error
+            self._launcher.withheld.add(variable)
+            member.process.retry_start()
+        elif (port := busy_port(log)) and port not in self._own_ports:
+            raise busy_port_error(port, log) from error
+        elif _PORT_TAKEN in log.lower():
+            raise _PortTaken(f"a port of {self.name} was taken", log) from error
+        else:
+            raise MemberDied(f"{self.name} did not start: {error}", error.detail) from error
+
+    async def _serves(self, member: Member, through_link: bool) -> bool:
+        serves = await super()._serves(member, through_link)
+        if not serves and not through_link:
+            self._check_listener(member)
+        return serves
+
+    def _check_listener(self, member: Member) -> None:
+        if self._listeners is not None and self._local[member.name].runs.follows_plan:
+            self._listeners.check(member, member.direct.rpartition(":")[2])
 
     async def _interpose(
         self, clients: Mapping[str, str], peers: Mapping[str, str], ports: PortPool, tls: Tls | None
@@ -276,12 +344,7 @@ class LocalCluster(Target):
         return reached, shared
 
     async def _wait_started(self) -> None:
-        try:
-            await self.wait_healthy(self.options.start_timeout)
-        except MemberDied as error:
-            if _PORT_TAKEN in error.detail.lower():
-                raise _PortTaken(f"a port of {self.name} was taken", error.detail) from error
-            raise MemberDied(f"{self.name} did not start: {error}", error.detail) from error
+        await self.wait_healthy(self.options.start_timeout)
         for name, member in self.members.items():
             member.version = await member.ask_version()
             self.versions[name] = member.version
@@ -304,6 +367,8 @@ class LocalCluster(Target):
         results = await asyncio.gather(
             *(member.process.stop(grace) for member in members.values()), return_exceptions=True
         )
+        self._launcher.close()
+        self._listeners = None
         links, self._links = self._links, None
         switchboard, self._switchboard = self._switchboard, None
         server, self.toxiproxy = self.toxiproxy, None

@@ -27,6 +27,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from gauntlet.harness.settings.member_settings import parse_flags
 from gauntlet.harness.settings.spec import TargetSpec
 from gauntlet.harness.targets.base import FILES, LOCAL_FILES, TargetOptions, TargetSpecError
 from gauntlet.harness.targets.cluster import LocalCluster
@@ -38,6 +39,7 @@ if TYPE_CHECKING:
     from gauntlet.harness.transport.channel import Dial
 
 _FIELD = re.compile(r"\{([a-z_]+)\}")
+_ARGUMENTS = re.compile(r"\$\{?[@*0-9]")  # as a shell script refers to them
 _FIELDS = ("name", "data", "port", "peer_port", "cluster", "state", "flags")
 
 
@@ -59,6 +61,8 @@ class Command(Program):
             raise TargetSpecError(f"command: there is no {{{wrong[0]}}}, but {listed}")
         if not self.fields & {"port", "flags"}:
             raise TargetSpecError("command: it has to serve clients on {port}")
+        self.line = line
+        self.follows_plan = "flags" in self.fields and not self.fields & {"port", "peer_port"}
 
     @property
     def alone(self) -> bool:
@@ -73,7 +77,27 @@ class Command(Program):
         self._words[0] = str(Path(found).absolute())
 
     def command(self, plan: MemberPlan) -> Sequence[str]:
+        return self.command_with(plan, ())
+
+    def command_with(self, plan: MemberPlan, flags: Sequence[str]) -> list[str]:
         plan.data.mkdir(mode=0o700, parents=True, exist_ok=True)
+        in_script = "flags" in self.fields and "{flags}" not in self._words
+        if in_script and not _ARGUMENTS.search(self.line):  # it would ignore words that come after it
+            return self._filled(self._words, plan, flags)
+        return [*self._filled(self._words, plan), *flags]
+
+    def later_flags(self, plan: MemberPlan | None) -> list[str]:
+        if "{flags}" not in self._words:
+            return []
+        position = self._words.index("{flags}")
+        # Earlier flags may be a wrapper's. But a config file overrides the plan wherever it is named.
+        earlier = parse_flags(self._words[:position])
+        words = [word for flag in earlier if flag.setting == "config-file" for word in flag.words]
+        words += self._words[position + 1 :]
+        return self._filled(words, plan) if plan else words
+
+    @staticmethod
+    def _filled(words: Sequence[str], plan: MemberPlan, script_flags: Sequence[str] = ()) -> list[str]:
         values = {
             "name": plan.name,
             "data": str(plan.data),
@@ -81,10 +105,10 @@ class Command(Program):
             "peer_port": plan.peer_url.rpartition(":")[2],
             "cluster": plan.initial_cluster,
             "state": plan.state,
-            "flags": shlex.join(plan.etcd_flags()),  # within `sh -c "..."`
+            "flags": shlex.join([*plan.etcd_flags(), *script_flags]),  # within `sh -c "..."`
         }
         command: list[str] = []
-        for word in self._words:
+        for word in words:
             if word == "{flags}":
                 command += plan.etcd_flags()
             else:
@@ -142,12 +166,13 @@ class CommandCluster(LocalCluster):
         now = asyncio.get_running_loop().time
         deadline = now() + self.options.start_timeout
         first = next(iter(self.members.values()))
-        while first.pid is not None and now() < deadline:
+        while all(member.pid is not None for member in self.members.values()) and now() < deadline:
             for self._speaks_json in (False, True):
                 if await first.is_healthy(1.0):
                     if self._speaks_json:  # it may have begun to serve since gRPC was tried
                         self._speaks_json = False
                         self._speaks_json = not await first.is_healthy()
                     return
+            self._check_listener(first)
             await asyncio.sleep(0.05)
         self._speaks_json = False

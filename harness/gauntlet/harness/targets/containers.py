@@ -29,6 +29,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
+from gauntlet.harness.settings.member_settings import parse_flags, variable_of
 from gauntlet.harness.targets.base import (
     COMMANDS,
     NETWORK,
@@ -40,10 +41,11 @@ from gauntlet.harness.targets.base import (
     TargetOptions,
     TargetSpecError,
 )
+from gauntlet.harness.targets.hidden_settings import ListenerWatch, colliding_variable, collision_error
+from gauntlet.harness.targets.launch import Launcher, without_planned_variables
 from gauntlet.harness.targets.links import CLIENT, PEER, REPLACING, Links
 from gauntlet.harness.targets.parts import Process
-from gauntlet.harness.targets.programs import MemberPlan, as_spelled, release
-from gauntlet.harness.targets.short_log import short_log
+from gauntlet.harness.targets.programs import MemberPlan, as_spelled
 from gauntlet.harness.tools.cache import is_program
 from gauntlet.harness.tools.find import etcd_version_in, find_toxiproxy
 from gauntlet.harness.tools.ports import PortPool
@@ -176,6 +178,7 @@ class ContainerCluster(Target):
         self._containers: list[Any] = []
         self._networks: list[Any] = []
         self._ports: PortPool | None = None
+        self._listeners: ListenerWatch | None = None  # only while the cluster starts
         self._contained: dict[str, ContainerMember] = {}
 
     def missing_for(self, capability: str) -> str | None:
@@ -193,14 +196,36 @@ class ContainerCluster(Target):
 
     async def start(self) -> None:
         self.options.directory.mkdir(parents=True, exist_ok=True)
-        with _in_a_line(self.name):
-            _require_local_daemon()
-            await self._start()
-        await self.wait_healthy(self.options.start_timeout)
+        launcher = Launcher(without_planned_variables(self.options), self.member_names)
+        while True:
+            with _in_a_line(self.name):
+                _require_local_daemon()
+                await self._start(launcher)
+            self._listeners = ListenerWatch()
+            try:
+                await self.wait_healthy(self.options.start_timeout)
+                break
+            except MemberDied as error:
+                variable = colliding_variable(error.detail)
+                if variable is None:
+                    raise
+                if variable in launcher.withheld:
+                    raise collision_error(variable, error.detail) from error
+                launcher.withheld.add(variable)
+                self.options.say(f"{variable} collides with a flag; starting again without it")
+            finally:
+                self._listeners = None
+            await self.stop()
         for name, member in self.members.items():
             member.version = self.versions[name] = await member.ask_version()
 
-    async def _start(self) -> None:
+    async def _serves(self, member: Member, through_link: bool) -> bool:
+        serves = await super()._serves(member, through_link)
+        if not serves and self._listeners is not None:
+            self._listeners.check(member, str(_CLIENT_PORT))
+        return serves
+
+    async def _start(self, launcher: Launcher) -> None:
         names, ports = self.member_names, PortPool(_HOST)
         self._ports = ports
         image = await self._in_thread(_image_of, self._image, "etcd", self.options.say)
@@ -263,24 +288,27 @@ class ContainerCluster(Target):
                 initial_cluster=cluster,
                 token=networks[names[0]].name,
             )
-            options = self.options
-            flags = as_spelled(options.flags_of(name), release(version))
-            settings, held = short_log(options.seed, flags, version) if options.short_log else ({}, None)
-            environment = settings | options.env_of(name)
+            launch = launcher.in_container(plan, version)
+            flags = [*plan.etcd_flags(), *map(_for_linux, launch.flags)]
+            environment: dict[str, str | None] = {}
+            if launcher.withheld:  # None removes a variable that the image sets.
+                names_of_flags = (variable_of(flag.setting) for flag in parse_flags(flags))
+                environment = dict.fromkeys((*launcher.withheld, *names_of_flags))
+            environment |= launch.env
             container = await self._in_thread(
                 self._run,
                 image,
                 "etcd",
-                [*plan.etcd_flags(), *flags],
+                flags,
                 {_CLIENT_PORT: direct[name]},
                 networks[name],
                 [name, f"{name}{_ITSELF}"],
                 environment,
             )
-            log = options.directory / f"{name}.log"
+            log = self.options.directory / f"{name}.log"
             endpoint, past = (f"{_HOST}:{port}" for port in (links[name], direct[name]))
             member = ContainerMember(name, endpoint, past, log, container)
-            member.log_entries = held
+            member.log_entries = launch.log_entries
             member.advertised = relays.get(name, "")
             self.members[name] = self._contained[name] = member
             await member.process.begin()
@@ -304,7 +332,7 @@ class ContainerCluster(Target):
         ports: Mapping[int, int],
         network: Any,
         aliases: Sequence[str],
-        environment: Mapping[str, str] | None = None,
+        environment: Mapping[str, str | None] | None = None,
     ) -> Any:
         """A container that runs a program of the image, or the one that the image is for; its ports are on
         loopback here. Gives docker's own object."""
@@ -344,6 +372,13 @@ class ContainerCluster(Target):
             network = self._networks.pop()
             network.remove()
             network._docker.client.close()  # containers close theirs, networks have no way to
+
+
+def _for_linux(flag: str) -> str:
+    """Replaces the key file of the host, which the workload `auth` may name, by one that containers have."""
+    from gauntlet.workloads.auth import SIGNED_TOKENS, signed_tokens_flag  # loads all workloads
+
+    return SIGNED_TOKENS if flag == signed_tokens_flag() else flag
 
 
 def _require_local_daemon() -> None:

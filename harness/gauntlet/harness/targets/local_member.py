@@ -34,6 +34,7 @@ from gauntlet.harness.targets.data import (
 from gauntlet.harness.targets.disk import Disk as DiskTracer
 from gauntlet.harness.targets.failpoints import PANIC, VARIABLE, Failpoints
 from gauntlet.harness.targets.joining import ATTEMPT_LINES, was_turned_away
+from gauntlet.harness.targets.launch import Launch
 from gauntlet.harness.targets.parts import (
     Clock,
     DiskCounts,
@@ -49,9 +50,7 @@ from gauntlet.harness.targets.proc import open_files, process_state
 from gauntlet.harness.targets.programs import (
     MemberPlan,
     Program,
-    as_spelled,
 )
-from gauntlet.harness.targets.short_log import short_log
 from gauntlet.harness.tools.spawn import Child, spawn, tail
 from gauntlet.harness.tools.tasks import shielded
 
@@ -65,6 +64,8 @@ class Cluster(Protocol):
     options: TargetOptions
 
     def program_for(self, member: LocalMember, name: str) -> Program: ...
+
+    def launch_of(self, member: LocalMember) -> Launch: ...
 
     async def members_changed(self) -> None: ...
 
@@ -152,10 +153,9 @@ class LocalProcess(JoiningProcess, UpgradableProcess, FailpointProcess, Inspecta
     def start(self) -> None:
         options = self._cluster.options
         environment = {name: value for name, value in os.environ.items() if not name.startswith("ETCD_")}
-        flags = as_spelled(options.flags_of(self._member.name), self._member.runs.release)
-        if options.short_log:
-            settings, self._member.log_entries = short_log(options.seed, flags, self._member.runs.version)
-            environment |= settings
+        launch = self._cluster.launch_of(self._member)
+        self._member.log_entries = launch.log_entries
+        self._member._gauntlet_http_url = launch.http_url
         if self._member.plan.failpoint_port is not None:
             environment[VARIABLE] = f"{HOST}:{self._member.plan.failpoint_port}"
         self._lives += 1
@@ -163,8 +163,8 @@ class LocalProcess(JoiningProcess, UpgradableProcess, FailpointProcess, Inspecta
             environment |= {**delay_environment(options.lock_delays, options.seed), SWITCH: DELAYING}
         if options.coverage:
             environment[COUNTERS] = counters_file(self._member.name, self._lives)
-        environment |= options.env_of(self._member.name)
-        command = [*self._member.runs.command(self._member.plan), *flags]
+        environment |= launch.env
+        command = self._member.runs.command_with(self._member.plan, launch.flags)
         self.note_end()
         self._log_start = self._log.stat().st_size if self._log.exists() else 0
         self._told_to_end = self._may_crash = self._paused = False
@@ -172,6 +172,12 @@ class LocalProcess(JoiningProcess, UpgradableProcess, FailpointProcess, Inspecta
         child = spawn(command, self._log, env=environment, cwd=options.directory, files=files)
         self._child = child
         child.ended.add_done_callback(lambda _ended: self.note_end())
+
+    def retry_start(self) -> None:
+        """Starts it again after it refused a variable of Gauntlet's, which must not count as a crash."""
+        os.truncate(self._log, self._log_start)
+        self.died = None
+        self.start()
 
     def log_tail(self, lines: int = 20) -> list[str]:
         """Of the process that runs now or ran last: how it began and where it stands."""

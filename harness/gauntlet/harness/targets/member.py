@@ -48,6 +48,8 @@ ProcessPart = TypeVar("ProcessPart", bound=Process)
 
 DIRECT_DIAL_SECONDS = 10.0  # past the links no fault swallows a dial, and a busy machine can make it slow
 _ASK_SECONDS = 3.0
+_OVERDUE_SECONDS = 5.0  # beyond the grace, in which a part may kill its process itself
+_KILLED = -9  # the return code after SIGKILL
 
 
 class Member:
@@ -174,7 +176,13 @@ class Member:
         """SIGTERM, and the return code; SIGKILL after the grace (seconds)."""
         process = self.__living(Process)
         self._gauntlet_may_be_down = True
-        return await process.terminate(grace)
+        if type(process).__module__.startswith("gauntlet."):  # Built-in parts keep to the grace themselves.
+            return await process.terminate(grace)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(grace + _OVERDUE_SECONDS):
+                return await process.terminate(grace)
+        await self.leave()
+        return _KILLED
 
     async def join(self, cluster: str) -> None:
         """Starts a spare with an empty disk in a cluster that has added it. cluster: all members, its own URL

@@ -61,7 +61,12 @@ async def _stop(target: Target, stop: Callable[[], Awaitable[None]]) -> None:
         for member in target.members.values():
             if isinstance(member, Member) and member.pid is not None:
                 member._gauntlet_may_be_down = True
-        await shielded(stop())
+        try:
+            await shielded(stop())
+        finally:
+            ports, target._gauntlet_ports = target._gauntlet_ports, None
+            if ports is not None:
+                ports.close()
 
 
 def _check_declarations(target_class: Any) -> None:
@@ -71,6 +76,8 @@ def _check_declarations(target_class: Any) -> None:
         raise TargetSpecError(f"{name}.parts must be a tuple of subclasses of Process, Disk and Clock")
     if not isinstance(accepts, tuple | list | set | frozenset) or not set(accepts) <= set(_OPTIONS):
         raise TargetSpecError(f"{name}.accepts must be a tuple with some of {_OPTIONS}, not {accepts!r}")
+    if any(issubclass(part, Disk) for part in parts) and not any(issubclass(part, Process) for part in parts):
+        raise TargetSpecError(f"{name}.parts needs a Process beside its Disk: a failing disk ends a member")
     for part in parts:
         for base in _STAND_INS:
             if issubclass(part, base) and part is not base:

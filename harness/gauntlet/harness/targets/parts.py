@@ -38,7 +38,10 @@ class Process(ABC):
 
     @abstractmethod
     async def terminate(self, grace: float) -> int:
-        """Asks the process to end, kills it after `grace` seconds, and returns its exit code."""
+        """Asks the process to end, and returns its exit code when it is gone.
+
+        It may take `grace` seconds. If the call takes much longer, it is cancelled, and `kill` follows.
+        """
 
     @abstractmethod
     async def restart(self) -> None:

@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from gauntlet.harness.instrumented.build import Binary, Build, is_checkout
+from gauntlet.harness.settings.member_settings import parse_flags
 from gauntlet.harness.settings.spec import Kind, TargetSpec, Version
 from gauntlet.harness.targets.base import TargetError, TargetOptions, TargetSpecError
 from gauntlet.harness.tools.build import WITH_FAILPOINTS, check_version, install_with_failpoints
@@ -65,7 +66,7 @@ class MemberPlan:
             "initial-cluster",
             "initial-cluster-token",
         )
-        return [flag for flag in self.etcd_flags() if flag[2:].partition("=")[0] in names]
+        return [flag.words[0] for flag in parse_flags(self.etcd_flags()) if flag.setting in names]
 
     def etcd_flags(self) -> list[str]:
         """Flags that every etcd since 3.4 knows, and whatever claims to be one."""
@@ -88,6 +89,11 @@ class Program(ABC):
     """Something that members can run. `name`: the word for it in --target. `version`: as it says itself; ""
     while that is not known."""
 
+    line = ""
+    """The user's command line, if the program is one."""
+    follows_plan = True
+    """Whether etcd's flags from the `MemberPlan`, and nothing else, tell the program where to listen."""
+
     def __init__(self, name: str, version: str = "") -> None:
         self.name = name
         self.version = version
@@ -107,6 +113,14 @@ class Program(ABC):
     @abstractmethod
     def command(self, plan: MemberPlan) -> Sequence[str]:
         """How one member is started, without the user's extra flags."""
+
+    def command_with(self, plan: MemberPlan, flags: Sequence[str]) -> list[str]:
+        """Returns the command with further flags, which override those of the plan."""
+        return [*self.command(plan), *flags]
+
+    def later_flags(self, plan: MemberPlan | None) -> list[str]:
+        """Returns the words that a user's command line adds to the plan's flags. A plan fills in fields."""
+        return []
 
     @property
     def release(self) -> tuple[int, int] | None:
@@ -260,6 +274,10 @@ def respelled(flag: str, known: Collection[str]) -> str | None:
 
 def as_spelled(flags: Iterable[str], release: tuple[int, int] | None) -> list[str]:
     """For that release. Workloads ask for flags by their present names; one was experimental before 3.6."""
-    name = "watch-progress-notify-interval="
-    older = release is not None and release < (3, 6)
-    return [flag.replace(f"--{name}", f"--experimental-{name}") if older else flag for flag in flags]
+    name = "watch-progress-notify-interval"
+    words = list(flags)
+    if release is not None and release < (3, 6):
+        for flag in parse_flags(words):
+            if flag.setting == name:
+                words[words.index(flag.words[0])] = respelled(flag.words[0], [f"experimental-{name}"]) or ""
+    return words

@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING
 
 from gauntlet.api.errors import PERMISSION_DENIED, USER_EMPTY, RpcError
 from gauntlet.harness.instrumented.build import Binary
+from gauntlet.harness.settings.member_settings import parse_flags
 from gauntlet.harness.settings.terms import probe_key
 from gauntlet.harness.targets.base import (
     NETWORK,
@@ -45,10 +46,10 @@ _HOST = "127.0.0.1"
 _GRACE_SECONDS = 3.0
 LEASING = "--experimental-leasing-prefix="  # the proxy then has keys and a lease of its own
 # Flags that go to the gRPC proxies. A limit on a client's connection belongs where that connection ends.
-_OWN_FLAGS = (
-    "--max-concurrent-streams=",
-    LEASING,
-    "--experimental-serializable-ordering",
+_OWN_SETTINGS = (
+    "max-concurrent-streams",
+    "experimental-leasing-prefix",
+    "experimental-serializable-ordering",
 )
 
 
@@ -68,9 +69,18 @@ class ProxiedTarget(Target):
 
     def configure(self, options: TargetOptions) -> None:
         self.options = options
-        self._flags = [flag for flag in options.flags if flag.startswith(_OWN_FLAGS) and not self.passes_http]
-        others = tuple(flag for flag in options.flags if flag not in self._flags)
-        self._behind.configure(replace(options, flags=others))
+        self._flags: list[str] = []
+        others: list[str] = []
+        words = options.flags
+        while words:
+            flag = next(iter(parse_flags(words)), None)
+            if flag and flag.words[0] == words[0] and flag.setting in _OWN_SETTINGS and not self.passes_http:
+                self._flags.append(f"--{flag.setting}={flag.value}")
+                words = words[len(flag.words) :]
+            else:
+                others.append(words[0])
+                words = words[1:]
+        self._behind.configure(replace(options, flags=tuple(others)))
 
     @property
     def etcd_versions(self) -> list[str]:

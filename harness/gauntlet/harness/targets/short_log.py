@@ -4,37 +4,37 @@ snapshot."""
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
 from random import Random
+
+from gauntlet.harness.settings.member_settings import MemberSettings, variable_of
 
 _CHOICES = {"snapshot-count": (100, 300, 1000), "snapshot-catchup-entries": (1, 50, 500)}
 _FIXED = 5000  # entries for those who catch up, in an etcd that cannot be told another number
 _CAN_BE_TOLD = (3, 5, 14)
 
 
-def short_log(seed: int, flags: Sequence[str], version: str) -> tuple[dict[str, str], int | None]:
-    """The environment of a member with these flags, which win; and how many entries it keeps at most, None
-    where a flag has no number. version: of etcd, empty for any other program.
+def short_log(seed: int, given: MemberSettings, version: str) -> tuple[dict[str, str], int | None]:
+    """Returns variables for the settings that are not given, and how many entries the member keeps at most.
+
+    That number is None if a setting cannot be read. `version` is etcd's, and empty for any other program.
 
     The second setting was experimental before 3.6, which knows both names and refuses to have two. An etcd
     passes over variables that it does not know.
     """
     numbers = tuple(map(int, re.findall(r"\d+", version)[:3]))
-    experimental = "EXPERIMENTAL_" if numbers and numbers < (3, 6) else ""
+    experimental = "experimental-" if numbers and numbers < (3, 6) else ""
     random = Random(f"{seed}:log")
     environment: dict[str, str] = {}
     kept: list[int | None] = []
     for name, choices in _CHOICES.items():
         value = random.choice(choices)
-        given = [flag for flag in flags if re.match(rf"--?(experimental-)?{name}=", flag)]
-        if given:
-            number = given[-1].partition("=")[2]
-            kept.append(int(number) if number.isdecimal() else None)
+        if name in given.values or given.unreadable:
+            kept.append(given.integer(name))
             continue
         if name == "snapshot-catchup-entries" and numbers and numbers < _CAN_BE_TOLD:
             kept.append(_FIXED)
             continue
         kept.append(value)
         before = experimental if name == "snapshot-catchup-entries" else ""
-        environment[f"ETCD_{before}{name.replace('-', '_').upper()}"] = str(value)
+        environment[variable_of(before + name)] = str(value)
     return environment, None if None in kept else sum(filter(None, kept))

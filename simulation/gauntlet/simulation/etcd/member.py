@@ -9,6 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from gauntlet.harness.settings.instrumentation import delay_environment
+from gauntlet.harness.settings.member_settings import parse_flags, read_settings
 from gauntlet.harness.targets.base import DAMAGED, MENDED, TargetOptions
 from gauntlet.harness.targets.data import Damage, data_of, flip_bit
 from gauntlet.harness.targets.joining import ATTEMPT_LINES, was_turned_away
@@ -52,7 +53,7 @@ class EtcdMember(SimulatedMember):
         self.runs, self.version = program, program.version or VERSION
         self.trap = self._trap if program.binary else None
         self._cluster.install(self.name, self._new_life if program.binary else NodeLife)
-        held = short_log(0, self.flags, "")[1]
+        held = short_log(0, read_settings(self.flags, self._options.env_of(self.name)), "")[1]
         self.log_entries = held if held and held <= MOST_MISSED else None
 
     @property
@@ -60,12 +61,11 @@ class EtcdMember(SimulatedMember):
         """Of ours those that the binary knows, as it spells them. etcd refuses to be told a thing twice."""
         known = flags_in(self.runs.binary.help) if self.runs.binary else None
         given, environment = self._options.flags_of(self.name), self._options.env_of(self.name)
-        named = " ".join((*given, *environment)).lower().replace("_", "-")
+        by_flag, by_variable = read_settings(given).values, read_settings(env=environment).values
         flags: list[str] = []
-        for flag in self._cluster.own_flags[self.name]:
-            name = flag[2:].partition("=")[0]
-            twice = name == "snapshot-catchup-entries" and name in named
-            if not twice and f"ETCD_{name.upper().replace('-', '_')}" not in environment:
+        for setting, _, (flag,) in parse_flags(self._cluster.own_flags[self.name]):
+            twice = setting == "snapshot-catchup-entries" and setting in by_flag  # it has two spellings
+            if not twice and setting not in by_variable:
                 flags += filter(None, [flag if known is None else respelled(flag, known)])
         return as_spelled([*flags, *given, "--data-dir=."], self.runs.release)
 

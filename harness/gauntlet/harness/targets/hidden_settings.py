@@ -1,0 +1,74 @@
+"""Reads from the log of a starting member which setting of a script or an image keeps it from serving."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from typing import Final
+
+from gauntlet.harness.settings.member_settings import setting_of_variable
+from gauntlet.harness.targets.errors import MemberDied, TargetError
+from gauntlet.harness.targets.member import Member
+
+_COLLISION: Final = re.compile(r"conflicting environment variable.*?(ETCD_\w+)")
+_BUSY_PORT: Final = re.compile(r":(\d+): bind: address already in use")
+_SERVING: Final = re.compile(
+    r'serving (?:client traffic.*"address":"|(?:insecure )?client requests on )[^"\s]*:(\d+)'
+)
+FORWARDING_SECONDS = 5.0  # for a script's own proxy to forward the planned port to the member's
+_LOOK_SECONDS: Final = 0.5
+
+
+def colliding_variable(log: str) -> str | None:
+    """Returns the variable for which etcd has refused to start, because it also got the flag."""
+    found = _COLLISION.search(log)
+    return found[1] if found else None
+
+
+def collision_error(variable: str, log: str) -> MemberDied:
+    return MemberDied(
+        f"etcd does not start with both {variable} and --{setting_of_variable(variable)}:"
+        " remove the variable from the script, the command or --env",
+        log,
+    )
+
+
+def busy_port(log: str) -> str | None:
+    """Returns the port that etcd could not listen on."""
+    found = _BUSY_PORT.search(log)
+    return found[1] if found else None
+
+
+def busy_port_error(port: str, log: str) -> MemberDied:
+    return MemberDied(
+        f"the members' own settings name port {port}, which is in use. If they share it, move that"
+        " setting from the script or the command to --flag",
+        log,
+    )
+
+
+class ListenerWatch:
+    """Ends the wait for a member that says that it serves, but not on the port that Gauntlet gave it."""
+
+    def __init__(self) -> None:
+        self._next_look: dict[str, float] = {}
+        self._elsewhere: set[str] = set()
+
+    def check(self, member: Member, port: str) -> None:
+        """Is called whenever the starting member is found unhealthy. Raises TargetError."""
+        now = asyncio.get_running_loop().time()
+        if now < self._next_look.setdefault(member.name, now + _LOOK_SECONDS):
+            return
+        log = "\n".join(member.log_tail(100))
+        ports = _SERVING.findall(log)
+        if not ports or port in ports:
+            self._next_look[member.name] = now + _LOOK_SECONDS
+        elif member.name in self._elsewhere:
+            raise TargetError(
+                f"{member.name} serves on port {ports[0]}, and not on {port} as Gauntlet told it: remove"
+                " --listen-client-urls or --config-file from the script, command or image",
+                "\n".join(member.log_tail()),
+            )
+        else:
+            self._elsewhere.add(member.name)
+            self._next_look[member.name] = now + FORWARDING_SECONDS
