@@ -24,6 +24,7 @@ from gauntlet.harness.targets import (
     create_target,
 )
 from gauntlet.harness.targets.capabilities import NETWORK, PART_FOR
+from gauntlet.harness.targets.identity import identified_versions
 from gauntlet.harness.targets.links import PEER
 from gauntlet.harness.targets.member import find_part
 from support.docker_daemon import docker_daemon
@@ -96,6 +97,8 @@ def test_a_target(name: str, tmp_path: Path, run: Run, request: pytest.FixtureRe
             assert target.capabilities == announced
             assert announced >= ({PROCESS} if "guide" in name else {NETWORK, PEER_NETWORK, PROCESS})
             parts_match_capabilities(target)
+            if "guide" in name:  # so that etcd's known bugs apply
+                assert await identified_versions(target) == [target.versions["m1"]]
             await every_member_serves(target, b"at first")
             if target.can(NETWORK):
                 await links_break_and_heal(target)

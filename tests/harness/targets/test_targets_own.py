@@ -86,9 +86,10 @@ def test_the_guides_target_passes_a_run_with_kills(guides_target, tmp_path):
         f"my_target:MyCluster:{support.etcd()}",
         workload="register",
         faults="kill",
-        duration=3.0,
+        duration=5.0,
         rate=50.0,
         seed=1,
+        flags=("--heartbeat-interval=50", "--election-timeout=500"),
     )
     result = support.conclusive_run(plan, tmp_path / "runs")
     result.check()

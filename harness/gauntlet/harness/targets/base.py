@@ -147,7 +147,8 @@ class Target(ABC):
     def etcd_versions(self) -> list[str]:
         """Once it is started: the versions of etcd itself, not of other stores, that members run or may be
         given. They decide which known bugs apply."""
-        return sorted({*self.versions.values()}) if self.spec.kind in (Kind.DOCKER, Kind.ENDPOINTS) else []
+        may_be_etcd = self.spec.kind in (Kind.DOCKER, Kind.ENDPOINTS) or self.spec.own_class
+        return sorted({*self.versions.values()}) if may_be_etcd else []
 
     @property
     def dial(self) -> Dial:

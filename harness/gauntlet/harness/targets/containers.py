@@ -220,6 +220,8 @@ class ContainerCluster(Target):
             member.version = self.versions[name] = await member.ask_version()
 
     async def _serves(self, member: Member, through_link: bool) -> bool:
+        if self.members[member.name] is not member:
+            raise TargetError(f"{member.name} was replaced")  # This ends the waits of an abandoned start.
         serves = await super()._serves(member, through_link)
         if not serves and self._listeners is not None:
             self._listeners.check(member, str(_CLIENT_PORT))
