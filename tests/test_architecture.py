@@ -7,6 +7,7 @@ import re
 from collections.abc import Iterator
 from functools import cache
 from graphlib import TopologicalSorter
+from importlib import import_module
 from pathlib import Path
 
 import pytest
@@ -275,6 +276,7 @@ def test_a_package_has_the_layers_of_the_manual(package):
     text = (TOP / "docs" / "project" / "architecture.md").read_text(encoding="utf-8")
     rows = re.findall(r"(?m)^\| (`.*?) \|", text.partition(f"## The {package}")[2].partition("\n#")[0])
     depth = {name: number for number, row in enumerate(rows) for name in re.findall(r"`(.+?)`", row)}
+    assert package != "harness" or not [name for name in depth if "." in name], "a folder is in one layer"
     wrong = []
     for name, used in imports_within(package).items():
         own = longest(name, depth)
@@ -287,6 +289,45 @@ def test_a_package_has_the_layers_of_the_manual(package):
 def test_the_harness_has_no_import_cycle():
     order = list(TopologicalSorter(imports_within("harness")).static_order())
     assert order.index("settings.spec") < order.index("plan") < order.index("run")
+
+
+def harness_lines(pattern, outside):
+    """The lines of the harness that match, outside these folders."""
+    found = []
+    for name, path in MODULES:
+        if within(name, "gauntlet.harness") and not any(
+            within(name, f"gauntlet.harness.{folder}") for folder in outside
+        ):
+            lines = path.read_text().splitlines()
+            found += [f"{name}: {line.strip()}" for line in lines if re.search(pattern, line)]
+    return found
+
+
+def test_few_lines_ask_for_the_kind_of_a_target():
+    """The others ask for a feature, a fact or a capability, which a user's own target has too."""
+    asks = (
+        r"\bKind\.(REFERENCE|SIMULATED|ETCD|COMMAND|DOCKER|ENDPOINTS)"
+        r"|(?<!targets)\.foreign\b|isinstance\(\w+, \w+(Cluster|Target|Member)\)"
+        r"|(spec|TargetSpec\.parse\(.*\))\.(kind|simulated|simulated_etcd|external|local|proxy|own_class|takes_flags)\b"
+    )
+    found = harness_lines(asks, outside=("targets", "settings"))
+    assert len(found) <= 30, "\n".join(found)
+
+
+def test_one_place_provides_clusters():
+    assert not harness_lines(r"\b(TargetOptions|create_target)\(", outside=("targets", "provision"))
+
+
+def test_the_root_of_the_harness_has_only_entry_points_and_public_modules():
+    assert {path.stem for path in (TOP / "harness/gauntlet/harness").glob("*.py")} == {
+        *("__init__", "__main__", "pytest_plugin"),
+        *("client", "errors", "judge", "plan", "run", "rundir", "testing"),
+    }
+
+
+def test_a_moved_module_keeps_its_earlier_name():
+    for earlier, present in import_module("gauntlet.harness")._MOVED.items():
+        assert import_module(earlier) is import_module(present)
 
 
 def test_only_entry_points_import_the_adapters_for_earlier_releases():

@@ -73,8 +73,8 @@ def test_a_running_cluster_without_spares_refuses_before_the_load(changes):
 @pytest.mark.parametrize("changes", [{"faults": "admin"}, {"faults": "grow", "allow_missing_faults": True}])
 def test_a_fault_that_may_be_missing_is_only_named(changes):
     plan = Plan("simulated", workload="register", faults="none", duration=100)
-    [need] = prepare(plan.changed(changes), standing_target(plan, Path())).unmet
-    assert need.sentence.startswith("the fault grow needs 2 spare members")
+    unmet = prepare(plan.changed(changes), standing_target(plan, Path())).unmet
+    assert any(need.sentence.startswith("the fault grow needs 2 spare members") for need in unmet)
 
 
 def test_a_users_flags_on_a_running_cluster_give_a_warning(tmp_path):

@@ -8,6 +8,7 @@ import re
 import shlex
 from contextlib import nullcontext
 from dataclasses import asdict
+from itertools import product
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -106,8 +107,8 @@ COMMANDS = {
     "up": [],
     "cleanup": [],
     "simulate": [],
-    "hunt": ["--first", "6"],
-    "conformance": ["--case", "kv.put_of_an_empty_value"],
+    "hunt": ["--first", "20"],  # a seed that keeps --strict, and draws none of the values above
+    "conformance": ["--area", "kv", "--case", "kv.put_of_an_empty_value"],
     "bench": ["--rounds", "1"],
 }
 FIXTURES = [
@@ -215,7 +216,8 @@ def judge(seen, name, value, printed):
     )
     told = any(is_named(name, subject) for subject in subjects)
     if has_arrived(seen, name, value):
-        assert not told, f"{name} has arrived, but:\n{printed}"
+        # The fixtures keep the data by themselves until a test has ended.
+        assert not told or name == "keep_data", f"{name} has arrived, but:\n{printed}"
         return "arrived"
     if told:
         return "told"
@@ -300,16 +302,21 @@ def test_a_command(seen, capsys, command, source, group):
             assert outcome == "arrived", name
 
 
+def fixtures_and_sources():
+    """CI has one of each where several share their code: the fixtures of runs, and pytest's arguments."""
+    for fixture, source in product(FIXTURES, PYTEST_SOURCES):
+        if (fixture, source) == ("conformance_bench", "mark"):  # the cases have no marks
+            continue
+        repeats = source == "variable" or (
+            fixture in ("gauntlet_cluster", "gauntlet_shared_run") and source != "mark"
+        )
+        yield pytest.param(
+            fixture, source, marks=[pytest.mark.nightly] if repeats and fixture != "gauntlet_run" else []
+        )
+
+
 @pytest.mark.parametrize("group", GROUPS)
-@pytest.mark.parametrize(
-    ("fixture", "source"),
-    [
-        (fixture, source)
-        for fixture in FIXTURES
-        for source in PYTEST_SOURCES
-        if (fixture, source) != ("conformance_bench", "mark")
-    ],
-)
+@pytest.mark.parametrize(("fixture", "source"), list(fixtures_and_sources()))
 def test_a_fixture(seen, pytester, monkeypatch, fixture, source, group):
     store, values = GROUPS[group]
     printed = call_pytest(pytester, monkeypatch, fixture, source, store, values)
@@ -356,11 +363,16 @@ def test_no_permission_reaches_another_target_of_a_command(seen, capsys, command
     assert_withheld(seen, call_command(seen, capsys, command, "--target", OTHER))
 
 
-@pytest.mark.parametrize("source", ["project", "ini", "variable", "mark"])
-@pytest.mark.parametrize("fixture", [name for name in FIXTURES if name != "gauntlet_campaign"])
+@pytest.mark.parametrize(
+    ("fixture", "source"),
+    [
+        row
+        for row in fixtures_and_sources()
+        if row.values[0] != "gauntlet_campaign" and row.values[1] != "command line"
+    ],
+)
 def test_no_permission_reaches_another_target_of_a_fixture(seen, pytester, monkeypatch, fixture, source):
-    if fixture == "conformance_bench" and source == "mark":  # the cases have no marks
-        source = "ini"
+    """A campaign reads no permission, and the command line is where the other target is named."""
     other = ("--gauntlet-target", OTHER, "--gauntlet-override-marks")
     values = {"target": EXTERNAL, **PERMISSIONS}
     assert_withheld(seen, call_pytest(pytester, monkeypatch, fixture, source, EXTERNAL, values, *other))
