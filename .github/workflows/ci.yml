@@ -19,6 +19,21 @@ jobs:
           tier: integration
       - name: The first two tiers
         run: .ci/run
+  macos:
+    if: github.event_name != 'schedule'
+    runs-on: macos-15
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.13"
+      - run: pip install -e '.[dev]'
+      - run: gauntlet tools install etcd@3.7.4
+        env:
+          GAUNTLET_MIRROR: https://github.com
+      - name: The tests that Linux runs on an imitation of macOS
+        run: pytest tests/harness/platforms/test_macos.py tests/tools/test_without_linux.py
   nightly:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04

@@ -20,8 +20,8 @@ def environment_of(platform: str) -> dict[str, str]:
     return environment
 
 
-def python_on(platform: str, folder: Path, *arguments: str, status: int = 0) -> str:
-    """Runs Python in the folder, asserts its exit status, and returns its stdout followed by its stderr."""
+def python_on(platform: str, folder: Path, *arguments: str, status: int | None = 0) -> str:
+    """Runs Python in the folder, asserts its exit status unless that is None, and returns its output."""
     done = subprocess.run(
         [sys.executable, *arguments],
         cwd=folder,
@@ -31,5 +31,5 @@ def python_on(platform: str, folder: Path, *arguments: str, status: int = 0) -> 
         timeout=240,
     )
     output = done.stdout + done.stderr
-    assert done.returncode == status, output
+    assert status in (None, done.returncode), output
     return output

@@ -7,17 +7,21 @@ import os
 import socket
 import subprocess
 import sys
+import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import asynccontextmanager, closing
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock, patch
 
+import psutil
 import pytest
 from gauntlet.harness.targets.dialer import DialerLookup
 from gauntlet.harness.targets.switchboard_client import SwitchboardClient, SwitchboardError
 from gauntlet.harness.tools.ports import PortPool
 
 Run = Callable[[Coroutine[Any, Any, None]], None]
+HOSTS = ["127.0.0.1", "::ffff:127.0.0.1"] if socket.has_dualstack_ipv6() else ["127.0.0.1"]
 
 # Dials a port whenever told to by a line, says a word, and prints what it hears.
 DIALER = """
@@ -147,10 +151,8 @@ def lookup(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> I
         yield lookup
 
 
-@pytest.mark.parametrize("host", ["127.0.0.1", "::ffff:127.0.0.1"])
+@pytest.mark.parametrize("host", HOSTS)
 def test_both_ways_to_look_up(lookup: DialerLookup, host: str) -> None:
-    if ":" in host and not socket.has_dualstack_ipv6():
-        pytest.skip("this machine has no IPv6")
     members = {"parent": os.getppid(), "me": os.getpid()}
     with socket.create_server(("127.0.0.1", 0)) as listener:
         address = listener.getsockname()
@@ -162,6 +164,19 @@ def test_both_ways_to_look_up(lookup: DialerLookup, host: str) -> None:
             assert lookup.find(("127.0.0.2", peer[1]), address, members) is None
             ours.close()
             assert lookup.find(peer, address, members) is None
+
+
+@pytest.mark.parametrize("lookup", ["psutil"], indirect=True)
+def test_a_list_serves_only_connections_that_are_older_than_it(lookup: DialerLookup) -> None:
+    ours = ("127.0.0.1", 1)
+    first, second = (Mock(laddr=("127.0.0.1", port), raddr=ours) for port in (2, 3))
+    members, accepted = {"me": os.getpid()}, time.monotonic()
+    with patch.object(psutil.Process, "net_connections", return_value=[first, second]) as listing:
+        assert lookup.find(first.laddr, ours, members, accepted) == "me"
+        assert lookup.find(second.laddr, ours, members, accepted) == "me"
+        assert listing.call_count == 1
+        listing.return_value = []
+        assert lookup.find(first.laddr, ours, members, time.monotonic()) is None
 
 
 @pytest.mark.integration

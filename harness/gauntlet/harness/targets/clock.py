@@ -91,10 +91,6 @@ def missing_for_clocks() -> str | None:
     return None
 
 
-def can_set_clock() -> bool:
-    return missing_for_clocks() is None
-
-
 class Clock:
     """Of one machine: it goes wrong for whatever process runs there."""
 

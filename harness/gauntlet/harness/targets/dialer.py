@@ -7,14 +7,18 @@ message between members passes the switchboard during a look-up, so netlink is u
 
 from __future__ import annotations
 
+import math
 import os
 import socket
 import struct
 import threading
+import time
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
+from functools import cache
 from ipaddress import ip_address
 from itertools import zip_longest
+from typing import Literal
 
 import psutil
 from gauntlet.harness.targets.proc import sessions
@@ -38,47 +42,71 @@ class DialerLookup:
 
     def __init__(self) -> None:
         self._netlink = _open_netlink()
+        self._connections = _Connections()
         self._lock = threading.Lock()
 
     def close(self) -> None:
         if self._netlink is not None:
             self._netlink.close()
 
-    def find(self, dialer: Address, ours: Address, members: Mapping[str, int]) -> str | None:
-        """Returns the name of the member that dialed, or None. `members` maps names to process IDs."""
+    def find(
+        self, dialer: Address, ours: Address, members: Mapping[str, int], since: float = math.inf
+    ) -> str | None:
+        """Returns the name of the member that dialed, or None. `members` maps names to process IDs.
+
+        since: a time.monotonic() at which the connection existed. Lists that were read later are used again,
+        so a burst of connections costs no more than one.
+        """
         names = {pid: name for name, pid in members.items()}
-        if pid := self.holder(dialer, ours, names):
+        if pid := self.holder(dialer, ours, names, since):
             return names[pid]
         # A member that is started by a wrapper dials from a child; members lead sessions of their own.
         children = {
             pid: names[leader] for pid, leader in sessions().items() if leader in names and pid != leader
         }
-        return children.get(self.holder(dialer, ours, children))
+        return children.get(self.holder(dialer, ours, children, since))
 
-    def holder(self, dialer: Address, ours: Address, pids: Collection[int]) -> int:
+    def holder(self, dialer: Address, ours: Address, pids: Collection[int], since: float = math.inf) -> int:
         """Returns the one of these processes that holds the dialer's end of the connection, or 0."""
-        if self._netlink is None:
-            return _holder_by_address(pids, dialer, ours)
         with self._lock:
+            if self._netlink is None:
+                if self._connections.created <= since:
+                    self._connections = _Connections()
+                return self._connections.holder(pids, dialer, ours)
             inode = _ask_kernel(self._netlink, dialer, ours)
         if inode is None:
             return 0
         return _holder_by_inode(pids, inode)
 
 
-def _holder_by_address(pids: Collection[int], local: Address, remote: Address) -> int:
-    for kind in ("tcp4", "tcp6"):
-        for pid in pids:
-            with suppress(psutil.Error, OSError):
-                for connection in psutil.Process(pid).net_connections(kind):
-                    if _same_address(connection.laddr, local) and _same_address(connection.raddr, remote):
+class _Connections:
+    """The TCP connections of processes. psutil is asked once for each process, when that is first needed."""
+
+    def __init__(self) -> None:
+        self.created = time.monotonic()
+        self._listed = cache(_list_connections)
+
+    def holder(self, pids: Collection[int], local: Address, remote: Address) -> int:
+        for kind in ("tcp4", "tcp6"):
+            for pid in pids:
+                for listed_local, listed_remote in self._listed(pid, kind):
+                    if _same_address(listed_local, local) and _same_address(listed_remote, remote):
                         return pid
-    return 0
+        return 0
 
 
-def _same_address(listed: Address | tuple[()], wanted: Address) -> bool:
+def _list_connections(pid: int, kind: Literal["tcp4", "tcp6"]) -> list[tuple[Address, Address]]:
+    """Returns the local and the remote address of each connected socket."""
+    try:
+        connections = psutil.Process(pid).net_connections(kind)
+    except (psutil.Error, OSError):
+        return []
+    return [(connection.laddr, connection.raddr) for connection in connections if connection.raddr]
+
+
+def _same_address(listed: Address, wanted: Address) -> bool:
     """gRPC and Java dial IPv4 addresses from IPv6 sockets, which have them in their last four bytes."""
-    if not listed or listed[1] != wanted[1]:
+    if listed[1] != wanted[1]:
         return False
     return ip_address(listed[0]).packed.endswith(ip_address(wanted[0]).packed)
 

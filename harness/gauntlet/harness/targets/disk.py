@@ -40,10 +40,6 @@ def missing_for_tracing() -> str | None:
     return None
 
 
-def can_trace() -> bool:
-    return missing_for_tracing() is None
-
-
 class Disk:
     """Of one member. `data` is where its files are; `trace` is written by strace."""
 

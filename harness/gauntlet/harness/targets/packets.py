@@ -96,10 +96,6 @@ def missing_for_packet_loss() -> str | None:
     return None
 
 
-def can_lose_packets() -> bool:
-    return missing_for_packet_loss() is None
-
-
 def _filter(where: socket.socket, percent: float) -> None:
     below = min(round(percent / 100 * 2**32), 2**32 - 1)
     keep, drop = (_RETURN, 0, 0, 2**32 - 1), (_RETURN, 0, 0, 0)

@@ -121,18 +121,21 @@ class Switchboard:
 
         It does not poll: looking again and again for dialers that gave up would make the next ones give up.
         """
+        if dialer := self._look_up(end, end.created):
+            return dialer
+        missed = time.monotonic()
+        await asyncio.sleep(0.02)  # A list that changed while it was read may have lacked the connection.
         with suppress(TimeoutError):
             async with asyncio.timeout(_PATIENCE):
                 while not end.gone:
-                    # A list of connections that changes while it is read may lack one, so a miss is checked.
-                    if dialer := self._look_up(end) or self._look_up(end):
+                    if dialer := self._look_up(end, missed):
                         return dialer
                     await self._pids_changed.wait()
         return None
 
-    def _look_up(self, end: _End) -> str | None:
+    def _look_up(self, end: _End, since: float) -> str | None:
         begin = time.perf_counter_ns()
-        dialer = self._lookup.find(end.peer, end.ours, self._pids)
+        dialer = self._lookup.find(end.peer, end.ours, self._pids, since)
         spent = (time.perf_counter_ns() - begin) // 1000
         self.lookups.count += 1
         self.lookups.total_us += spent
@@ -145,6 +148,7 @@ class _End(asyncio.Protocol):
 
     def __init__(self, board: Switchboard | None, target: str) -> None:
         self.target = target
+        self.created = time.monotonic()
         self.gone = False
         self.peer: Address = ("", 0)
         self.ours: Address = ("", 0)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import socket
 from collections.abc import Callable, Mapping
 from pathlib import Path
@@ -16,6 +15,8 @@ _SIOCGIFADDR = 0x8915
 
 def default_host() -> str | None:
     """The IPv4 address of the default route's interface, if there is one."""
+    import fcntl  # Windows lacks it, and must be able to import this module.
+
     try:
         for route in Path("/proc/net/route").read_bytes().splitlines():
             interface, destination, *_ = route.split()

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import fcntl
 import os
 import random
-import resource
 import socket
 import stat
 import struct
@@ -29,14 +27,14 @@ if TYPE_CHECKING:
 _DIR_MODE = 0o700
 _FILE_MODE = 0o600
 _MACOS_OPEN_MAX = 10240
-# struct flock: F_WRLCK, SEEK_SET, from 0 to the end, no process.
-_WHOLE_FILE = struct.pack("hhqqi4x", fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
 
 Work = Callable[[], None]
 
 
 def real_host() -> Host:
     """Lets the process open as many files as the system allows it: each connection is one."""
+    import resource  # Windows lacks it, and must be able to import this module.
+
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     for limit in (hard, max(soft, _MACOS_OPEN_MAX)):
         with suppress(OSError, ValueError):  # macOS may name a hard limit that it does not grant
@@ -64,6 +62,8 @@ def _describe_process(registry: CollectorRegistry) -> None:
 
 def _full_sync(fd: int, /) -> None:
     """Makes a file durable. fsync on macOS leaves it in the drive's cache, so etcd uses F_FULLFSYNC there."""
+    import fcntl  # Windows lacks it, and must be able to import this module.
+
     if hasattr(fcntl, "F_FULLFSYNC"):
         try:
             fcntl.fcntl(fd, fcntl.F_FULLFSYNC)
@@ -78,8 +78,9 @@ class SystemFiles:
     """Implements host.Files."""
 
     close = staticmethod(os.close)
-    pread = staticmethod(os.pread)
-    pwrite = staticmethod(os.pwrite)
+    if sys.platform != "win32":
+        pread = staticmethod(os.pread)
+        pwrite = staticmethod(os.pwrite)
     ftruncate = staticmethod(os.ftruncate)
     fdatasync = staticmethod(os.fdatasync if sys.platform == "linux" else _full_sync)
     fsync = staticmethod(_full_sync)
@@ -118,10 +119,13 @@ class SystemFiles:
     def lock(self, fd: int, /) -> None:
         """A file gets both locks that etcd knows: that on its database, and that on its log (open file
         description, Linux only)."""
+        import fcntl  # Windows lacks it, and must be able to import this module.
+
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         command = getattr(fcntl, "F_OFD_SETLK", None) if sys.platform == "linux" else None
         if command is not None and not stat.S_ISDIR(os.fstat(fd).st_mode):
-            fcntl.fcntl(fd, command, _WHOLE_FILE)
+            # struct flock: F_WRLCK, SEEK_SET, from 0 to the end, no process.
+            fcntl.fcntl(fd, command, struct.pack("hhqqi4x", fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0))
 
 
 class Thread:

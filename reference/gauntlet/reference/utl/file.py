@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import time
 from collections.abc import Iterable, Mapping
@@ -37,6 +36,8 @@ class DatabaseFile:
 
     def __init__(self, path: Path, patience: float, *, write: bool = False, create: bool = False) -> None:
         """UtlError where somebody else has it for `patience` seconds; 0 waits for ever."""
+        import fcntl  # Windows lacks it, and must be able to import this module.
+
         flags = os.O_RDWR if write else os.O_RDONLY
         self._fd = os.open(path, flags | (os.O_CREAT | os.O_TRUNC if create else 0), 0o600)
         until = time.monotonic() + patience

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import gc
 import json
-import resource
 import sys
 
 from gauntlet.api.wire.http_types import HttpRequest, HttpResponder
@@ -15,13 +14,15 @@ from gauntlet.reference.raft.progress import STATE_NAMES
 
 def debug_vars(node: Node) -> dict[str, object]:
     """What expvar shows of an etcd, as far as it has a meaning here."""
+    import resource  # Windows lacks it, and must be able to import this module.
+
     status = node.raft.status()
     usage = resource.getrusage(resource.RUSAGE_SELF)
     return {
         "cmdline": sys.orig_argv,
         "file_descriptor_limit": resource.getrlimit(resource.RLIMIT_NOFILE)[0],
         "memstats": {
-            "Sys": usage.ru_maxrss * 1024,
+            "Sys": usage.ru_maxrss if sys.platform == "darwin" else usage.ru_maxrss * 1024,
             "NumGC": sum(item["collections"] for item in gc.get_stats()),
         },
         "raft.status": {
