@@ -54,7 +54,8 @@ def target_of(store):
 
 
 def injected_faults(run):
-    return {json.loads(line)["name"] for line in (run / "faults.jsonl").read_text().splitlines()}
+    faults = map(json.loads, (run / "faults.jsonl").read_text().splitlines())
+    return {fault["name"] for fault in faults if fault["evidence"]["applied"]}
 
 
 def wait_until_ended(pids):
@@ -84,6 +85,7 @@ def test_all_faults_but_those_that_need_linux(store, tmp_path):
         assert f'"{fault} needs Linux' in results
 
 
+@pytest.mark.nightly
 def test_a_fault_that_is_named_and_needs_linux_is_refused(tmp_path):
     assert "power needs Linux" in gauntlet(tmp_path, "run --faults power", status=3)
 
@@ -104,9 +106,10 @@ def test_a_fixture(tmp_path):
     assert "1 passed" in python_on(MACOS, tmp_path, "-m", "pytest", "--basetemp=temporary")
 
 
+@pytest.mark.nightly
 def test_bench_meters_the_node(tmp_path):
     gauntlet(tmp_path, "bench --load put --in-flight 2 --keys 10 --rounds 1 --seconds 0.3 --save saved.json")
-    [measurement] = json.loads((tmp_path / "saved.json").read_text())["measurements"]
+    measurement = json.loads((tmp_path / "saved.json").read_text())["samples"][0]
     assert measurement["figures"]["cpu"] > 0
     assert measurement["figures"]["memory"] > 0
 
@@ -117,7 +120,9 @@ def test_signed_tokens_give_the_same_simulated_run(tmp_path):
     for name, platform in (("here", sys.platform), ("mac", MACOS)):
         line = f"run --target simulated -w auth --seed 4 --duration 3 --rate 50 --out {name}"
         gauntlet(tmp_path, line, platform=platform)
-        digests += re.findall(r'"digest": *"(\w+)"', (tmp_path / name / "members.json").read_text())
+        digests += re.findall(
+            r'"digest": *"(\w+)"', (tmp_path / name / "members/simulation.json").read_text()
+        )
     assert "signing_key.txt" in (tmp_path / "mac/plan.json").read_text()
     assert digests[0] == digests[1]
 

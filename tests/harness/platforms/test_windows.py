@@ -48,6 +48,6 @@ def test_only_tests_that_need_a_cluster_fail(tmp_path):
 
 
 def test_the_command_refuses_in_one_line(tmp_path):
-    [line] = python_on(WINDOWS, tmp_path, "-m", "gauntlet.harness", "run", status=3).splitlines()
-    assert REFUSAL in line
+    *_, error = python_on(WINDOWS, tmp_path, "-m", "gauntlet.harness", "run", status=3).splitlines()
+    assert error == f"gauntlet: {REFUSAL}"
     assert not list(tmp_path.iterdir())

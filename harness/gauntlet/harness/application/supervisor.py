@@ -44,7 +44,9 @@ def descendants(root: int, session: int | None = None) -> list[int]:
     """Returns the descendants of a process, parents first. The orphans of `session` count as its children."""
     if sys.platform == "linux":
         session = None  # the supervisor has adopted them
-    # psutil's `children` fails if it may not read some other user's process, as under hidepid=1.
+        # This is faster than what follows, but fails if another user's process is hidden, as by hidepid=1.
+        with suppress(psutil.Error):
+            return [child.pid for child in psutil.Process(root).children(recursive=True)]
     parents, in_session = {}, set()
     for pid in psutil.pids():
         with suppress(psutil.Error, OSError):

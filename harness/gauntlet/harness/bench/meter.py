@@ -21,8 +21,8 @@ from typing import Final, Self
 
 import psutil
 from gauntlet.harness.targets import Member
+from gauntlet.harness.targets.member import get_page
 from gauntlet.harness.targets.proc import process_state, process_tree
-from gauntlet.harness.transport import http
 
 _FAMILY: Final = re.compile(rb"^(\w+)(?:\{[^}]*\})? (\S+)$", re.MULTILINE)
 _LOG_SYNCS: Final = b"etcd_disk_wal_fsync_duration_seconds_count"
@@ -110,9 +110,7 @@ def _single_cost(process: psutil.Process) -> Cost:
 async def _metrics(member: Member) -> dict[bytes, float]:
     """Sums of the families that have several lines."""
     try:
-        answer = await http.request(
-            member.direct, "GET", "/metrics", timeout=_METRICS_SECONDS, tls=member.tls
-        )
+        answer = await get_page(member, "/metrics", _METRICS_SECONDS)
     except OSError:
         return {}
     found: dict[bytes, float] = {}

@@ -38,8 +38,3 @@ def raise_file_limit() -> None:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft < _USUAL_FILE_LIMIT:
         resource.setrlimit(resource.RLIMIT_NOFILE, (min(_USUAL_FILE_LIMIT, hard), hard))
-
-
-def require_linux(target: str) -> None:
-    if sys.platform != "linux":
-        raise HarnessError(f"--target {target} needs Linux; here, use simulated or endpoints:HOST:PORT")
