@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 UNLIMITED: Final = 1 << 62
+DEFAULT_QUOTA: Final = 2 << 30  # bytes
 
 
 @dataclass(frozen=True, slots=True)
@@ -14,7 +15,7 @@ class MemberFacts:
 
     max_txn_ops: int | None = 128
     max_request_bytes: int | None = 1536 << 10
-    quota_backend_bytes: int | None = 2 << 30
+    quota_backend_bytes: int | None = DEFAULT_QUOTA
     election_timeout: int | None = 1000
     """In milliseconds. The simulator may draw a shorter one."""
     auto_compaction: bool | None = False

@@ -14,7 +14,7 @@ from typing import Final
 from gauntlet.checkers.environment.effects import ANY, Cause, Effect, causes_of
 from gauntlet.checkers.environment.leadership import Leadership
 from gauntlet.checkers.environment.windows import Span, Windows
-from gauntlet.checkers.facts import Facts, MemberFacts
+from gauntlet.checkers.facts import DEFAULT_QUOTA, Facts, MemberFacts
 from gauntlet.checkers.run import CARRIED, UNLIMITED, Run, current_facts
 
 SECOND: Final = 1_000_000_000
@@ -51,7 +51,7 @@ class Settings:
         return cls(
             None if election_ms == UNLIMITED else election_ms,
             run.limit("max-request-bytes", run.model.max_request_bytes)[0],
-            run.limit("quota-backend-bytes", 2 << 30)[0],
+            run.limit("quota-backend-bytes", DEFAULT_QUOTA)[0],
             facts.may_be_on("corruption_checks"),
             facts.may_be_on("client_cert_auth"),
             {name for name, member in facts.members.items() if member.gateway},

@@ -97,13 +97,16 @@ def advice_on_settings(facts: Facts, run: Run, findings: Iterable[Explanation]) 
 
     etcd refuses a flag beside the variable of the same setting, so the user has to repeat the hidden form.
     """
+    assumed = set(filter(facts.is_assumed, _FLAGS))
+    if assumed and facts.is_unknown("quota_backend_bytes"):
+        assumed.add("quota_backend_bytes")  # The check `liveness` excuses only a quota that it knows.
     errors = {failure.id: failure.message for failure in run.failures}
     suspects = {setting for finding in findings for setting in _possible_causes(finding, errors)}
     return [
         f"etcd's default --{flag} was assumed. If {facts.hidden_by} passes that flag, add"
         f" --flag=--{flag}={value}; if it sets the variable, add --env {variable_of(flag)}={value}"
         for setting, (flag, value) in _FLAGS.items()
-        if setting in suspects and facts.is_assumed(setting)
+        if setting in suspects & assumed
     ]
 
 

@@ -17,7 +17,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from typing import Final
 
-from gauntlet.api.errors import Code, RpcError
+from gauntlet.api.errors import NO_SPACE, Code, RpcError
 from gauntlet.checkers.codes import Code as Violation
 from gauntlet.checkers.guarantees import Finding
 from gauntlet.checkers.service.silence import LOSSES
@@ -172,6 +172,8 @@ class Liveness:
     def _excused(self, error: RpcError) -> bool:
         if not_offered(error):
             return not self._run.target.whole
+        if NO_SPACE.message in error.message and self._services.has_small_quota:
+            return True  # The check `responses` decides whether the load can have filled the quota.
         return error.code in _LEFT_BEHIND and self._services.usage.administers
 
     async def _control(self) -> None:

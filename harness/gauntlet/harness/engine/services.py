@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import v3electionpb
-from gauntlet.checkers.facts import Facts
+from gauntlet.checkers.facts import DEFAULT_QUOTA, Facts
 from gauntlet.checkers.service.stats import FAILURES
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.store_watch import StoreWatch
@@ -121,6 +121,11 @@ class Services:
     @property
     def logged_in(self) -> bool:
         return any(etcd.user for etcd in self._at.values())
+
+    @property
+    def has_small_quota(self) -> bool:
+        """Whether a member was given less than etcd's default quota, so that the load may have filled it."""
+        return 0 < self._facts.bounds("quota_backend_bytes")[0] < DEFAULT_QUOTA
 
     def _notify_interval(self) -> float:
         """Returns the seconds between progress notifications, or 0 if they are unknown or too many.
