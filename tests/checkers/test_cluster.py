@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 from gauntlet.checkers.cluster.members import NOT_READY, URLS_TAKEN
+from gauntlet.checkers.facts import Facts, MemberFacts
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.registry import by_name
 from porcupine.search import Verdict
@@ -243,6 +244,16 @@ def of(lines: list[Line]) -> Run:
     run = run_of(*lines)
     run.direct = True
     return run
+
+
+@pytest.mark.parametrize(
+    ("gateway", "serves_others", "verdict"),
+    [(True, False, "invalid"), (None, True, "invalid"), (None, False, "valid"), (False, False, "valid")],
+)
+def test_a_gateway_that_serves_nothing_is_off_unless_known_to_be_on(gateway, serves_others, verdict):
+    run = of([hashed(0, 7, 5), BY_JSON, hashed(2, 7, 5) | {"gateway": serves_others}])
+    run.facts = Facts({"m1": MemberFacts(gateway=gateway)})
+    assert by_name("cluster")(run).verdict == verdict
 
 
 @pytest.mark.parametrize("label", WRONG)

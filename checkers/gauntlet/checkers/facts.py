@@ -76,8 +76,8 @@ class Facts:
         values = [value for value in self._values(setting) if value is not None]
         if setting in REQUEST_LIMITS and self.is_assumed(setting):
             values.append(UNLIMITED)  # Operators often raise these, and that breaks no client.
-        if setting == "max_request_bytes" and self.behind_proxy:
-            values.append(getattr(DEFAULTS, setting))  # The gRPC proxy has this limit of its own.
+        if setting in REQUEST_LIMITS and self.behind_proxy:
+            values.append(getattr(DEFAULTS, setting))  # The gRPC proxy limits sizes, and may add operations.
         return min(values), max(values)
 
     @property

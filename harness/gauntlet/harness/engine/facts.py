@@ -31,7 +31,7 @@ async def gather_facts(plan: Plan, target: Target) -> Facts:
     scripted = spec.features.local_processes and any(map(_is_script, spec.etcds))
     visibility = visibility_of(spec, scripted=scripted)
     members = {
-        name: member_facts(settings_of(target, name), visibility, tls=options.tls)
+        name: member_facts(_settings_of(target, name), visibility, tls=options.tls)
         for name in (*target.members, *target.spares)
     }
     if dial := target.gateway:
@@ -51,7 +51,7 @@ async def gather_facts(plan: Plan, target: Target) -> Facts:
     )
 
 
-def settings_of(target: Target, member: str) -> MemberSettings:
+def _settings_of(target: Target, member: str) -> MemberSettings:
     """Returns the settings that Gauntlet sees a member get."""
     features, options = target.spec.features, target.options
     if not features.takes_flags:
@@ -61,6 +61,7 @@ def settings_of(target: Target, member: str) -> MemberSettings:
         options.env_of(member) if features.takes_env else None,
         command=command_of(target.spec),
         directory=options.directory if features.local_processes else None,
+        merged=True,
     )
 
 

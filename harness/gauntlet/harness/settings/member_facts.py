@@ -109,7 +109,7 @@ def _typed(settings: MemberSettings, fallback: MemberFacts, tls: bool) -> Member
         election_timeout=settings.integer("election-timeout", fallback.election_timeout),
         auto_compaction=settings.compacts(fallback.auto_compaction),
         corruption_checks=_checks_for_corruption(settings, fallback.corruption_checks),
-        client_cert_auth=settings.boolean("client-cert-auth", tls or fallback.client_cert_auth),
+        client_cert_auth=tls or settings.boolean("client-cert-auth", fallback.client_cert_auth),
         gateway=_has_gateway(settings, fallback.gateway),
     )
 

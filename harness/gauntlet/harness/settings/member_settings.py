@@ -55,6 +55,7 @@ _ONCE_EXPERIMENTAL: Final = frozenset(
 _FLAG: Final = re.compile(r"--?([A-Za-z][\w.-]*)(?:=(.*))?", re.DOTALL)
 _VARIABLE: Final = re.compile(r"ETCD_([A-Z0-9_]+)")
 _FOR_ONE_MEMBER: Final = re.compile(r"(m\d+):(.*)", re.DOTALL)
+_SCRIPT_ARGUMENTS: Final = re.compile(r"\$\{?[@*0-9]")
 _TLS_SECTIONS: Final = {"client-transport-security": "", "peer-transport-security": "peer-"}
 
 
@@ -159,11 +160,13 @@ def read_settings(
     *,
     command: str = "",
     directory: Path | None = None,
+    merged: bool = False,
 ) -> MemberSettings:
     """Returns the settings of a member that is started with these flags and variables.
 
-    `command` is the line of a `command:` target, which comes before the flags. `directory` is the member's
-    working directory on this machine. Without it, a config file is not read.
+    `command` is the line of a `command:` target. `directory` is the member's working directory on this
+    machine; without it, a config file is not read. `merged` says that the member gets a copy of the file in
+    which the flags and variables override its entries.
     """
     variables = dict(env or {})
     words = []
@@ -173,22 +176,27 @@ def read_settings(
             variables[name] = value
         else:
             words.append(word)
+    # The flags follow the command line, unless its `{flags}` is within a script that takes no arguments.
+    position = len(words)
+    if "{flags}" in words and "{flags}" not in _split(command) and not _SCRIPT_ARGUMENTS.search(command):
+        position = words.index("{flags}")
 
-    values = {}
-    for name, value in variables.items():
-        if value and (setting := setting_of_variable(name)):
-            values[setting] = value
-    for setting, value, _ in (*parse_flags(words), *parse_flags(flags)):
-        if setting == "feature-gates" and setting in values:
-            values[setting] += f",{value}"
-        else:
-            values[setting] = value
+    given = [
+        (setting, value)
+        for name, value in variables.items()
+        if value and (setting := setting_of_variable(name))
+    ]
+    for part in (words[:position], flags, words[position:]):
+        given += [(flag.setting, flag.value) for flag in parse_flags(part)]
+    values = _last_values(given)
 
     config_file = values.get("config-file") or variables.get("ETCD_CONFIG_FILE")
     if not config_file:
         return MemberSettings(values)
     in_file = _read_config_file(directory / config_file) if directory else None
-    return MemberSettings(in_file or {}, config_file, unreadable=in_file is None)
+    if in_file is None:
+        return MemberSettings({}, config_file, unreadable=True)
+    return MemberSettings(_last_values([*in_file.items(), *given]) if merged else in_file, config_file)
 
 
 def command_of(spec: TargetSpec) -> str:
@@ -242,17 +250,30 @@ def _setting_named(name: str) -> str:
     return plain if plain in _ONCE_EXPERIMENTAL else name
 
 
-def _visible_words(command: str) -> list[str]:
-    """Splits a command line, and also a script within it such as that of `sh -c "etcd {flags}"`."""
+def _last_values(given: Iterable[tuple[str, str]]) -> dict[str, str]:
+    values: dict[str, str] = {}
+    for setting, value in given:
+        if setting == "feature-gates" and setting in values:
+            values[setting] += f",{value}"
+        else:
+            values[setting] = value
+    return values
+
+
+def _split(command: str) -> list[str]:
     lexer = shlex.shlex(command, posix=True, punctuation_chars=True)
     lexer.whitespace_split = True
     lexer.commenters = ""
     try:
-        outer = list(lexer)
-    except ValueError:
+        return list(lexer)
+    except ValueError:  # The target reports a quote that is not closed.
         return command.split()
+
+
+def _visible_words(command: str) -> list[str]:
+    """Splits a command line, and also a script within it such as that of `sh -c "etcd {flags}"`."""
     words = []
-    for word in outer:
+    for word in _split(command):
         if "{flags}" in word and word != command:
             words += _visible_words(word)
         else:
@@ -280,6 +301,8 @@ def _read_config_file(path: Path) -> dict[str, str] | None:
     for key, value in entries.items():
         if isinstance(value, list):
             values[_setting_named(key)] = ",".join(item for item in value if isinstance(item, str))
+        elif isinstance(value, float) and value.is_integer():  # Helm writes large numbers as 8.589934592e+09.
+            values[_setting_named(key)] = str(int(value))
         elif isinstance(value, str | int | float):
             values[_setting_named(key)] = str(value)
     return values
