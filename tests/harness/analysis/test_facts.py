@@ -43,6 +43,18 @@ class ManyPuts(ThreePuts):
     size = 129
 
 
+class LargeValues(Workload):
+    """Fills a small quota. Most of its calls are reads, which a full store still serves."""
+
+    checks = ("etcd",)
+
+    @step(1)
+    async def read_and_write(self):
+        for _ in range(5):
+            await self.etcd.range(self.a_key())
+        await self.etcd.put(self.a_key(), self.fresh().ljust(10_000))
+
+
 class ListsLeasedKeys(Workload):
     """Meets etcd#22209."""
 
@@ -184,7 +196,7 @@ def nightly(*values):
         nightly("--max-request-bytes=1000", {"workload": "sizes", "duration": 4}),
         nightly(
             "--quota-backend-bytes=100000",
-            {"workload": "mixed", "duration": 7, "rate": 150, "clients": 30, "seed": 7},
+            {"workload": LargeValues, "duration": 3},
         ),
         nightly("ETCD_AUTO_COMPACTION_RETENTION=1s", {"workload": "watch", "duration": 7, "rate": 150}),
     ],
