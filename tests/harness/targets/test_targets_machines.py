@@ -96,8 +96,8 @@ def test_many_containers_leave_threads_for_other_calls(tmp_path):
 
     async def main():
         members = [member(f"m{number}") for number in range(33)]
-        await asyncio.gather(*(each.process.begin() for each in members))
+        await asyncio.gather(*(each.begin() for each in members))
         await asyncio.wait_for(asyncio.gather(*(each.kill() for each in members)), 10)
-        assert not any(each.running or each.process.died for each in members)
+        assert not any(each.running or each.died for each in members)
 
     asyncio.run(main())

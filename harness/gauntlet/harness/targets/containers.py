@@ -67,8 +67,27 @@ class ContainerMember(Member):
 
     def __init__(self, name: str, endpoint: str, direct: str, log: Path, container: Any) -> None:
         super().__init__(name, endpoint, direct, log)
-        self.process = ContainerProcess(name, log, container)
+        self.process = ContainerProcess(self, container)
+        self.died: str | None = None
         self._container = container
+
+    async def begin(self) -> None:
+        """Starts to wait for the end of the container, which runs now."""
+        self.process.note_start(asyncio.create_task(self._until_ended(), name=f"container of {self.name}"))
+
+    async def _until_ended(self) -> None:
+        thread = ThreadPoolExecutor(1)  # its own: a few members would use up the loop's pool
+        waiting = thread.submit(self._container.wait, timeout=None)
+        thread.shutdown(wait=False)
+        ended = await asyncio.wrap_future(waiting)
+        if not self.process.note_end():
+            self.died = f"{self.name} died with exit code {ended['StatusCode']}"
+        await asyncio.to_thread(self.keep_log)
+
+    def keep_log(self) -> None:
+        """Of all its lives."""
+        assert self.log is not None
+        self.log.write_bytes(self._container.logs())
 
     def log_tail(self, lines: int = 20) -> list[str]:
         return str(self._container.logs(tail=lines).decode("utf-8", "replace")).splitlines()
@@ -77,10 +96,8 @@ class ContainerMember(Member):
 class ContainerProcess(Process):
     """The process of a container. The container stays when the process ends."""
 
-    def __init__(self, name: str, log: Path, container: Any) -> None:
-        self.name = name
-        self.log = log
-        self.died: str | None = None
+    def __init__(self, member: ContainerMember, container: Any) -> None:
+        self._member = member
         self._container = container  # docker's
         self._lives = 0
         self._state: str | None = None  # as in `Member.state`; None while it is down
@@ -96,21 +113,16 @@ class ContainerProcess(Process):
     def paused(self) -> bool:
         return self._state == "T"
 
-    async def begin(self) -> None:
-        """The container runs: from now on somebody waits for its end."""
+    def note_start(self, watch: asyncio.Task[None]) -> None:
+        """Records that the container runs. `watch` finishes when its end has been dealt with."""
         self._lives += 1
         self._state, self._told_to_end = "S", False
-        self._watch = asyncio.create_task(self._until_ended(), name=f"container of {self.name}")
+        self._watch = watch
 
-    async def _until_ended(self) -> None:
-        thread = ThreadPoolExecutor(1)  # its own: a few members would use up the loop's pool
-        waiting = thread.submit(self._container.wait, timeout=None)
-        thread.shutdown(wait=False)
-        ended = await asyncio.wrap_future(waiting)
+    def note_end(self) -> bool:
+        """Records that the container has ended, and returns whether it was told to."""
         self._state = None
-        if not self._told_to_end:
-            self.died = f"{self.name} died with exit code {ended['StatusCode']}"
-        await asyncio.to_thread(self.keep_log)
+        return self._told_to_end
 
     async def kill(self) -> None:
         await self._end(self._container.kill)
@@ -125,7 +137,7 @@ class ContainerProcess(Process):
 
     async def _start_again(self) -> None:
         await asyncio.to_thread(self._container.start)
-        await self.begin()
+        await self._member.begin()
 
     async def pause(self) -> None:
         await shielded(self._become("T", self._container.pause))
@@ -150,10 +162,6 @@ class ContainerProcess(Process):
         except APIError as error:
             if error.status_code != HTTPStatus.CONFLICT:  # it has exited just now
                 raise
-
-    def keep_log(self) -> None:
-        """Of all its lives."""
-        self.log.write_bytes(self._container.logs())
 
     async def _end(self, how: Callable[[], None]) -> None:
         self._told_to_end = True
@@ -191,8 +199,8 @@ class ContainerCluster(Target):
 
     def check(self) -> None:
         for member in self._contained.values():
-            if member.process.died is not None:
-                raise MemberDied(member.process.died, "\n".join(member.log_tail()))
+            if member.died is not None:
+                raise MemberDied(member.died, "\n".join(member.log_tail()))
 
     async def start(self) -> None:
         self.options.directory.mkdir(parents=True, exist_ok=True)
@@ -313,7 +321,7 @@ class ContainerCluster(Target):
             member.log_entries = launch.log_entries
             member.advertised = relays.get(name, "")
             self.members[name] = self._contained[name] = member
-            await member.process.begin()
+            await member.begin()
 
     async def _in_thread(self, work: Callable[..., T], *arguments: Any) -> T:
         """To its end, so that `stop` finds everything that was made."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
 from typing import Any
@@ -41,7 +41,7 @@ def create_own_target(spec: str, options: TargetOptions) -> Target:
     return target
 
 
-async def _start(target: Target, start: Callable[[], Awaitable[None]]) -> None:
+async def _start(target: Target, start: Callable[[], Coroutine[Any, Any, None]]) -> None:
     """Calls the user's `start`, checks the members, and does what the class has left to Gauntlet."""
     target.options.directory.mkdir(parents=True, exist_ok=True)
     with _blaming(type(target), "start"):
@@ -55,7 +55,7 @@ async def _start(target: Target, start: Callable[[], Awaitable[None]]) -> None:
             target.whole = target.whole and await offers_all(member)
 
 
-async def _stop(target: Target, stop: Callable[[], Awaitable[None]]) -> None:
+async def _stop(target: Target, stop: Callable[[], Coroutine[Any, Any, None]]) -> None:
     """Runs the user's `stop` to its end, even if the caller is cancelled."""
     with _blaming(type(target), "stop"):
         for member in target.members.values():

@@ -75,7 +75,7 @@ class ProxiedTarget(Target):
         while words:
             flag = next(iter(parse_flags(words)), None)
             if flag and flag.words[0] == words[0] and flag.setting in _OWN_SETTINGS and not self.passes_http:
-                self._flags.append(f"--{flag.setting}={flag.value}")
+                self._flags.append("--" + "=".join(flag.words).lstrip("-"))  # A proxy needs two dashes.
                 words = words[len(flag.words) :]
             else:
                 others.append(words[0])
