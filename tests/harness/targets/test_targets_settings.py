@@ -158,6 +158,11 @@ def test_what_could_only_time_out_is_refused(spec, flag, message, cluster, url, 
     assert not list(tmp_path.rglob("m1.log"))
 
 
+def test_a_proxy_leases_only_by_the_flag_that_confinement_refuses(cluster):
+    target = cluster("proxy:reference", "-max-concurrent-streams", "5", "-experimental-leasing-prefix=x")
+    assert target._flags == ["--max-concurrent-streams=5"]
+
+
 def test_a_variable_reaches_a_simulated_member(cluster):
     target = asyncio.run(
         started(cluster("simulated", env={"ETCD_SNAPSHOT_COUNT": "77", "ETCD_NAME": "mine"}))

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING
 
 from gauntlet.api.errors import PERMISSION_DENIED, USER_EMPTY, RpcError
 from gauntlet.harness.instrumented.build import Binary
-from gauntlet.harness.settings.member_settings import parse_flags
+from gauntlet.harness.settings.member_settings import Flag, parse_flags
 from gauntlet.harness.settings.terms import probe_key
 from gauntlet.harness.targets.base import (
     NETWORK,
@@ -46,11 +46,12 @@ _HOST = "127.0.0.1"
 _GRACE_SECONDS = 3.0
 LEASING = "--experimental-leasing-prefix="  # the proxy then has keys and a lease of its own
 # Flags that go to the gRPC proxies. A limit on a client's connection belongs where that connection ends.
-_OWN_SETTINGS = (
-    "max-concurrent-streams",
-    "experimental-leasing-prefix",
-    "experimental-serializable-ordering",
-)
+_OWN_SETTINGS = ("max-concurrent-streams", "experimental-serializable-ordering")
+
+
+def _is_for_the_proxy(flag: Flag) -> bool:
+    """Leasing counts only as LEASING spells it, because that is what a run within a key prefix refuses."""
+    return flag.setting in _OWN_SETTINGS or flag.words[0].startswith(LEASING)
 
 
 class ProxiedTarget(Target):
@@ -74,7 +75,7 @@ class ProxiedTarget(Target):
         words = options.flags
         while words:
             flag = next(iter(parse_flags(words)), None)
-            if flag and flag.words[0] == words[0] and flag.setting in _OWN_SETTINGS and not self.passes_http:
+            if flag and flag.words[0] == words[0] and _is_for_the_proxy(flag) and not self.passes_http:
                 self._flags.append("--" + "=".join(flag.words).lstrip("-"))  # A proxy needs two dashes.
                 words = words[len(flag.words) :]
             else:
