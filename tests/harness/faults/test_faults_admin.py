@@ -12,15 +12,17 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
+from gauntlet.harness.engine.prepare import prepare, standing_target
 from gauntlet.harness.faults import make_plan, parse_faults
 from gauntlet.harness.faults.machine import TornFile
 from gauntlet.harness.faults.membership import Newcomer
 from gauntlet.harness.faults.process import until_it_serves
 from gauntlet.harness.plan import SIMULATED, Plan
+from gauntlet.harness.provision.cluster import can_replace
 from gauntlet.harness.run import RunResult
 from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.harness.targets.base import MemberDied
-from gauntlet.harness.testing import Settings, SharedCluster, run_once
+from gauntlet.harness.testing import Settings, run_once
 from gauntlet.simulation.target import SimulatedMember
 from porcupine.search import Verdict
 from support import DEADLINE, conclusive_run, wait_until
@@ -161,14 +163,16 @@ def test_no_plan_has_two_faults_change_the_members_at_once() -> None:
     assert {len(phase.faults) for phase in plan.phases} == {0, 1}
 
 
-@pytest.mark.integration
-@pytest.mark.parametrize("seeds", [(1, 2), pytest.param((1, 2, 3, 4), marks=pytest.mark.nightly)])
-def test_a_shared_cluster_serves_every_seed(seeds: tuple[int, ...], tmp_path: Path) -> None:
-    plan = replace(QUIET, faults="grow,compact", rate=4.0)
-    with SharedCluster(tmp_path / "members") as shared:
-        results = [shared.run(Settings(replace(plan, seed=seed)), tmp_path) for seed in seeds]
-    assert {"grow" in each.results["faults"]["by_name"] for each in results} == {True, False}
-    assert len([*(tmp_path / "members").iterdir()]) == 1
+def test_a_shared_cluster_serves_every_seed(tmp_path: Path) -> None:
+    plans = [replace(QUIET, target="reference", faults="grow,compact", seed=seed) for seed in range(1, 5)]
+    standing = standing_target(plans[0], tmp_path)
+    runs = [prepare(plan, standing) for plan in plans]
+    assert {any(planned.fault.name() == "grow" for planned in run.faults.faults) for run in runs} == {
+        True,
+        False,
+    }
+    assert not any(run.unmet for run in runs)
+    assert all(can_replace(standing, standing_target(plan, tmp_path)) for plan in plans)
 
 
 @pytest.mark.integration

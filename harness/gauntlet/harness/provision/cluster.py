@@ -14,6 +14,7 @@ from dataclasses import fields, replace
 from pathlib import Path
 from typing import Any, Final
 
+from gauntlet.harness.errors import counted
 from gauntlet.harness.plan import PlanError
 from gauntlet.harness.provision.needs import ALL_LINKS, Needs
 from gauntlet.harness.settings.applicability import why_target_ignores
@@ -85,7 +86,7 @@ def attach(target: str, terms: Terms) -> EndpointsTarget:
 def lacks(target: Target, needs: Needs) -> str | None:
     """Returns what is not met and why, in words that follow the name of whoever needs it; or None."""
     if len(target.spare_names) < needs.spares:
-        return f"needs {needs.spares} spare members: {_why_no_spares(target, needs)}"
+        return f"needs {counted(needs.spares, 'spare member')}: {_why_no_spares(target, needs)}"
     for flag in parse_flags(needs.flags):
         if why := _why_not_set(target, flag.setting, flag.value):
             return f"needs {' '.join(flag.words)}: {why}"
