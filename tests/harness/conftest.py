@@ -126,7 +126,7 @@ class FakeTarget(Target):
 
     def __init__(self, spec: str, options: TargetOptions) -> None:
         super().__init__(spec, options)
-        self.behaviour = spec.partition(":")[2]
+        self.behaviour = self.spec.argument
         self.store = Store()
         self.calls = 0
         self.stopped = False

@@ -6,7 +6,9 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from gauntlet.checkers.facts import DEFAULTS, UNLIMITED, Facts
+from gauntlet.checkers.facts import DEFAULTS, UNLIMITED, Facts, MemberFacts
+from gauntlet.checkers.run import Run
+from gauntlet.harness.analysis.hidden_settings import advice_on_settings
 from gauntlet.harness.analysis.pipeline import find_check, judge, read_run
 from gauntlet.harness.cli.terminal.result import body
 from gauntlet.harness.records import earlier
@@ -267,3 +269,10 @@ def test_checks_and_analysis_read_the_setup_only_through_the_facts():
     found = {(path.name, read) for path in paths for read in reads_of_the_setup(path)}
     # A run that is made by hand has only its flags.
     assert found == {("run.py", "self.flags"), ("run.py", "run.flags"), ("description.py", "run.flags")}
+
+
+def test_a_lowered_limit_that_a_script_may_override_gets_a_hint():
+    members, findings = {"m1": MemberFacts(max_request_bytes=32768)}, [{"code": "missing-error"}]
+    [hint] = advice_on_settings(Facts(members, hidden_by="the script"), Run(), findings)
+    assert "--flag=--max-request-bytes=N" in hint
+    assert not advice_on_settings(Facts(members), Run(), findings)

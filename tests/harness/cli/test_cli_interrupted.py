@@ -34,8 +34,6 @@ def fake():
     fakes = importlib.util.module_from_spec(spec)
     sys.modules["fakes"] = fakes
     spec.loader.exec_module(fakes)
-    from gauntlet.harness.engine import prepare
-    prepare.create_target = fakes.FakeTarget
 """
 WHILE_LOADING = """
 class At:
@@ -60,8 +58,8 @@ progress.PlainDisplay = Display
 from gauntlet.harness.__main__ import main
 """
 RUN = """
-sys.argv[1:] = ["run", "--target", "fake", "--workload", "register", "--faults", "none", "--duration", "0.5"]
-sys.argv += ["--out", "out"]
+sys.argv[1:] = ["run", "--target", "fakes:FakeTarget", "--workload", "register", "--faults", "none"]
+sys.argv += ["--duration", "0.5", "--out", "out"]
 main()
 """
 

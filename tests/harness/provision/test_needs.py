@@ -4,6 +4,8 @@ import logging
 from pathlib import Path
 
 import pytest
+import support
+from gauntlet.harness.cli import call
 from gauntlet.harness.engine.needs import needs_of_fault, needs_of_workload
 from gauntlet.harness.engine.prepare import prepare, standing_target
 from gauntlet.harness.faults import known_faults
@@ -111,3 +113,34 @@ def test_a_shared_simulated_run_repeats(tmp_path):
             result = shared.run(Settings.of(SMALL | {"seed": seed}), tmp_path)
     again = run_once(Settings.of(SMALL | {"seed": 2}), tmp_path)
     assert result.directory.history_file.read_text() == again.directory.history_file.read_text()
+
+
+def test_the_users_config_file_wins_over_a_needed_flag(tmp_path):
+    (file := tmp_path / "etcd.yml").write_text("quota-backend-bytes: 5")
+    for options in (Options(flags=(f"--config-file={file}",)), Options(env=(f"ETCD_CONFIG_FILE={file}",))):
+        target = provide(options, Needs((QUOTA, "--bcrypt-cost=4")))
+        assert QUOTA not in target.options.flags
+        assert lacks(target, Needs((QUOTA,))).endswith("m1 has the value 5")
+        assert lacks(target, Needs(("--bcrypt-cost=4",))) is None
+
+
+class NeedsSpares(Register):
+    spares = 1
+    needs = ("Cluster/MemberAdd",)
+
+
+def test_an_inconclusive_run_points_to_what_the_cluster_lacked(tmp_path):
+    with ClusterUnderTest(Settings.of(SMALL), tmp_path) as cluster, pytest.warns(UserWarning, match="spare"):
+        result = cluster.run(workload=NeedsSpares)
+    assert result.verdict == "unknown"
+    assert "needs 1 spare member" in result.record.undecided.advice[0]
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    "flag", ["--enable-grpc-gateway=false", "--listen-client-http-urls=http://127.0.0.1:0"]
+)
+def test_a_case_names_the_setting_that_it_cannot_run_with(capsys, flag):
+    target = f"command:{support.etcd()} {{flags}} {flag}"
+    assert call(["conformance", "--target", target, "--case", "auth.the_gateway_*", "--json"]) == 0
+    assert f"the command has {flag.partition('=')[0]}" in capsys.readouterr().out

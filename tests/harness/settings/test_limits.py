@@ -46,3 +46,10 @@ def test_credentials_for_https_do_not_reach_http(tmp_path):
     table = 'store = "endpoints:https://a:1"\ncredentials = "login.toml"'
     assert "credentials" in resolved_in(tmp_path, table, reads_all=True).values
     assert "credentials" not in resolved_in(tmp_path, table, "endpoints:http://a:1", reads_all=True).values
+
+
+def test_limits_further_up_without_a_store_are_named(tmp_path):
+    resolved_in(tmp_path, 'prefix = "/team"')
+    resolved = resolved_in(tmp_path / "sub", "", "endpoints:a:1")
+    assert "prefix" not in resolved.values
+    assert resolved.notes()[0].startswith("passed over prefix")

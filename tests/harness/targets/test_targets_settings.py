@@ -13,6 +13,7 @@ from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.targets import TargetError, TargetOptions, containers, create_target
 from gauntlet.harness.targets.config_file import merged_config, read_config
+from gauntlet.harness.targets.launch import without_planned_variables
 from gauntlet.harness.tools.ports import PortPool
 from support.docker_daemon import docker_daemon
 
@@ -250,3 +251,15 @@ def test_an_image_with_variables_of_its_own(cluster, run):
             assert run(started(cluster(f"docker:{image}"))).versions["m1"]
         finally:
             subprocess.run(["docker", "rmi", "--no-prune", image], check=True)
+
+
+def test_the_environment_of_a_deployed_member_does_not_lead_into_its_files(tmp_path):
+    own = {"ETCD_WAL_DIR": "/srv/wal", "ETCD_LOG_OUTPUTS": "/srv/log", "ETCD_MAX_TXN_OPS": "200"}
+    assert without_planned_variables(TargetOptions(tmp_path, env=own)).env == own
+    deployed = TargetOptions(tmp_path, env=own | {"ETCD_DATA_DIR": "/srv/data"})
+    assert without_planned_variables(deployed).env == {"ETCD_MAX_TXN_OPS": "200"}
+
+
+def test_a_text_that_looks_like_a_number_is_merged_as_a_text():
+    merged = yaml.safe_load(merged_config({}, ["--initial-cluster-token=123", "--max-wals=3"], {}))
+    assert (merged["initial-cluster-token"], merged["max-wals"]) == ("123", 3)

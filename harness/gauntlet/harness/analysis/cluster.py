@@ -12,7 +12,8 @@ from gauntlet.harness.records.schema import FaultRecord, Members
 @dataclass(frozen=True, slots=True)
 class Cluster:
     """`left_out`: why, by the name of the fault. `checked`: the results so far, by the name of the check.
-    `idle_sites`: the named sites of lock delays, if none of them delayed."""
+    `idle_sites`: the named sites of lock delays, if none of them delayed.
+    `unmet_needs`: what workloads and faults had to do without, a sentence each."""
 
     members: Members
     faults: list[FaultRecord]
@@ -20,3 +21,4 @@ class Cluster:
     interrupted: bool
     checked: Mapping[str, CheckResult]
     idle_sites: Sequence[str] = ()
+    unmet_needs: Sequence[str] = ()

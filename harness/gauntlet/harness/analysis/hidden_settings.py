@@ -11,7 +11,7 @@ from typing import Final
 
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls
-from gauntlet.checkers.facts import Facts
+from gauntlet.checkers.facts import DEFAULTS, REQUEST_LIMITS, Facts
 from gauntlet.checkers.model.requests import payload, txn_size
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.verdict import Explanation
@@ -100,14 +100,30 @@ def advice_on_settings(facts: Facts, run: Run, findings: Iterable[Explanation]) 
     assumed = set(filter(facts.is_assumed, _FLAGS))
     if assumed and facts.is_unknown("quota_backend_bytes"):
         assumed.add("quota_backend_bytes")  # The check `liveness` excuses only a quota that it knows.
+    findings = list(findings)
     errors = {failure.id: failure.message for failure in run.failures}
     suspects = {setting for finding in findings for setting in _possible_causes(finding, errors)}
-    return [
+    advice = [
         f"etcd's default --{flag} was assumed. If {facts.hidden_by} passes that flag, add"
         f" --flag=--{flag}={value}; if it sets the variable, add --env {variable_of(flag)}={value}"
         for setting, (flag, value) in _FLAGS.items()
         if setting in suspects & assumed
     ]
+    if facts.hidden_by and any(finding.get("code") == Code.MISSING_ERROR.id for finding in findings):
+        advice += _overridden_limits(facts)
+    return advice
+
+
+def _overridden_limits(facts: Facts) -> Iterator[str]:
+    """Yields advice on each lowered limit, such as a workload's, which a script's own flag may replace."""
+    for setting in REQUEST_LIMITS:
+        flag = _FLAGS[setting][0]
+        values = {getattr(member, setting) for member in facts.members.values()} - {None}
+        if values and min(values) < getattr(DEFAULTS, setting):
+            yield (
+                f"members were given --{flag}={min(values)}. If {facts.hidden_by} overrides that, add"
+                f" --flag=--{flag}=N with its value"
+            )
 
 
 def _relevant_settings(facts: Facts, run: Run) -> Iterator[str]:

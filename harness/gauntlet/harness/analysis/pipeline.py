@@ -180,7 +180,13 @@ def judge(
     checked: dict[str, CheckResult] = {}
     left_out, interrupted = (stored.get("schedule") or {}).get("refused") or {}, state == INTERRUPTED
     cluster = Cluster(
-        members_of(directory), faults_of(directory), left_out, interrupted, checked, named_in_vain(stored)
+        members_of(directory),
+        faults_of(directory),
+        left_out,
+        interrupted,
+        checked,
+        named_in_vain(stored),
+        stored.get("unmet_needs", ()),
     )
     beside = (*BESIDE, *(name for each in cluster.faults for name in each.checks))
     beside += Sizes.checks * bool(plan.episodes and not plan.profile)

@@ -70,6 +70,8 @@ def why_undecided(
     if seen and not facts.virtual_time and seen.load[0] > BUSY * seen.cores:
         busy = f"its load average was {seen.load[0]:.1f} on {seen.cores} cores"
         advice.insert(0, f"a quieter machine: {busy}")
+    if cluster.members.workload and cluster.members.workload.missing:
+        advice = [f"another cluster, because {need}" for need in cluster.unmet_needs] + advice
     return Undecided(reason, advice)
 
 

@@ -33,6 +33,7 @@ from gauntlet.harness.conformance.case import Needs
 from gauntlet.harness.conformance.talk import Place
 from gauntlet.harness.provision.cluster import lacks, provide
 from gauntlet.harness.provision.needs import Needs as ClusterNeeds
+from gauntlet.harness.settings.member_settings import command_of, read_settings
 from gauntlet.harness.settings.options import Options
 from gauntlet.harness.settings.spec import Kind, TargetSpec, Version
 from gauntlet.harness.settings.terms import Terms, new_run_prefix, probe_key
@@ -82,6 +83,7 @@ class Arena:
         if self._features.virtual_time:
             raise TargetSpecError("the simulated target is the reference node: use --target reference here")
         self.spec, self._traits = spec, traits
+        self.settings = read_settings(command=command_of(TargetSpec.parse(spec)))  # those that it shows
         self.version: Version | None = None
         self.version_text = ""
         self.etcd_versions: list[str] = []

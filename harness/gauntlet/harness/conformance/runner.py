@@ -33,7 +33,8 @@ from gauntlet.harness.tools.watchdog import scratch
 from gauntlet.workloads.workload import together
 
 JOBS = 4
-OVER_HTTP = ("gateway.", "http.", "health.", "auth.the_gateway_")  # how the names of cases begin
+BY_THE_GATEWAY = ("gateway.", "auth.the_gateway_")  # how the names of cases begin
+OVER_HTTP = (*BY_THE_GATEWAY, "http.", "health.")
 PIECE = 60  # cases of a piece of work at most
 ATTEMPTS = 5  # of a case that other clients disturb
 IDLE_SECONDS = 3.0  # in which such clients have to show themselves
@@ -136,6 +137,10 @@ async def _run_once(case: Case, arena: Arena, nonce: str, compared: bool, last: 
         place = await arena.place(case.needs)
         if case.name.startswith(OVER_HTTP) and not await arena.has_pages():
             return Result(case, Status.NOT_OFFERED, "there is no plain HTTP/1.1 for clients")
+        if case.name.startswith(OVER_HTTP) and arena.settings.values.get("listen-client-http-urls"):
+            raise NotPossible("needs HTTP on the clients' port: the command has --listen-client-http-urls")
+        if case.name.startswith(BY_THE_GATEWAY) and arena.settings.boolean("enable-grpc-gateway") is False:
+            raise NotPossible("needs the JSON gateway: the command has --enable-grpc-gateway=false")
         if not arena.ours:
             async with place.client() as client:
                 if why := await obstacle(case, client):

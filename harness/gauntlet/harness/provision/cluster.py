@@ -57,7 +57,7 @@ def target_options(options: Options, needs: Needs = _NO_NEEDS, directory: Path =
         for member, assignments in _by_member(options.env, options.nodes).items()
     }
     values = {name: getattr(options, name) for name in _SHARED_FIELDS}
-    values["flags"] = (*_needed_flags(options, needs), *flags.pop("", ()))
+    values["flags"] = (*_needed_flags(options, needs, directory), *flags.pop("", ()))
     values["env"] = env.pop("", {})
     values["lock_delays"] = "" if options.lock_delays == NONE else options.lock_delays
     values["episodes"] = bool(options.episodes)
@@ -116,17 +116,19 @@ def _by_member(settings: Sequence[str], nodes: int) -> dict[str, tuple[str, ...]
     return found
 
 
-def _needed_flags(options: Options, needs: Needs) -> list[str]:
+def _needed_flags(options: Options, needs: Needs, directory: Path) -> list[str]:
     """Returns the needed flags that the members can be given.
 
-    The user's flags follow these, and so win. A setting in the user's command would lose, and etcd refuses a
-    flag beside its variable, so those flags are left out.
+    The user's flags follow these, and so win. A setting in the user's command or config file would lose, and
+    etcd refuses a flag beside its variable, so those flags are left out.
     """
     spec = TargetSpec.parse(options.target)
     if not spec.features.takes_flags:
         return []
     variables = dict(for_member(assignment)[1].split("=", 1) for assignment in options.env)
-    taken = read_settings(env=variables, command=command_of(spec)).values
+    given = parse_flags(for_member(flag)[1] for flag in options.flags)
+    files = [word for flag in given if flag.setting == "config-file" for word in flag.words]
+    taken = read_settings(files, variables, command=command_of(spec), directory=directory, merged=True).values
     words = list(needs.flags)
     for flag in parse_flags(needs.flags):
         if flag.setting in taken:
@@ -148,11 +150,16 @@ def _why_not_set(target: Target, setting: str, value: str) -> str:
         return why
     options, command = target.options, command_of(target.spec)
     for member in target.member_names:
-        flags = options.flags_of(member)
-        given = read_settings(flags, options.env_of(member), command=command).values.get(setting)
+        settings = read_settings(
+            options.flags_of(member),
+            options.env_of(member),
+            command=command,
+            directory=options.directory,
+            merged=True,
+        )
+        given = settings.values.get(setting)
         if given is None:
-            if all(flag.setting != setting for flag in parse_flags(flags)):  # else beside a config file
-                return _STARTED_WITHOUT
-        elif not (same_value(given, value) or {*value.split(",")} <= {*given.split(",")}):
+            return f"{settings.config_file} decides the settings" if settings.unreadable else _STARTED_WITHOUT
+        if not (same_value(given, value) or {*value.split(",")} <= {*given.split(",")}):
             return f"{member} has the value {given}"
     return ""

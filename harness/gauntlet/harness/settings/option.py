@@ -130,9 +130,11 @@ class Option(NamedTuple):
 
     def mistake(self, value: Any) -> str | None:
         """Returns a sentence that says why no run can have this value, or None."""
+        if self.validate is None or value is self.default:
+            return None
         items = value if self.is_repeated else [value]
         for item in items:
-            if self.validate and (problem := self.validate(item)):
+            if problem := self.validate(item):
                 return f"--{self.key} {problem}"
         return None
 

@@ -115,8 +115,8 @@ def _limits(config: Config) -> Iterator[Setting]:
         table = _defining(config, OPTIONS[name].key)
         if OPTIONS[name].key in table.values:
             targets = _targets_named(table)
-            if targets or table is config:
-                yield _read(table, name, given_for=targets, only_external=True)
+            unread = "" if targets or table is config else f"that table is further up, and names no {STORE}"
+            yield _read(table, name, given_for=targets, unread=unread, only_external=True)
 
 
 def _targets_named(config: Config) -> tuple[str, ...]:

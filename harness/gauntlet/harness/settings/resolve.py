@@ -24,6 +24,7 @@ from gauntlet.harness.settings.spec import TargetSpec
 from gauntlet.harness.text.redaction import redact
 
 EXCLUDED: Final = "the command line excludes that"
+_OVERRIDDEN: Final = "--gauntlet-override-marks reverses that"
 _ALTERNATIVE: Final = {"faults": "phases", "phases": "faults"}
 
 
@@ -102,6 +103,9 @@ class Resolved:
                 keys.setdefault((setting.place, why), []).append(setting.key)
         sentences = []
         for (place, why), named in keys.items():
+            if why == _OVERRIDDEN:
+                sentences += (f"a mark overrides {key}; {why}" for key in named)
+                continue
             subject = f"{', '.join(dict.fromkeys(named))} {place}".rstrip()
             sentences.append(f"passed over {subject}: {why}")
         return sentences
@@ -194,7 +198,7 @@ def _is_part_of(target: str, clusters: Sequence[str]) -> bool:
 def _why_replaced(earlier: Setting, later: Setting) -> str:
     """Returns the reason to tell the user, or an empty text where replacing a value is what they expect."""
     if earlier.source is Source.COMMAND_LINE and later.source is Source.CODE:
-        return f"a mark overrides {earlier.key}; --gauntlet-override-marks reverses that"
+        return _OVERRIDDEN
     if earlier.source is Source.PROJECT and earlier.name != later.name:
         return EXCLUDED
     if earlier.name == "target" and later.is_default:

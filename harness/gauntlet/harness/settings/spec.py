@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from gauntlet.harness.errors import unknown
 from gauntlet.harness.settings.features import Features
-from gauntlet.harness.settings.own_targets import accepted_options, split_own_target
+from gauntlet.harness.settings.own_targets import accepted_options, registered_targets, split_own_target
 
 # What `etcd:3.6` stands for: the newest patch releases that Gauntlet has been run against.
 NEWEST: Final = {"3.4": "3.4.23", "3.5": "3.5.36", "3.6": "3.6.17", "3.7": "3.7.4"}
@@ -226,6 +226,7 @@ class TargetSpec:
             )
         forms = ["reference", "simulated", f"etcd:{rest or 'VERSION'}", "etcd:/path/to/etcd"]
         forms += ["command:PROGRAM ... {port} ... {data}", "docker:IMAGE", "proxy:TARGET"]
+        forms += ["module:Class", *registered_targets()]
         forms += ["simulated:etcd:RELEASE"] * (not rest)
         return unknown("target", self.members, [*forms, f"endpoints:{rest or 'HOST:PORT,...'}"])
 

@@ -198,8 +198,8 @@ class LocalCluster(Target):
     def check(self) -> None:
         for name in self.members:
             member = self._local.get(name)
-            if member is not None and member.process.died is not None:
-                raise MemberDied(member.process.died, detail="\n".join(member.log_tail()))
+            if member is not None and member.died is not None:
+                raise MemberDied(member.died, detail="\n".join(member.log_tail()))
 
     async def start(self) -> None:
         self.options.directory.mkdir(parents=True, exist_ok=True)
@@ -276,7 +276,7 @@ class LocalCluster(Target):
                 self.spares[name] = member
                 continue
             self.members[name] = member
-            member.process.start()
+            member.start()
         self._listeners = ListenerWatch()
         while True:
             await self.members_changed()
@@ -289,7 +289,7 @@ class LocalCluster(Target):
 
     def _recover_start(self, error: MemberDied) -> None:
         """Restarts a member without the variable of Gauntlet's that it has refused, or raises the cause."""
-        member = next(member for member in self._local.values() if member.process.died)
+        member = next(member for member in self._local.values() if member.died)
         log = "\n".join(member.log_tail())
         if variable := colliding_variable(log):
             if variable not in self._launches[member.name].env or variable in self.options.env_of(
@@ -365,7 +365,7 @@ class LocalCluster(Target):
         """Members first, so that none sees the network go; each step is tried whatever became of others."""
         members, self._local = self._local, {}
         results = await asyncio.gather(
-            *(member.process.stop(grace) for member in members.values()), return_exceptions=True
+            *(member.stop(grace) for member in members.values()), return_exceptions=True
         )
         self._launcher.close()
         self._listeners = None

@@ -11,7 +11,7 @@ from gauntlet.harness.settings.member_settings import MemberSettings, parse_flag
 from gauntlet.harness.targets.errors import TargetSpecError
 
 # These keys describe one deployment: its addresses, directories, certificates and logs, and how it begins.
-_OF_THE_DEPLOYMENT: Final = re.compile(
+OF_THE_DEPLOYMENT: Final = re.compile(
     r"name|(data|wal)-dir|.*urls|initial-cluster.*|discovery.*|force-new-cluster"
     r"|.*-transport-security|log-outputs?|enable-log-rotation"
 )
@@ -20,6 +20,8 @@ _TLS_FLAG: Final = re.compile(
 )
 _NESTED_FLAG: Final = re.compile(r"(socket|discovery)-.*|.*(-crl-file|-cert-allowed-.*|-san-verification)")
 _LISTS: Final = ("log-outputs", "cipher-suites")
+# These are texts even where they look like numbers.
+_TEXTS: Final = ("name", "-retention", "-token", "-dir", "-file", "-id", "-whitelist", "cors")
 _DURATIONS: Final = ("-interval", "-time", "-timeout", "-duration")
 
 
@@ -45,7 +47,7 @@ def read_config(name: str, directory: Path) -> tuple[dict[str, Any], list[str]]:
     if not isinstance(document, dict):
         raise TargetSpecError(f"the config file {name} must hold `setting: value` lines")
     entries = {str(key).lower(): value for key, value in document.items()}
-    kept = {key: value for key, value in entries.items() if not _OF_THE_DEPLOYMENT.fullmatch(key)}
+    kept = {key: value for key, value in entries.items() if not OF_THE_DEPLOYMENT.fullmatch(key)}
     return kept, [key for key, value in entries.items() if value and key not in kept]
 
 
@@ -83,7 +85,7 @@ def _typed(setting: str, text: str) -> object:
     is_boolean = len(parse_flags([f"--{setting}", "word"])[0].words) == 1  # A boolean takes no next word.
     if is_boolean and (boolean := given.boolean(setting)) is not None:
         return boolean
-    if setting != "auto-compaction-retention" and (number := given.integer(setting)) is not None:
+    if not setting.endswith(_TEXTS) and (number := given.integer(setting)) is not None:
         return number
     if setting.endswith(_DURATIONS) and (seconds := given.seconds(setting)) is not None:
         return round(seconds * 1e9)

@@ -28,7 +28,8 @@ def colliding_variable(log: str) -> str | None:
 def collision_error(variable: str, log: str) -> MemberDied:
     return MemberDied(
         f"etcd does not start with both {variable} and --{setting_of_variable(variable)}:"
-        " remove the variable from the script, the command or --env",
+        " remove the variable from the script, the command or --env. If only a workload passes that flag,"
+        f" repeat the script's value as --env {variable}=VALUE",
         log,
     )
 

@@ -25,7 +25,7 @@ from gauntlet.harness.settings.member_settings import (
     variable_of,
 )
 from gauntlet.harness.targets.base import TargetOptions
-from gauntlet.harness.targets.config_file import merged_config, read_config
+from gauntlet.harness.targets.config_file import OF_THE_DEPLOYMENT, merged_config, read_config
 from gauntlet.harness.targets.errors import TargetSpecError
 from gauntlet.harness.targets.programs import MemberPlan, Program, as_spelled, release
 from gauntlet.harness.targets.short_log import short_log
@@ -156,12 +156,18 @@ class Launcher:
 
 
 def without_planned_variables(options: TargetOptions) -> TargetOptions:
-    """Returns the options without the variables for what Gauntlet sets by flags, and says which those are."""
+    """Returns the options without the variables for what Gauntlet sets by flags, and says which those are.
+
+    Such a variable shows that the environment is that of a deployed member. So the others that describe its
+    deployment go too, as in a config file: a run must not write into that member's WAL or log.
+    """
     planned = {*_PLANNED, *_PLANNED_WITH_TLS} if options.tls else set(_PLANNED)
     names = {name for env in (options.env, *options.member_env.values()) for name in env}
-    replaced = sorted(name for name in names if setting_of_variable(name) in planned)
-    if not replaced:
+    settings = {name: setting_of_variable(name) or "" for name in names}
+    if planned.isdisjoint(settings.values()):
         return options
+    planned |= set(filter(OF_THE_DEPLOYMENT.fullmatch, settings.values())) - set(_SIDE_URLS)
+    replaced = sorted(name for name in names if settings[name] in planned)
     options.say(f"Gauntlet's own settings replace {', '.join(replaced)}")
 
     def kept(env: Mapping[str, str]) -> dict[str, str]:

@@ -89,6 +89,18 @@ class LocalMember(Member):
         self.disk = LocalDisk(self, log, cluster.options.seed)
         self.clock = LocalClock(self.process)
 
+    @property
+    def died(self) -> str | None:
+        """How its process ended by itself, if it did."""
+        return self.process.died
+
+    def start(self) -> None:
+        self.process.start()
+
+    async def stop(self, grace: float) -> None:
+        """Ends the member for good, whatever state it is in."""
+        await self.process.stop(grace)
+
     def log_tail(self, lines: int = 20) -> list[str]:
         return self.process.log_tail(lines)
 
