@@ -93,7 +93,7 @@ def test_while_modules_are_loaded(module: str, tmp_path: Path) -> None:
 
 
 def test_while_members_start(tmp_path: Path) -> None:
-    assert "before the load began" in interrupted(IN_A_PHASE, "starting fake", tmp_path)
+    assert "before the load began" in interrupted(IN_A_PHASE, "starting fakes:FakeTarget", tmp_path)
     assert list(tmp_path.iterdir()) == []
 
 
