@@ -16,6 +16,7 @@ from gauntlet.harness.settings.options import Options
 from gauntlet.harness.testing import ClusterUnderTest, Settings, SharedCluster, run_once
 from gauntlet.workloads.register import Register
 from gauntlet.workloads.registry import BUILT_IN
+from support.bystander import Bystander, real_etcd
 
 QUOTA = "--quota-backend-bytes=30000000"
 SMALL = {"target": "simulated", "seed": 1, "nodes": 1, "duration": 2, "rate": 20, "clients": 2}
@@ -144,3 +145,10 @@ def test_a_case_names_the_setting_that_it_cannot_run_with(capsys, flag):
     target = f"command:{support.etcd()} {{flags}} {flag}"
     assert call(["conformance", "--target", target, "--case", "auth.the_gateway_*", "--json"]) == 0
     assert f"the command has {flag.partition('=')[0]}" in capsys.readouterr().out
+
+
+@pytest.mark.integration
+def test_a_proxy_gets_its_links_although_no_case_needs_any(tmp_path):
+    with Bystander(real_etcd(), tmp_path) as cluster:
+        target = f"proxy:gateway:{cluster.target}"
+        assert call(["conformance", "--target", target, "--case", "kv.put_of_an_empty_value"]) == 0

@@ -121,7 +121,7 @@ def _overridden_limits(facts: Facts) -> Iterator[str]:
         values = {getattr(member, setting) for member in facts.members.values()} - {None}
         if values and min(values) < getattr(DEFAULTS, setting):
             yield (
-                f"members were given --{flag}={min(values)}. If {facts.hidden_by} overrides that, add"
+                f"Members were given --{flag}={min(values)}. If {facts.hidden_by} overrides that, add"
                 f" --flag=--{flag}=N with its value"
             )
 

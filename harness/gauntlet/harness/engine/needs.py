@@ -62,7 +62,7 @@ def needs_of_run(plan: Plan, workloads: Sequence[type[Workload]], faults: Sequen
         needs |= needs_of_workload(workload, plan.seed)
     if needs.spares:
         needs |= Needs(spares=GROWN - plan.nodes)
-    if plan.relayed or plan.spec.features.behind_proxy or plan.toxiproxy != DEFAULT.toxiproxy:
+    if plan.relayed or plan.toxiproxy != DEFAULT.toxiproxy:
         needs |= Needs(links=ALL_LINKS)
     return needs
 

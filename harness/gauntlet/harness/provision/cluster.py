@@ -51,6 +51,8 @@ def provide(options: Options, needs: Needs = _NO_NEEDS, directory: Path = _NOWHE
 
 def target_options(options: Options, needs: Needs = _NO_NEEDS, directory: Path = _NOWHERE) -> TargetOptions:
     """Returns how the members are to be started."""
+    if TargetSpec.parse(options.target).features.behind_proxy:  # which takes its place behind a client link
+        needs |= Needs(links=ALL_LINKS)
     flags = _by_member(options.flags, options.nodes)
     env = {
         member: dict(assignment.split("=", 1) for assignment in assignments)

@@ -23,6 +23,7 @@ from typing import Final, NamedTuple, TypeVar
 
 from gauntlet.api.go_text import parse_bool, parse_duration
 from gauntlet.harness.settings.spec import Kind, TargetSpec
+from gauntlet.harness.settings.validators import for_member
 
 T = TypeVar("T")
 
@@ -54,7 +55,6 @@ _ONCE_EXPERIMENTAL: Final = frozenset(
 )
 _FLAG: Final = re.compile(r"--?([A-Za-z][\w.-]*)(?:=(.*))?", re.DOTALL)
 _VARIABLE: Final = re.compile(r"ETCD_([A-Z0-9_]+)")
-_FOR_ONE_MEMBER: Final = re.compile(r"(m\d+):(.*)", re.DOTALL)
 _SCRIPT_ARGUMENTS: Final = re.compile(r"\$\{?[@*0-9]")
 _TLS_SECTIONS: Final = {"client-transport-security": "", "peer-transport-security": "peer-"}
 
@@ -208,7 +208,7 @@ class PlannedSettings:
     """What a plan alone shows of its members' settings. Flags and variables may begin with `MEMBER:`."""
 
     def __init__(self, spec: TargetSpec, flags: Sequence[str], env: Sequence[str]) -> None:
-        named = {found[1] for text in (*flags, *env) if (found := _FOR_ONE_MEMBER.fullmatch(text))}
+        named = {member for member, _ in map(for_member, (*flags, *env)) if member}
         self._takes_flags = spec.features.takes_flags
         self.members: dict[str, MemberSettings] = {}
         """The settings of each member that has its own. The empty name stands for all other members."""
@@ -241,7 +241,7 @@ class PlannedSettings:
 
 def _given_to(member: str, texts: Sequence[str]) -> list[str]:
     """Returns the flags or variables of all members, followed by those of this one."""
-    common = [text for text in texts if not _FOR_ONE_MEMBER.fullmatch(text)]
+    common = [text for text in texts if for_member(text)[0] is None]
     return common + [text.partition(":")[2] for text in texts if text.startswith(f"{member}:")]
 
 

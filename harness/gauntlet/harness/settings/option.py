@@ -29,7 +29,7 @@ _FALSE: Final = ("false", "f", "no", "n", "off", "0", "")
 class Scope(Enum):
     """What an option belongs to, which decides how far it reaches. The values are the manual's words."""
 
-    STORE = "says which store is tested; a project's value counts at every entry point"
+    STORE = "says which store is tested; a project's `store` and `profile` reach every entry point"
     LIMIT = "bounds the use of an external cluster; a project's value follows its store to every entry point"
     PERMISSION = "allows more on an external cluster; holds only for the target that it was given beside"
     STARTUP = "is fixed when the cluster starts"

@@ -249,7 +249,7 @@ def pytest_settings(path: Path) -> dict[str, Any]:
 
 
 def pytest_files(folders: Iterable[Path]) -> Iterator[tuple[Path, dict[str, Any]]]:
-    """Those that have settings of Gauntlet, with these."""
+    """Yields each of pytest's files in these folders that has settings of Gauntlet, with those settings."""
     for path in (folder / name for folder in folders for name in _PYTEST_FILES):
         if path.is_file() and (settings := pytest_settings(path)):
             yield path, settings
