@@ -101,7 +101,7 @@ class Resolved:
         for setting, why in self.passed_over:
             if not scopes or setting.name in names_in(*scopes):
                 keys.setdefault((setting.place, why), []).append(setting.key)
-        sentences = []
+        sentences: list[str] = []
         for (place, why), named in keys.items():
             if why == _OVERRIDDEN:
                 sentences += (f"a mark overrides {key}; {why}" for key in named)
