@@ -162,7 +162,7 @@ def _isolated(check: Checker, run: Run, refusal: type[Exception]) -> CheckResult
     except MemoryError:
         return CheckResult(check.name, Verdict.UNKNOWN, "not decided: it needs more memory, or a shorter run")
     except BaseException as error:
-        if isinstance(error, KeyboardInterrupt) or _is_from_a_signal_handler(error):
+        if isinstance(error, KeyboardInterrupt) or is_from_a_signal_handler(error):
             raise
         if isinstance(error, refusal) and not check.module:
             raise
@@ -171,7 +171,7 @@ def _isolated(check: Checker, run: Run, refusal: type[Exception]) -> CheckResult
     return result or CheckResult(check.name, Verdict.UNKNOWN, f"not decided within {run.seconds:.3g} s")
 
 
-def _is_from_a_signal_handler(error: BaseException) -> bool:
+def is_from_a_signal_handler(error: BaseException) -> bool:
     """Returns whether a handler such as pytest-timeout's raised the error, and not the code it interrupted.
     A handler is recognised by its argument: Python passes it the frame that it is called from."""
     for (caller, _), (frame, _) in pairwise(walk_tb(error.__traceback__)):

@@ -22,8 +22,15 @@ class HarnessError(Exception):
         return lines[-1] if lines[0].startswith(("{", "Traceback")) else lines[0]
 
 
+class ScenarioError(HarnessError):
+    """A step of a scenario could not be taken: a fault was refused, or a wait was in vain."""
+
+
 class RunFailed(AssertionError):
     """The verdict of a run is not valid; the message says why, in its first line, and how to repeat it."""
+
+    why = ""
+    """The message without the run's target, report and command, if it has those."""
 
 
 def unknown(

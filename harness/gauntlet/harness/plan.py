@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import os
 import shlex
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
@@ -273,6 +274,8 @@ def for_applications(given: Mapping[str, Any]) -> dict[str, Any]:
 def load_of(stored: Mapping[str, Any]) -> str:
     """`Plan.load` of a plan as JSON, which may be incomplete."""
     workload, command = str(stored.get("workload", "")), stored.get("application")
+    if stored.get("scripted"):
+        return "scenario" if workload == NO_WORKLOAD else f"scenario and {workload}"
     if not (command or stored.get("standing")):
         return workload
     program = str(command[0]).rpartition("/")[2] if command else "your clients"
@@ -306,6 +309,8 @@ def describe_target(target: str, versions: Iterable[str], mutant: str = "") -> s
 
 
 def _named(value: object) -> object:
+    if isinstance(value, os.PathLike):
+        return os.fspath(value)
     return f"{value.__module__}:{value.__qualname__}" if isinstance(value, type) else value
 
 

@@ -1,32 +1,19 @@
-"""The pytest plugin: runs of a cluster under faults as fixtures. Only argument passing; see testing.py.
+"""The pytest plugin: its fixtures and hooks. See testing.py for the runs, and the folder plugin for the rest.
 
     @pytest.mark.gauntlet(faults="cut,kill", nodes=3, duration=5)
     def test_survives(gauntlet_run):
         gauntlet_run.check()                      # a whole run, done before the test began
 
-    def test_in_my_own_words(gauntlet_cluster):   # a cluster that stands; nothing happens until you say so
-        client = connect(gauntlet_cluster.endpoints["m1"])
-        gauntlet_cluster.run(faults="network", duration=5).assert_valid()
-
-    def test_my_service(gauntlet_cluster):        # your own clients, recorded, under faults until the end
-        with gauntlet_cluster.up(faults="kill") as up:
-            exercise(up.endpoints)
-        up.result.check()
-
-    def test_one_of_many(gauntlet_shared_run):    # as gauntlet_run, on the cluster of the test before
-        gauntlet_shared_run.check()
-
-    @pytest.mark.gauntlet_seeds(100, faults="power")
-    def test_no_seed_finds_anything(gauntlet_campaign):    # clusters in simulated time, one a core
-        gauntlet_campaign.check()
+    def test_in_my_own_words(gauntlet_cluster):   # your own steps and faults, checked at the end
+        with gauntlet_cluster.scenario() as cluster, cluster.fault("kill", "follower"):
+            cluster.client().put("k", "1")
 
 settings/pytest_layers.py has the settings and their order.
 
-A verdict that is not valid gives a warning if the test never reads it (unseen.py), or if a rerun replaces it.
-
-Every run adds its seed, directory, verdict and repeating command to the test's properties: they go into
-JUnit's file, and from the workers of pytest-xdist to the summary. `tmp_path_retention_policy` holds for the
-members' data too.
+Nothing passes silently: a verdict that is not valid, a crash, or an unused value of the test's mark. With
+`strict-tests`, each fails its test unless the mark gauntlet_expect declares it. Tests that were written for
+earlier releases have to keep passing, so without that setting each is a warning that no filter makes an
+error. Only a verdict that the test never read (unseen.py), or that a rerun replaced, is an ordinary warning.
 
 pytest loads this file in every session of everybody who has Gauntlet installed, so next to nothing is
 imported before there is a mark or a fixture is used. It also keeps to what pytest 6.2 has: no stash, and
@@ -35,41 +22,43 @@ hook wrappers of the old style.
 
 from __future__ import annotations
 
-import re
+import signal
+import threading
+import warnings
 from collections.abc import Generator, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from gauntlet.harness.runner.unseen import Ledger, watch
-from gauntlet.harness.settings.pytest_options import add_options, may_name_a_store, setting
+from gauntlet.harness.runner.unseen import Entry, Ledger, watch
+from gauntlet.harness.settings.pytest_options import add_options, expected_verdicts, may_name_a_store, setting
 
 if TYPE_CHECKING:
     from gauntlet.harness.hunt.findings import Findings
+    from gauntlet.harness.plugin.attempt import Attempt
+    from gauntlet.harness.plugin.module_cluster import ModuleCluster
     from gauntlet.harness.run import RunResult
     from gauntlet.harness.testing import ClusterUnderTest, Settings, SharedCluster
 
 
-COLOURS = {"valid": "green", "invalid": "red", "unknown": "yellow"}
+_MODULE_FIXTURE = "gauntlet_module_cluster"
+_FIXTURES = {"gauntlet_run", "gauntlet_shared_run", "gauntlet_cluster", "gauntlet_campaign", _MODULE_FIXTURE}
+_DECLARE = '@pytest.mark.gauntlet_expect("{}") declares it as expected'
 
-_PROPERTIES = (
-    "gauntlet_seed",
-    "gauntlet_directory",
-    "gauntlet_verdict",
-    "gauntlet_command",
-    "gauntlet_suppressed",
-    "gauntlet_faults_left_out",
-    "gauntlet_target",
-    "gauntlet_warning",
-)  # of each run
-_PASSED, _IGNORED = "gauntlet_passed", "gauntlet_ignored"  # attributes of an item
-_FAILED, _LEDGER, _REPLACED = "gauntlet_failed", "gauntlet_ledger", "gauntlet_replaced"
-_CAMPAIGN = "gauntlet_campaign_result"
-_KEEPS_DATA = "gauntlet_keeps_data"
+# Attributes of an item, of a module or of the session.
+_PASSED, _FAILED, _XFAILED = "gauntlet_passed", "gauntlet_failed", "gauntlet_xfailed"
+_LEDGER, _SHARED_LEDGERS, _REPLACED = "gauntlet_ledger", "gauntlet_shared_ledgers", "gauntlet_replaced"
+_ATTEMPT, _MODULE, _UNUSED = "gauntlet_attempt", "gauntlet_module", "gauntlet_unused"
+# Attributes that the report of a teardown gets too. pytest-xdist sends them along.
+_IGNORED, _CAMPAIGN, _LISTED = "gauntlet_ignored", "gauntlet_campaign_result", "gauntlet_listed"
 
 
 class UnseenVerdictWarning(UserWarning):
     """A test has passed although a verdict was not valid."""
+
+
+class SilentPassWarning(UserWarning):
+    """A test has passed that `strict-tests` would fail."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -79,7 +68,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
         "markers",
-        "gauntlet(workload, faults, nodes, duration, ...): what gauntlet_run and gauntlet_cluster do in this"
+        "gauntlet(workload, faults, nodes, duration, ...): the cluster and the runs of this"
         " test; takes every option of gauntlet run",
     )
     config.addinivalue_line(
@@ -87,6 +76,12 @@ def pytest_configure(config: pytest.Config) -> None:
         "gauntlet_seeds(count, first, workload, faults, ...): how many seeds gauntlet_campaign tries in"
         " simulated time, from which on, and what each of them does, as in gauntlet simulate",
     )
+    config.addinivalue_line(
+        "markers",
+        'gauntlet_expect(verdict, ...): the test has to get one of these verdicts, "invalid" or "unknown";'
+        ' with "valid" among them, it may get neither',
+    )
+    config.pluginmanager.register(_AfterTheTest(config), "gauntlet-after-the-test")
 
 
 def pytest_report_header(config: pytest.Config) -> list[str]:
@@ -124,28 +119,48 @@ def _announcement(config: pytest.Config, of_conformance: bool) -> list[str]:
     return [f"gauntlet: {use}", *(f"  {note}" for note in resolved.notes(Scope.LIMIT))]
 
 
+# Fixtures.
+
+
 @pytest.fixture
 def gauntlet_run(request: pytest.FixtureRequest, tmp_path: Path) -> Generator[RunResult, None, None]:
     """The judged run that the mark gauntlet describes; `check()` fails the test unless it is valid."""
     from gauntlet.harness.testing import run_once
 
-    result = run_once(_settings(request), _directory(request, tmp_path))
-    _note(request.node, result)
+    attempt = _attempt(request.node)
+    parent = attempt.parent(tmp_path)
+    result = run_once(_settings(request), parent)
+    attempt.note(result)
     yield result
-    _tidy(request, result.directory.members)
+    _tidy(request, attempt.resolved.values, result.directory.members)
 
 
 @pytest.fixture
 def gauntlet_cluster(
     request: pytest.FixtureRequest, tmp_path: Path
 ) -> Generator[ClusterUnderTest, None, None]:
-    """A fresh cluster behind Toxiproxy, stopped after the test."""
+    """A fresh cluster behind Toxiproxy, for `scenario()`, `run()` and `up()`; stopped after the test."""
     from gauntlet.harness.testing import ClusterUnderTest
 
-    with ClusterUnderTest(_settings(request), _directory(request, tmp_path)) as cluster:
-        cluster.on_result = lambda result: _note(request.node, result)
+    attempt = _attempt(request.node)
+    parent = attempt.parent(tmp_path)
+    cluster = ClusterUnderTest(_settings(request), parent)
+    attempt.use(cluster)
+    with cluster:
         yield cluster
-    _tidy(request, cluster.target.options.directory)
+    _tidy(request, attempt.resolved.values, cluster.target.options.directory)
+
+
+@pytest.fixture(scope="module")
+def gauntlet_module_cluster(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Generator[ClusterUnderTest, None, None]:
+    """Like gauntlet_cluster, but the tests and fixtures of a module share it, with what they leave in it. The
+    module's mark describes it, and a test's mark may change the load and the checks."""
+    module = _module_cluster(request.node)
+    with module.running(tmp_path_factory) as cluster:
+        yield cluster
+    _tidy(request, module.resolved.values, cluster.target.options.directory)
 
 
 @pytest.fixture(scope="session")
@@ -165,14 +180,16 @@ def gauntlet_shared_run(
     members' data is kept."""
     from gauntlet.harness.plan import FaultUnavailable, NotPossible
 
+    attempt = _attempt(request.node)
+    parent = attempt.parent(tmp_path)
     settings = _settings(request, keep_data=False)
     try:
-        result = _gauntlet_shared_cluster.run(settings, _directory(request, tmp_path))
+        result = _gauntlet_shared_cluster.run(settings, parent)
     except FaultUnavailable:
         raise
     except NotPossible as reason:
         pytest.skip(str(reason))
-    _note(request.node, result)
+    attempt.note(result)
     return result
 
 
@@ -209,51 +226,47 @@ def gauntlet_campaign(request: pytest.FixtureRequest) -> Findings:
         f"{seeds_run} on {found.tested or 'a target that failed'}",
     ]
     if verdict != "valid":
-        watch(found, f"{verdict.upper()} in {seeds_run}")
+        watch(found, f"{verdict.upper()} in {seeds_run}", verdict)
     return found
 
 
-def _ledger(owner: object) -> Ledger:
-    """Of an item's attempt; or of the session, for the fixtures of wider scope that have just ended."""
-    ledger: Ledger = vars(owner).setdefault(_LEDGER, Ledger())
-    return ledger
+def _attempt(item: pytest.Item) -> Attempt:
+    from gauntlet.harness.plugin.attempt import Attempt
+
+    if _ATTEMPT not in vars(item):
+        vars(item)[_ATTEMPT] = Attempt(item)
+    attempt: Attempt = vars(item)[_ATTEMPT]
+    return attempt
 
 
-@pytest.hookimpl(hookwrapper=True)
-def pytest_fixture_setup(request: pytest.FixtureRequest) -> Generator[None, Any, None]:
-    """Any of the tests that share a fixture may read its results."""
-    ledger = _ledger(request.node) if request.scope == "function" else Ledger()
-    with ledger.open():
-        yield
-    if ledger.entries and request.scope != "function":
-        request.addfinalizer(lambda: _ledger(request.session).entries.extend(ledger.entries))
+def _settings(request: pytest.FixtureRequest, keep_data: bool = True) -> Settings:
+    return _attempt(request.node).settings(keep_data)
 
 
-@pytest.hookimpl(hookwrapper=True)
-def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
-    """For runs that the test makes without a fixture."""
-    with _ledger(item).open():
-        yield
+def _module_cluster(module: pytest.Collector) -> ModuleCluster:
+    from gauntlet.harness.plugin.module_cluster import ModuleCluster
+
+    if _MODULE not in vars(module):
+        vars(module)[_MODULE] = ModuleCluster(module)
+    shared: ModuleCluster = vars(module)[_MODULE]
+    return shared
 
 
-@pytest.hookimpl(trylast=True)
-def pytest_runtest_teardown(item: pytest.Item) -> None:
-    """After the fixtures, which may check the result too. A rerun uses the same item again."""
-    entries = [entry for each in (item, item.session) for entry in vars(each).pop(_LEDGER, Ledger()).entries]
-    replaced = vars(item).setdefault(_REPLACED, [])
-    problems = [f"{entry.summary}: the test never read this verdict" for entry in entries if not entry.seen]
-    problems += [f"{summary}: a rerun replaced this verdict, but it is not flakiness" for summary in replaced]
-    failed = vars(item).pop(_FAILED, False)
-    replaced += [entry.summary for entry in entries if failed or not entry.seen]
-    if failed or not problems:
+def _tidy(request: pytest.FixtureRequest, settings: dict[str, Any], members: Path) -> None:
+    """The members' data stays where pytest would keep a tmp_path, or where the test asks for it."""
+    from gauntlet.harness.targets.data import remove_data
+
+    if settings.get("keep_data"):
         return
-    from gauntlet.harness.settings.project import fails_unseen
-    from gauntlet.harness.settings.pytest_layers import project_table
+    try:
+        policy = request.config.getini("tmp_path_retention_policy")
+    except ValueError:  # before 7.3, pytest keeps them all
+        return
+    if policy == "none" or (policy == "failed" and vars(request.node).get(_PASSED, True)):
+        remove_data(members)
 
-    if setting(item.config, "fail_unseen") or fails_unseen(project_table(item.config)):
-        pytest.fail("\n".join(problems), pytrace=False)
-    for problem in problems:
-        item.warn(UnseenVerdictWarning(problem))
+
+# The life of a test.
 
 
 @pytest.hookimpl(hookwrapper=True)
@@ -268,12 +281,215 @@ def pytest_make_collect_report(
     seen: list[pytest.Mark] = []
     wrong: list[str] = []
     for item in report.result or () if report.passed else ():
-        for mark in item.iter_markers("gauntlet") if isinstance(item, pytest.Item) else ():
-            if not any(mark is other for other in seen):  # of parametrized tests, and of a whole module
+        for mark in item.iter_markers() if isinstance(item, pytest.Item) else ():
+            # Parametrized tests and the tests of a module share a mark.
+            if mark.name in ("gauntlet", "gauntlet_expect") and not any(mark is other for other in seen):
+                from gauntlet.harness.plugin.marks import mistakes
+
                 seen.append(mark)
-                wrong += [f"{item.nodeid}: {problem}" for problem in _wrong_with(mark)]
+                wrong += [f"{item.nodeid}: {mistake}" for mistake in mistakes(mark)]
     if wrong:
         report.outcome, report.longrepr, report.result = "failed", "\n".join(wrong), []
+
+
+def pytest_collection_finish(session: pytest.Session) -> None:
+    if any(_FIXTURES.intersection(getattr(item, "fixturenames", ())) for item in session.items):
+        _treat_sigterm_as_ctrl_c(session.config)
+
+
+def _treat_sigterm_as_ctrl_c(config: pytest.Config) -> None:
+    """A cancelled job then stops its clusters, and still has the results of the tests that have finished."""
+    if (
+        threading.current_thread() is threading.main_thread()
+        and signal.getsignal(signal.SIGTERM) is signal.SIG_DFL
+    ):
+        from gauntlet.harness.tools.interrupt import answer, interrupted
+
+        answer(interrupted, [signal.SIGTERM])
+        config.add_cleanup(_restore_sigterm)
+
+
+def _restore_sigterm() -> None:
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, Any, None]:
+    outcome = yield
+    attempt: Attempt | None = vars(item).get(_ATTEMPT)
+    if outcome.excinfo and attempt is not None:
+        attempt.interrupt()
+        if not attempt.has_report:  # without one, pytest's own teardown of tmp_path raises a KeyError
+            item.ihook.pytest_runtest_makereport(
+                item=item, call=pytest.CallInfo.from_call(lambda: None, "setup")
+            )
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Comes after the marks that skip a test, and before its fixtures."""
+    module = item.getparent(pytest.Module)
+    if module is not None and _MODULE_FIXTURE in getattr(item, "fixturenames", ()):
+        shared = _module_cluster(module)
+        vars(item)[_ATTEMPT] = shared.next_attempt(item)
+        shared.hand_over()
+
+
+def _ledger(owner: object) -> Ledger:
+    """Of an item's attempt; or of the session, for the fixtures of wider scope that have just ended."""
+    ledger: Ledger = vars(owner).setdefault(_LEDGER, Ledger())
+    return ledger
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_fixture_setup(request: pytest.FixtureRequest) -> Generator[None, Any, None]:
+    """Any of the tests that share a fixture may read its results."""
+    ledger = _ledger(request.node) if request.scope == "function" else Ledger()
+    with ledger.open():
+        yield
+    if request.fixturename in _FIXTURES and hasattr(request, "param"):
+        sentence = (
+            f"passed over the parameter of {request.fixturename}, which takes none:"
+            " use pytest.param(..., marks=pytest.mark.gauntlet(...))"
+        )
+        vars(request.node).setdefault(_UNUSED, []).append(sentence)
+    if ledger.entries and request.scope != "function":
+        shared = vars(request.session).setdefault(_SHARED_LEDGERS, {})
+        shared[request.fixturename] = ledger
+
+        def hand_over() -> None:
+            shared.pop(request.fixturename, None)
+            _ledger(request.session).entries.extend(ledger.entries)
+
+        request.addfinalizer(hand_over)
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
+    """For runs that the test makes without a fixture."""
+    with _ledger(item).open():
+        yield
+
+
+class _AfterTheTest:
+    """Hooks whose names this module uses for wrappers, or that need the configuration."""
+
+    def __init__(self, config: pytest.Config) -> None:
+        self._config = config
+
+    @pytest.hookimpl(trylast=True)
+    def pytest_runtest_call(self, item: pytest.Item) -> None:
+        """Is called only if the test's own code has passed."""
+        attempt: Attempt | None = vars(item).get(_ATTEMPT)
+        shared = vars(item.session).get(_SHARED_LEDGERS, {})
+        ledgers = [
+            _ledger(item),
+            *(shared[name] for name in shared if name in getattr(item, "fixturenames", ())),
+        ]
+        entries = [entry for ledger in ledgers for entry in ledger.entries]
+        unused = _unused(item, attempt)
+        crash = attempt.look_for_crash() if attempt else ""
+        expected = expected_verdicts(item)
+        if not (entries or unused or crash or expected):
+            return
+        from gauntlet.harness.errors import RunFailed
+        from gauntlet.harness.settings.pytest_layers import is_strict
+
+        _note_ignored(item, unused)
+        fails = is_strict(item.config)
+        _declare(item, entries)
+        for entry in entries:
+            if (fails or expected) and not entry.declared:
+                entry.result.check()
+                raise RunFailed(f"{entry.summary}; {_DECLARE.format(entry.verdict)}")
+        if crash and "invalid" not in expected:
+            if fails or expected:
+                raise RunFailed(crash)
+            _warn(item, crash)
+        if expected and "valid" not in expected and not (entries or crash):
+            pytest.fail(
+                f"the test expects {' or '.join(expected).upper()}, and had no such verdict", pytrace=False
+            )
+        if unused and fails:
+            pytest.fail("\n".join(unused), pytrace=False)
+        for sentence in unused:
+            _warn(item, sentence)
+
+    @pytest.hookimpl(hookwrapper=True, tryfirst=True)
+    def pytest_runtest_makereport(
+        self, item: pytest.Item, call: pytest.CallInfo[None]
+    ) -> Generator[None, Any, None]:
+        """Outermost, so that it sees what `xfail` has made of the report."""
+        outcome = yield
+        if not outcome.excinfo:
+            _take_report(item, call, outcome.get_result())
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        """The controller of pytest-xdist collects nothing, and learns only here that tests use clusters."""
+        if hasattr(report, _LISTED) or hasattr(report, _CAMPAIGN):
+            _treat_sigterm_as_ctrl_c(self._config)
+
+
+def _unused(item: pytest.Item, attempt: Attempt | None) -> list[str]:
+    """Returns a sentence for everything that the test was given for Gauntlet, and that did nothing."""
+    unused = [*vars(item).pop(_UNUSED, ()), *(attempt.note_unapplied() if attempt else ())]
+    if _MODULE_FIXTURE in getattr(item, "fixturenames", ()):
+        unused += vars(item.getparent(pytest.Module)).get(_UNUSED, ())
+    marks = {mark.name: mark for mark in item.own_markers}
+    if "gauntlet" in marks and attempt is None:
+        names = ", ".join(marks["gauntlet"].kwargs)
+        if _CAMPAIGN in vars(item):
+            unused.append(
+                f"passed over {names} of the mark gauntlet: that does not apply to gauntlet_campaign"
+            )
+        elif names:
+            unused.append(f"passed over {names} of the mark gauntlet: the test uses no fixture that reads it")
+    if "gauntlet_seeds" in marks and _CAMPAIGN not in vars(item):
+        unused.append("passed over the mark gauntlet_seeds: the test does not use gauntlet_campaign")
+    return unused
+
+
+def _declare(item: pytest.Item, entries: list[Entry]) -> None:
+    for entry in entries:
+        if entry.verdict in expected_verdicts(item):
+            entry.declared = True
+
+
+def _warn(item: pytest.Item, sentence: str) -> None:
+    """Shows a warning also where a filter would make it an error."""
+    warning = SilentPassWarning(sentence)
+    try:
+        item.warn(warning)
+    except SilentPassWarning:
+        file, line, _ = item.reportinfo()
+        message = warnings.WarningMessage(warning, SilentPassWarning, str(file), (line or 0) + 1)
+        arguments = {"warning_message": message, "when": "runtest", "nodeid": item.nodeid, "location": None}
+        item.ihook.pytest_warning_recorded.call_historic(kwargs=arguments)
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_runtest_teardown(item: pytest.Item) -> None:
+    """After the fixtures, which may check the result too. A rerun uses the same item again."""
+    entries = [entry for each in (item, item.session) for entry in vars(each).pop(_LEDGER, Ledger()).entries]
+    _declare(item, entries)
+    entries = [entry for entry in entries if not entry.declared]
+    replaced = vars(item).setdefault(_REPLACED, [])
+    problems = [f"{entry.summary}: the test never read this verdict" for entry in entries if not entry.seen]
+    problems += [f"{summary}: a rerun replaced this verdict, but it is not flakiness" for summary in replaced]
+    failed, xfailed = vars(item).pop(_FAILED, False), vars(item).pop(_XFAILED, False)
+    replaced += [entry.summary for entry in entries if failed or not entry.seen]
+    undeclared = [f"{entry.summary}; {_DECLARE.format(entry.verdict)}" for entry in entries if entry.seen]
+    if xfailed:
+        undeclared = []
+    if failed or not (problems or undeclared):
+        return
+    from gauntlet.harness.settings.pytest_layers import fails_unseen, is_strict
+
+    if is_strict(item.config) or (problems and fails_unseen(item.config)):
+        pytest.fail("\n".join([*problems, *undeclared]), pytrace=False)
+    for sentence in undeclared:
+        _warn(item, f"the test passed with {sentence}")
+    for problem in problems:
+        item.warn(UnseenVerdictWarning(problem))
 
 
 @pytest.hookimpl(hookwrapper=True, trylast=True)
@@ -282,156 +498,46 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
 
     Innermost, and only while the report is made: debuggers and `xfail(raises=RunFailed)` see what was raised.
     """
+    attempt: Attempt | None = vars(item).get(_ATTEMPT)
     raised = call.excinfo
-    if raised is not None:
-        from gauntlet.harness.errors import HarnessError, RunFailed
-
-        if isinstance(raised.value, (HarnessError, RunFailed)):
-            text = "\n".join(filter(None, (str(raised.value), getattr(raised.value, "detail", ""))))
-            short = pytest.fail.Exception(text, pytrace=False).with_traceback(raised.tb)
-            call.excinfo = type(raised).from_exc_info((type(short), short, raised.tb))
-    outcome = yield
+    if raised is not None and (text := _in_words(raised.value, item.config, attempt is not None)):
+        short = pytest.fail.Exception(text, pytrace=False).with_traceback(raised.tb)
+        call.excinfo = type(raised).from_exc_info((type(short), short, raised.tb))
+    if attempt is not None and call.when == "teardown":
+        attempt.add_properties()
+    yield
     call.excinfo = raised
-    if outcome.excinfo:
-        return
-    report = outcome.get_result()
+
+
+def _in_words(error: BaseException, config: pytest.Config, has_cluster: bool) -> str:
+    """Returns what to show in place of a traceback, or an empty text where the traceback helps."""
+    from gauntlet.harness.errors import HarnessError, RunFailed, ScenarioError
+
+    if isinstance(error, RunFailed) and error.why and has_cluster:
+        from gauntlet.harness.plugin.summary import fitted
+
+        return fitted(error.why, config)
+    if isinstance(error, (HarnessError, RunFailed)) and not isinstance(error, ScenarioError):
+        return "\n".join(filter(None, (str(error), getattr(error, "detail", ""))))
+    return ""
+
+
+def _take_report(item: pytest.Item, call: pytest.CallInfo[None], report: pytest.TestReport) -> None:
     if call.when == "call":
         vars(item)[_PASSED] = report.passed
     if call.when != "teardown":
-        vars(item)[_FAILED] = report.failed
+        vars(item)[_FAILED], vars(item)[_XFAILED] = report.failed, hasattr(report, "wasxfail")
+    attempt: Attempt | None = vars(item).get(_ATTEMPT)
+    if attempt is not None:
+        attempt.take_report(report, call.excinfo.value if call.excinfo else None)
+        if report.failed and _MODULE_FIXTURE in getattr(item, "fixturenames", ()):
+            vars(item.getparent(pytest.Module))[_PASSED] = False
+        if call.when == "teardown":
+            _note_ignored(item, attempt.notes)
+            vars(report)[_LISTED] = attempt.finish()
+            del vars(item)[_ATTEMPT]
     for name in vars(item).keys() & {_IGNORED, _CAMPAIGN} if call.when == "teardown" else ():
-        vars(report)[name] = vars(item)[name]  # pytest-xdist sends a report's attributes along
-
-
-def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
-    """A line for every run, and the command that repeats it for those that were not valid; and a page that
-    links the reports, where they are kept together."""
-    reports = [report for found in terminalreporter.stats.values() for report in found]
-    _report_ignored(terminalreporter, reports)
-    runs = {  # the report of a rerun has those of the earlier attempts again
-        (report.nodeid, *run.values()): (report.nodeid, run)
-        for report in reports
-        if getattr(report, "when", "") == "teardown"
-        for run in _runs(report)
-    }
-    campaigns = [
-        (report.nodeid, *vars(report)[_CAMPAIGN]) for report in reports if hasattr(report, _CAMPAIGN)
-    ]
-    if runs or campaigns:
-        terminalreporter.section("gauntlet runs")
-    for test, verdict, what in campaigns:
-        terminalreporter.write(f"{verdict.upper():<8}", bold=True, **{COLOURS[verdict]: True})
-        terminalreporter.write(f"{test}, {what}\n")
-    for test, run in runs.values():
-        verdict, page = run["verdict"], Path(run["directory"], "report.html")
-        terminalreporter.write(f"{verdict.upper():<8}", bold=True, **{COLOURS[verdict]: True})
-        where = f": {page}" if page.exists() else ""  # else the retention policy has removed it
-        terminalreporter.write(f"{test}, seed {run['seed']}{where}\n")
-        for note in (
-            f"target: {run['target']}",
-            run["warning"] and f"warning: {run['warning']}",
-            run["suppressed"],
-            run["faults_left_out"] and f"faults left out: {run['faults_left_out']}",
-        ):
-            terminalreporter.write(note and f"{'':<8}{note}\n")
-        if verdict != "valid":
-            terminalreporter.write(f"{'':<8}{run['command']}\n")
-    if runs and (out := _out(config)) is not None:
-        from gauntlet.harness.records.runs import find_runs
-        from gauntlet.harness.report.index import write_index
-
-        terminalreporter.write(f"all of them: {write_index(out, find_runs(out))}\n")
-
-
-def _report_ignored(terminalreporter: pytest.TerminalReporter, reports: list[Any]) -> None:
-    tests: dict[str, list[str]] = {}
-    for report in reports:
-        for text in getattr(report, _IGNORED, ()):
-            tests.setdefault(text, []).append(report.nodeid)
-    if tests:
-        terminalreporter.section("gauntlet settings that did not apply", yellow=True)
-    for text, names in sorted(tests.items()):
-        more = f" and {len(names) - 1} more" if len(names) > 1 else ""
-        terminalreporter.line(f"{min(names)}{more}: {text}")
-
-
-def _note(item: pytest.Item, result: RunResult) -> None:
-    from gauntlet.harness.records.schema import members_of
-
-    result.directory.update_plan(test=item.nodeid)
-    _note_ignored(item, result.directory.read_plan().get("unmet_needs", []))
-    guard = members_of(result.directory).guard
-    values = (
-        result.directory.read_plan()["seed"],
-        str(result.directory.path),
-        result.verdict.value,
-        result.command,
-        result.record.suppressed,
-        ", ".join(result.record.left_out),
-        result.tested,
-        "; ".join(filter(None, [guard.warning if guard else "", *result.record.caveats])),
-    )
-    if not_undone := result.record.not_undone:  # whether or not the test reads the verdict
-        item.addfinalizer(lambda: pytest.fail("; ".join(not_undone), pytrace=False))
-    item.user_properties += zip(_PROPERTIES, values, strict=True)
-
-
-def _runs(report: pytest.TestReport) -> Iterator[dict[str, Any]]:
-    """What `_note` wrote down, a dictionary for each run. The test's own properties may have any name."""
-    for start in range(len(report.user_properties)):
-        run = report.user_properties[start : start + len(_PROPERTIES)]
-        if tuple(name for name, _ in run) == _PROPERTIES:
-            yield {name.removeprefix("gauntlet_"): value for name, value in run}
-
-
-def _wrong_with(mark: pytest.Mark) -> Iterator[str]:
-    from gauntlet.harness.errors import HarnessError
-
-    if mark.args:
-        yield "the mark gauntlet takes named arguments only"
-    for name, value in mark.kwargs.items():
-        try:
-            _check(name, value)
-        except (HarnessError, ValueError) as error:
-            yield str(error)
-
-
-def _check(name: str, value: Any) -> None:
-    """HarnessError or ValueError unless a run can have it."""
-    from gauntlet.harness.plan import Plan
-    from gauntlet.harness.testing import plan_values
-
-    value = Plan.check_value(name, plan_values({name: value})[name])
-    if name == "faults":
-        from gauntlet.harness.faults import parse_faults
-
-        parse_faults(value)
-    elif name == "target":
-        from gauntlet.harness.provision.cluster import provide
-
-        provide(Plan(target=value))
-    elif name == "workload":
-        Plan(workload=value).workloads()
-    elif name == "checks":
-        from gauntlet.checkers.registry import find as find_check
-
-        for each in value:
-            find_check(each)
-
-
-def _settings(request: pytest.FixtureRequest, keep_data: bool = True) -> Settings:
-    """Returns the test's settings. With `keep_data`, members' data stays until its outcome is known."""
-    from gauntlet.harness.settings.pytest_layers import for_test
-    from gauntlet.harness.testing import Settings
-
-    resolved = for_test(request.config, request.node)
-    vars(request.node)[_KEEPS_DATA] = resolved.values.get("keep_data", False)
-    try:
-        settings = Settings.of({"keep_data": keep_data, **resolved.values})
-        resolved.note_unused(settings.plan)
-    finally:
-        _note_ignored(request.node, resolved.notes())
-    return settings
+        vars(report)[name] = vars(item)[name]
 
 
 def _note_ignored(item: pytest.Item, sentences: list[str]) -> None:
@@ -439,33 +545,28 @@ def _note_ignored(item: pytest.Item, sentences: list[str]) -> None:
     vars(item)[_IGNORED] = list(dict.fromkeys([*vars(item).get(_IGNORED, ()), *sentences]))
 
 
-def _directory(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
-    """Where this test's runs go."""
-    out = _out(request.config)
-    return (
-        tmp_path / "gauntlet"
-        if out is None
-        else out / re.sub(r"[^\w.-]+", "_", request.node.nodeid).strip("_")
-    )
+@pytest.hookimpl(hookwrapper=True, tryfirst=True)
+def pytest_terminal_summary(
+    terminalreporter: pytest.TerminalReporter, config: pytest.Config
+) -> Iterator[None]:
+    """A line for every run; and a page that links the reports, where they are kept together."""
+    reports = [report for found in terminalreporter.stats.values() for report in found]
+    attempts = [(report.nodeid, vars(report)[_LISTED]) for report in reports if hasattr(report, _LISTED)]
+    campaigns = [
+        (report.nodeid, *vars(report)[_CAMPAIGN]) for report in reports if hasattr(report, _CAMPAIGN)
+    ]
+    tests_by_note: dict[str, list[str]] = {}
+    for report in reports:
+        for note in getattr(report, _IGNORED, ()):
+            tests_by_note.setdefault(note, []).append(report.nodeid)
+    if attempts or campaigns or tests_by_note:
+        from gauntlet.harness.plugin import summary
 
-
-def _out(config: pytest.Config) -> Path | None:
-    given: str | None = setting(config, "out")
-    return None if given is None else Path(config.rootpath, given)
-
-
-def _tidy(request: pytest.FixtureRequest, members: Path) -> None:
-    """The members' data stays where pytest would keep a tmp_path, or where the test asks for it."""
-    from gauntlet.harness.targets.data import remove_data
-
-    if vars(request.node).get(_KEEPS_DATA):
-        return
-    try:
-        policy = request.config.getini("tmp_path_retention_policy")
-    except ValueError:  # before 7.3, pytest keeps them all
-        return
-    if policy == "none" or (policy == "failed" and vars(request.node).get(_PASSED, True)):
-        remove_data(members)
+        summary.write_settings(terminalreporter, tests_by_note)
+        summary.write_runs(terminalreporter, attempts, campaigns)
+        if attempts and (index := summary.write_index_of(config)):
+            terminalreporter.line(f"all of them: {index}")
+    yield
 
 
 def profile_workload(config: pytest.Config) -> str:

@@ -29,7 +29,7 @@ from gauntlet.harness.engine.recording import recording as recording
 from gauntlet.harness.errors import RunFailed, printable
 from gauntlet.harness.instrumented.coverage import collect
 from gauntlet.harness.plan import Plan, tested_of
-from gauntlet.harness.records.rundir import INTERRUPTED, RUNS, RunDirectory
+from gauntlet.harness.records.rundir import INTERRUPTED, RUNS, TEST_COMMAND, RunDirectory
 from gauntlet.harness.records.schema import Results, members_of
 from gauntlet.harness.report import write_report
 from gauntlet.harness.report.data import Log
@@ -125,6 +125,18 @@ class RunResult(Watched):
 
     def describe(self) -> str:
         """Why this is no pass: the first line in a sentence; then what is behind it, and where to go on."""
+        command = self.directory.read_plan().get(TEST_COMMAND) or self.command
+        where = ["", f"target: {self.tested}", f"report: {self.report}"]
+        if command:
+            where.append(f"repeat: {command}")
+        return "\n".join([*self._why(), *where, *self._reservations()])
+
+    @property
+    def headline(self) -> str:
+        """The first line of `describe`."""
+        return "\n".join(self._why()).partition("\n")[0]
+
+    def _why(self) -> list[str]:
         undecided = self.record.undecided
         if undecided:
             told = [f"{printable(undecided.reason)}, so this run is inconclusive", *self.last_words]
@@ -134,16 +146,19 @@ class RunResult(Watched):
         if parts := self.record.parts:
             told += [printable(f"{name} {word}: {part.summary}") for name, word, part in parts.listed()]
             told += self.last_output
-        told += map(printable, self.record.setup_notes)
-        told += ["", f"target: {self.tested}", f"report: {self.report}", f"repeat: {self.command}"]
-        told += map(printable, self.directory.read_plan().get("unmet_needs", ()))
-        return "\n".join([*told, *map(printable, self.record.caveats)])
+        return [*told, *map(printable, self.record.setup_notes)]
+
+    def _reservations(self) -> list[str]:
+        unmet = self.directory.read_plan().get("unmet_needs", ())
+        return [printable(line) for line in (*unmet, *self.record.caveats)]
 
     def check(self) -> None:
         """RunFailed unless the verdict is valid: unknown is no pass."""
         note_seen(self)
         if self.verdict is not Verdict.VALID:
-            raise RunFailed(self.describe())
+            error = RunFailed(self.describe())
+            error.why = "\n".join([*self._why(), *self._reservations()])
+            raise error
 
     assert_valid = check
 
@@ -152,6 +167,8 @@ def default_directory(plan: Plan, parent: Path = RUNS) -> Path:
     """A name that is not taken yet, with the time (UTC) in front so that the newest run sorts last."""
     now = datetime.datetime.now(datetime.UTC).strftime("%Y%m%dT%H%M%SZ")
     load = "application" if plan.relayed else plan.workload
+    if plan.scripted:
+        load = "scenario"
     name = f"{now}-{load.replace(':', '.')}-{plan.seed}"  # no colon: artifact stores refuse them
     path = parent / name
     number = 2

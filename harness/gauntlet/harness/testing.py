@@ -3,6 +3,8 @@
     result = run_once(Settings(plan=Plan(faults="cut,kill", duration=5)), Path("out"))
     with ClusterUnderTest(Settings(), Path("out")) as cluster:
         cluster.run(faults="network").assert_valid()
+        with cluster.scenario() as scenario, scenario.fault("kill", "follower"):
+            scenario.client().put("k", "1")
     with SharedCluster(Path("members")) as shared:
         shared.run(Settings(plan), Path("out"))       # many plans, as few clusters as they can do with
 
@@ -20,32 +22,48 @@ import secrets
 import shutil
 import warnings
 from collections.abc import Callable, Coroutine, Mapping
-from concurrent.futures import FIRST_COMPLETED, Future, wait
-from contextlib import ExitStack, closing
+from contextlib import closing
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Self, TypeVar
+from typing import Any, Self, TypeVar, Unpack
 
 from gauntlet.harness.application.process import ENDPOINTS
-from gauntlet.harness.engine.clients import turn_auth_off
+from gauntlet.harness.engine.clients import turn_auth_off, turn_auth_on_unrecorded
+from gauntlet.harness.engine.controls import Controls
 from gauntlet.harness.engine.observer import Observer, Stop
-from gauntlet.harness.engine.prepare import PreparedRun, prepare, standing_target
+from gauntlet.harness.engine.prepare import PreparedRun, prepare, standing_target, why_no_relay
 from gauntlet.harness.errors import HarnessError, RunFailed
-from gauntlet.harness.plan import DEFAULT, DEFAULT_FAULTS, NotPossible, Plan, PlanError, for_applications
+from gauntlet.harness.faults.fault import ROOT
+from gauntlet.harness.plan import (
+    DEFAULT,
+    DEFAULT_FAULTS,
+    NO_WORKLOAD,
+    NotPossible,
+    Plan,
+    PlanError,
+    for_applications,
+)
 from gauntlet.harness.provision.cluster import can_replace
-from gauntlet.harness.records.rundir import RunDirectory
+from gauntlet.harness.records.rundir import TEST_COMMAND, RunDirectory
 from gauntlet.harness.run import RunResult, conclude, default_directory, discard, record, recording, tidy
+from gauntlet.harness.runner.drivers import Driver, driver_for
+from gauntlet.harness.runner.keywords import RunOptions, ScenarioOptions
+from gauntlet.harness.runner.owner import Owner
 from gauntlet.harness.runner.soak import NewLogs, Soak
 from gauntlet.harness.runner.unseen import note_seen, watch
+from gauntlet.harness.scenario.scenario import Scenario
+from gauntlet.harness.scenario.session import Script
+from gauntlet.harness.scenario.verbs import Sync
 from gauntlet.harness.settings.option import Scope
-from gauntlet.harness.settings.options import names_in
+from gauntlet.harness.settings.options import OPTIONS, names_in
 from gauntlet.harness.settings.resolve import from_code, resolve
-from gauntlet.harness.targets import Target
+from gauntlet.harness.targets import MemberDied, Target
 from gauntlet.harness.targets.data import remove_data
+from gauntlet.harness.targets.roster import follow_membership, without_members_down
 from gauntlet.harness.text.redaction import redact_logs
 from gauntlet.harness.tools.runner import Runner
-from gauntlet.harness.tools.tasks import run_until_interrupted, shielded
+from gauntlet.harness.tools.tasks import ended, run_until_interrupted, shielded
 from porcupine.search import Verdict
 
 __all__ = [
@@ -64,8 +82,11 @@ __all__ = [
 
 T = TypeVar("T")
 
+_NOTICE_SECONDS = 0.02  # for which the loop turns, to learn of processes that have ended
 DURATION = 10.0  # seconds of load where nothing else is said; tests should be short
 OF_THE_CLUSTER = frozenset(("target", "credentials", *names_in(Scope.STARTUP)))
+# The test's own steps are the subject of a scenario, so its load is light, and nobody else administers.
+SCENARIO_DEFAULTS = {"workload": NO_WORKLOAD, "rate": 50.0, "clients": 6, "unattended": True, "shared": False}
 
 
 class UnmetNeedWarning(UserWarning, HarnessError):
@@ -111,11 +132,16 @@ class Settings:
 
     plan: Plan = field(default_factory=lambda: Plan(duration=DURATION))
     draws_seed: bool = False
+    given: frozenset[str] = field(default=frozenset(), compare=False)
+    """The values that somebody has chosen, although they may equal the defaults."""
+    owner: Owner | None = field(default=None, compare=False, repr=False)
+    """The test that the runs belong to. The pytest plugin sets it."""
 
     @classmethod
     def of(cls, given: Mapping[str, Any]) -> Self:
         """From named values as in Plan. PlanError for names and values that make none."""
-        return cls(Plan(duration=DURATION).changed(plan_values(given)), draws_seed="seed" not in given)
+        plan = Plan(duration=DURATION).changed(plan_values(given))
+        return cls(plan, draws_seed="seed" not in given, given=frozenset(given))
 
     def changed(self, changes: Mapping[str, Any]) -> Plan:
         """The plan of one run. Permissions for an external cluster do not carry over to another target."""
@@ -123,7 +149,9 @@ class Settings:
             permissions = {name: getattr(self.plan, name) for name in names_in(Scope.PERMISSION)}
             resolved = resolve([from_code(permissions, given_for=self.plan.target), from_code(changes)])
             changes = {name: getattr(DEFAULT, name) for name in permissions} | resolved.values
-        seed = {"seed": secrets.randbelow(2**31)} if self.draws_seed else {}
+        seed = {}
+        if self.draws_seed and "seed" not in changes:
+            seed["seed"] = self.owner.next_seed() if self.owner else secrets.randbelow(2**31)
         if changes.get("application") and not changes.keys() & {
             "faults",
             "phases",
@@ -137,18 +165,29 @@ class Settings:
 def run_once(settings: Settings, parent: Path) -> RunResult:
     """A whole run on a cluster of its own, in a new directory below `parent`, judged."""
     plan = settings.changed({})
-    work = record(plan, default_directory(plan, parent), _TestObserver())
+    work = record(plan, _directory_for(settings.owner, plan, parent), _TestObserver())
     with closing(Runner(not plan.spec.features.virtual_time)) as runner:
         directory = runner.blocking(lambda: _play(plan, work, runner))
-    result = conclude(directory, just_recorded=True)
+    result = _conclude_for(settings.owner, directory)
     tidy(result)
-    return _for_the_test(result)
+    return result
 
 
-def _for_the_test(result: RunResult) -> RunResult:
-    """The pytest plugin learns whether a verdict that is not valid gets read."""
+def _directory_for(owner: Owner | None, plan: Plan, parent: Path) -> Path:
+    path = default_directory(plan, parent)
+    if owner is not None:
+        owner.begins(path)
+    return path
+
+
+def _conclude_for(owner: Owner | None, directory: RunDirectory) -> RunResult:
+    """Checks the run, with a report that names its test. The pytest plugin learns of a verdict that is not
+    valid."""
+    if owner is not None:
+        directory.update_plan(**{"test": owner.name, TEST_COMMAND: owner.command})
+    result = conclude(directory, just_recorded=True)
     if result.verdict is not Verdict.VALID:
-        watch(result, f"{result.verdict.upper()} on {result.tested}, see {result.report}")
+        watch(result, f"{result.verdict.upper()} on {result.tested}, see {result.report}", result.verdict)
     return result
 
 
@@ -176,7 +215,8 @@ class ClusterUnderTest:
         self.results: list[RunResult] = []
         self.on_result: Callable[[RunResult], None] = lambda _result: None
         self._runner = Runner(not settings.plan.spec.features.virtual_time)
-        self._busy: asyncio.AbstractEventLoop | None = None  # the loop, while `up` has it run in a thread
+        self._driver: Driver | None = None  # during `up` and `scenario`
+        self._runs_begun = 0
         self.target: Target = standing_target(settings.plan, self.directory / "members")
         self._logs = NewLogs(self.target)
         self._auth_is_on = False  # since an earlier run
@@ -193,61 +233,118 @@ class ClusterUnderTest:
 
     def call(self, work: Coroutine[Any, Any, T]) -> T:
         """Does something to the cluster: `cluster.call(cluster.target.members["m1"].kill())`."""
-        if self._busy is not None:
-            return asyncio.run_coroutine_threadsafe(work, self._busy).result()
+        if self._driver is not None:
+            return self._driver.call(work)
         return self._runner.run(work)
 
-    def run(self, **changes: Any) -> RunResult:
+    def run(self, **changes: Unpack[RunOptions]) -> RunResult:
         """A workload under faults on this cluster; named values as in Plan, but target, nodes and what
         belongs to the members' start stay as they are. The cluster is healed afterwards. Other clients may
-        write and compact meanwhile, unless `shared=False` says that there are none."""
+        write and compact meanwhile, unless `shared=False` says that there are none. A member that the test
+        has taken down or removed takes no part."""
         prepared = self._prepare(changes)
         work = self._record(prepared, _TestObserver(), Stop())
         return self._conclude(self._runner.blocking(lambda: _play(prepared.plan, work, self._runner)))
 
-    def up(self, **changes: Any) -> Standing:
+    def up(self, **changes: Unpack[RunOptions]) -> Standing:
         """`gauntlet up` for the time of a `with` or `async with` block: faults are injected, and the requests
         of your own clients are recorded and checked. Named values as for `run`."""
         return Standing(self, self._prepare({**changes, "standing": True}))
 
+    def scenario(self, **changes: Unpack[ScenarioOptions]) -> Scenario[Sync]:
+        """Returns a `with` or `async with` block in which the test breaks and uses the cluster step by step.
+        At its end the history is checked. With a `workload`, here or in the mark, a light load runs beside
+        the test."""
+        plan = self.settings.plan
+        for name in changes.keys() & OPTIONS.keys() - ScenarioOptions.__optional_keys__ - OF_THE_CLUSTER:
+            why = replace(plan, scripted=True).why_unused(name)
+            raise PlanError(f"scenario() takes no {name}: {why}")
+        defaults = {
+            name: value
+            for name, value in SCENARIO_DEFAULTS.items()
+            if name not in self.settings.given and getattr(plan, name) == getattr(DEFAULT, name)
+        }
+        of_other_runs = RunOptions.__optional_keys__ - ScenarioOptions.__optional_keys__
+        fixed = {name: getattr(DEFAULT, name) for name in of_other_runs}
+        fixed |= {"faults": "none", "duration": DURATION, "scripted": True}
+        permitted = replace(plan, disposable=changes.get("disposable", plan.disposable))
+        fixed["standing"] = not why_no_relay(permitted)
+        workload = changes.get("workload", defaults.get("workload", plan.workload))
+        return Scenario(_ScenarioHost(self, {**defaults, "workload": workload, **changes, **fixed}))
+
     def _require_idle(self) -> None:
-        if self._busy is not None:
-            raise PlanError("no other run can begin inside up(); for more load, give it a workload")
+        if self._driver is not None:
+            raise PlanError(
+                "no other run can begin inside up() or scenario(); for more load, give it a workload"
+            )
+
+    def _take_loop(self, is_async: bool) -> Driver:
+        self._require_idle()
+        self._driver = driver_for(self.target, self._runner, is_async)
+        return self._driver
+
+    def _give_loop_back(self) -> None:
+        driver, self._driver = self._driver, None
+        assert driver is not None
+        driver.close()
 
     def _prepare(self, changes: Mapping[str, Any]) -> PreparedRun:
         self._require_idle()
         fixed = OF_THE_CLUSTER & set(changes)
         if fixed:
             raise PlanError(f"{min(fixed)} cannot change while the cluster stands: set it in the test's mark")
-        number = len(self.results) + 1
+        self._follow_membership()
+        return self._plan_run(changes)
+
+    def _follow_membership(self) -> None:
+        self.call(follow_membership(self.target, (ROOT, ROOT) if self._auth_is_on else None))
+
+    def _plan_run(self, changes: Mapping[str, Any]) -> PreparedRun:
         managed = self.target.spec.features.managed
         plan = self.settings.changed({"shared": managed, **changes})
         if managed and "prefix" not in changes:
-            plan = replace(plan, prefix=f"{plan.prefix}/{number}")
-        return prepare(plan, self.target)
+            plan = replace(plan, prefix=f"{plan.prefix}/{self._runs_begun + 1}")
+        with without_members_down(self.target):
+            return prepare(plan, self.target)
+
+    def crash(self) -> MemberDied | None:
+        """Returns the error that describes a member's crash, if one has ended without being told to."""
+        self.call(asyncio.sleep(_NOTICE_SECONDS))
+        try:
+            self.target.check()
+        except MemberDied:
+            self._follow_membership()  # a member that the test has removed ends by itself
+            try:
+                self.target.check()
+            except MemberDied as error:
+                return error
+        return None
 
     def _conclude(self, directory: RunDirectory) -> RunResult:
-        result = _for_the_test(conclude(directory, just_recorded=True))
+        result = _conclude_for(self.settings.owner, directory)
         self.results.append(result)
         self.on_result(result)
         return result
 
-    async def arun(self, **changes: Any) -> RunResult:
+    async def arun(self, **changes: Unpack[RunOptions]) -> RunResult:
         """`run` for async tests: your other tasks keep running. Cancelling it ends the run."""
         self._require_idle()
         return await self._runner.awaiting(lambda: self.run(**changes))
 
     async def acall(self, work: Coroutine[Any, Any, T]) -> T:
         """`call` for async tests. Calls and runs on one cluster take turns."""
-        if self._busy is not None:
-            return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, self._busy))
+        if self._driver is not None:
+            return await self._driver.acall(work)
         return await self._runner.awaiting(lambda: self.call(work))
 
     async def _record(self, prepared: PreparedRun, observer: Observer, stop: Stop) -> RunDirectory:
         if self._auth_is_on:
             await turn_auth_off(self.target)
         self._auth_is_on = prepared.plan.auth or any(kind.needs_auth for kind in prepared.workloads)
-        with recording(prepared, default_directory(prepared.plan, self.runs)) as directory:
+        self._runs_begun += 1
+        path = _directory_for(self.settings.owner, prepared.plan, self.runs)
+        with without_members_down(self.target) as down, recording(prepared, path) as directory:
+            prepared = replace(prepared, absent=down)
             await Soak(prepared, directory, observer, stop, self._logs).run()
         return directory
 
@@ -263,6 +360,9 @@ class ClusterUnderTest:
     def __enter__(self) -> Self:
         try:
             self.call(self.target.start())
+            if self.settings.plan.auth and self.settings.owner and self.settings.owner.is_strict:
+                self.call(turn_auth_on_unrecorded(self.target))
+                self._auth_is_on = True
         except BaseException:
             self._close()
             if not self.settings.plan.keep_data:
@@ -300,10 +400,10 @@ class ClusterUnderTest:
 
 class _Announcement(_TestObserver):
     def __init__(self) -> None:
-        self.made: Future[tuple[Mapping[str, str], asyncio.AbstractEventLoop]] = Future()
+        self.made: asyncio.Future[Mapping[str, str]] = asyncio.get_running_loop().create_future()
 
     def standing(self, variables: Mapping[str, str]) -> None:
-        self.made.set_result((variables, asyncio.get_running_loop()))
+        self.made.set_result(variables)
 
 
 class Standing:
@@ -320,43 +420,52 @@ class Standing:
         if not prepared.plan.unlimited or prepared.plan.until:
             raise PlanError("up() lasts as long as its block: it takes no duration")
         self._cluster, self._prepared = cluster, prepared
+        self._recording: asyncio.Task[RunDirectory] | None = None
 
     def __enter__(self) -> Self:
-        cluster, announcement = self._cluster, _Announcement()
-        cluster._require_idle()
-        self._stop, self._left = Stop(), asyncio.Event()
-
-        async def record_block() -> RunDirectory:
-            try:
-                return await cluster._record(self._prepared, announcement, self._stop)
-            finally:  # a run can end early, and the block may still `call`
-                if announcement.made.done():
-                    await self._left.wait()
-
-        with ExitStack() as stack:
-            runner = cluster._runner
-            self._recording = stack.enter_context(runner.submitted(lambda: runner.run(record_block())))
-            stack.callback(self._left.set)
-            either: list[Future[Any]] = [self._recording, announcement.made]
-            if self._recording in wait(either, return_when=FIRST_COMPLETED).done:
-                self._recording.result()
-            variables, cluster._busy = announcement.made.result()
-            self._stack = stack.pop_all()
-        self.environment = dict(variables)
-        addresses = (url.partition("://")[2] for url in variables[ENDPOINTS].split(","))
-        self.endpoints = dict(zip(cluster.target.members, addresses, strict=True))
+        self._driver = self._cluster._take_loop(is_async=False)
+        try:
+            self.environment = dict(self._driver.call(self._start()))
+        except BaseException:
+            self._abort()
+            raise
+        addresses = (url.partition("://")[2] for url in self.environment[ENDPOINTS].split(","))
+        self.endpoints = dict(zip(self._cluster.target.members, addresses, strict=True))
         return self
 
+    async def _start(self) -> Mapping[str, str]:
+        announcement, self._stop = _Announcement(), Stop()
+        self._recording = asyncio.create_task(self._cluster._record(self._prepared, announcement, self._stop))
+        await asyncio.wait((self._recording, announcement.made), return_when=asyncio.FIRST_COMPLETED)
+        if self._recording.done():
+            self._recording.result()
+        return announcement.made.result()
+
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        loop, self._cluster._busy = self._cluster._busy, None
-        assert loop is not None
-        with self._stack:
-            loop.call_soon_threadsafe(self._left.set)
+        try:
             if kind in (KeyboardInterrupt, asyncio.CancelledError):
                 return
-            loop.call_soon_threadsafe(self._stop.ask)
-            directory = self._recording.result()
+            directory = self._driver.call(self._finish())
+        finally:
+            self._abort()
         self.result = self._cluster._conclude(directory)
+
+    async def _finish(self) -> RunDirectory:
+        assert self._recording is not None
+        self._stop.ask()
+        return await asyncio.shield(self._recording)
+
+    def _abort(self) -> None:
+        """Ends the run unless it has finished, and frees the cluster."""
+
+        async def end() -> None:
+            if self._recording is not None:
+                await ended(self._recording)
+
+        try:
+            self._driver.call(end())
+        finally:
+            self._cluster._give_loop_back()
 
     async def __aenter__(self) -> Self:
         try:
@@ -368,6 +477,36 @@ class Standing:
 
     async def __aexit__(self, *why: Any) -> None:
         await shielded(asyncio.to_thread(self.__exit__, *why))
+
+
+class _ScriptFollower(_TestObserver):
+    def __init__(self, script: Script) -> None:
+        self._script = script
+
+    async def follow_script(self, controls: Controls) -> None:
+        await self._script(controls)
+
+
+class _ScenarioHost:
+    """What one scenario needs of its cluster."""
+
+    def __init__(self, cluster: ClusterUnderTest, changes: Mapping[str, Any]) -> None:
+        self._cluster = cluster
+        self._first: PreparedRun | None = cluster._prepare(changes)
+        self.target, self.plan, self.folder = cluster.target, self._first.plan, cluster.runs.parent
+        self._changes = {**changes, "seed": self.plan.seed}  # for the runs after a restore
+        self.take_loop, self.give_loop_back = cluster._take_loop, cluster._give_loop_back
+
+    async def record(self, script: Script) -> RunDirectory:
+        prepared, self._first = self._first or self._cluster._plan_run(self._changes), None
+        return await self._cluster._record(prepared, _ScriptFollower(script), Stop())
+
+    def conclude(self, directory: RunDirectory) -> RunResult:
+        return self._cluster._conclude(directory)
+
+    def expects(self, verdict: Verdict) -> bool:
+        owner = self._cluster.settings.owner
+        return owner is not None and owner.expects(verdict)
 
 
 class SharedCluster:
@@ -403,11 +542,11 @@ class SharedCluster:
             or plan.coverage
         ):
             self.close()
-            return run_once(Settings(plan), parent)
+            return run_once(Settings(plan, owner=settings.owner), parent)
         prepare(plan, self._folder)  # a cluster is not started for what it would refuse
         try:
             cluster = self._cluster(plan)
-            cluster.runs = parent
+            cluster.runs, cluster.settings = parent, replace(cluster.settings, owner=settings.owner)
             own = {name: value for name, value in plan.to_json().items() if name not in OF_THE_CLUSTER}
             del own["prefix"]
             result = cluster.run(**own)

@@ -15,6 +15,7 @@ from gauntlet.harness.settings.member_settings import parse_flags, read_settings
 from gauntlet.harness.targets.launch import HTTP_URLS, check_addresses
 from gauntlet.reference.server.config import Config, build
 from gauntlet.reference.server.flags import UsageError, parse
+from gauntlet.simulation.files import DATA
 from gauntlet.simulation.net import LinkState, Network
 from gauntlet.simulation.options import Options
 from gauntlet.simulation.process import Life, NodeLife, Process
@@ -71,7 +72,7 @@ class Cluster:
         options = self.options
         self.own_flags[name] = [
             f"--name={name}",
-            "--data-dir=/var/lib/etcd",
+            f"--data-dir={DATA}",
             f"--listen-client-urls=http://{host}:{CLIENT_PORT}",
             f"--advertise-client-urls=http://{host}:{LINK_PORT}",
             f"--listen-peer-urls={peer_url(host)}",

@@ -24,12 +24,14 @@ import os
 from collections import Counter
 from collections.abc import Callable, Iterator
 from enum import Enum, auto
-from pathlib import PurePath
+from pathlib import Path, PurePath
 from random import Random
 from zlib import crc32
 
 from gauntlet.harness.targets.unsynced import File
 from gauntlet.simulation.loop import Killed
+
+DATA = PurePath("/var/lib/etcd")  # the data directory of every simulated member
 
 
 def _error(number: int, path: PurePath | None = None) -> OSError:
@@ -92,6 +94,19 @@ def _apply(names: dict[str, File | Directory], changes: dict[str, File | Directo
             names[name] = node
 
 
+def _copy_of(path: Path) -> File | Directory:
+    if path.is_file():
+        return File(path.read_bytes())
+    return _directory_of({child.name: _copy_of(child) for child in sorted(path.iterdir())})
+
+
+def _directory_of(names: dict[str, File | Directory]) -> Directory:
+    directory = Directory()
+    directory.names.update(names)
+    directory.sync()
+    return directory
+
+
 class FileSystem:
     """Of one machine; a process sees it through `ProcessFiles`."""
 
@@ -115,6 +130,14 @@ class FileSystem:
         changes = sorted(order for directory in self.root.walk() for order in directory.unsynced)
         last = self._random.choice([-1, *changes]) if self.journaled else None
         self.root.lose_power(self._random, self.fates, last)
+
+    def replace_by(self, folder: Path, path: PurePath) -> None:
+        """Empties the disk, and puts a copy of a real folder at this path. All of it is synced."""
+        node = _copy_of(folder)
+        for name in reversed(path.parts[1:]):
+            node = _directory_of({name: node})
+        assert isinstance(node, Directory)
+        self.root = node
 
     def sync_names(self) -> None:
         """Commits the journal."""

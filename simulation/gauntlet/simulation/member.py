@@ -7,10 +7,12 @@ from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from pathlib import Path
 
 from gauntlet.api import errors
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.targets.base import (
+    RESTORED,
     DiskCounts,
     Member,
     TargetError,
@@ -18,12 +20,19 @@ from gauntlet.harness.targets.base import (
 from gauntlet.harness.targets.health import healthy_by_http
 from gauntlet.harness.targets.joining import TURNED_AWAY
 from gauntlet.harness.targets.member import version_by_http
-from gauntlet.harness.targets.parts import Clock, CorruptibleDisk, JoiningProcess, VolatileDisk
+from gauntlet.harness.targets.parts import (
+    Clock,
+    CorruptibleDisk,
+    JoiningProcess,
+    NewCluster,
+    RestorableDisk,
+    VolatileDisk,
+)
 from gauntlet.harness.targets.unsynced import in_words
 from gauntlet.harness.transport import http
 from gauntlet.reference.server.release import VERSION
 from gauntlet.simulation.cluster import CLIENT_PORT, LINK_PORT, peer_url
-from gauntlet.simulation.files import Trigger
+from gauntlet.simulation.files import DATA, Trigger
 from gauntlet.simulation.process import Process
 
 MOST_MISSED = 100  # entries: a thousand cost five seconds of CPU
@@ -162,7 +171,7 @@ class SimulatedProcess(JoiningProcess):
         self._join(self.simulated.name, cluster)
 
 
-class SimulatedDisk(VolatileDisk, CorruptibleDisk):
+class SimulatedDisk(VolatileDisk, CorruptibleDisk, RestorableDisk):
     def __init__(self, process: SimulatedProcess) -> None:
         self.simulated = process.simulated
         self._process = process
@@ -208,6 +217,32 @@ class SimulatedDisk(VolatileDisk, CorruptibleDisk):
 
     def log_mark(self) -> object:
         return self.simulated.files.syncs
+
+    async def unpack(self, snapshot: Path, new: NewCluster, folder: Path, has_hash: bool = True) -> None:
+        """Uses the node's tool, whose files etcd reads too. No simulated time passes."""
+        from gauntlet.reference.utl.file import UtlError  # only a restore needs the offline tools
+        from gauntlet.reference.utl.restore import restore
+
+        try:
+            restore(
+                snapshot,
+                name=self.simulated.name,
+                data_dir=folder,
+                wal_dir=None,
+                initial_cluster=new.members,
+                initial_cluster_token=new.token,
+                initial_advertise_peer_urls=peer_url(self.simulated.machine.host),
+                skip_hash_check=not has_hash,
+                bump_revision=0,
+                mark_compacted=False,
+                patience=0.0,
+            )
+        except UtlError as error:
+            raise TargetError(f"the snapshot was not restored for {self.simulated.name}: {error}") from error
+
+    async def replace_data(self, new: NewCluster, folder: Path) -> None:
+        self.simulated.log.write(f"{RESTORED}\n")
+        self.simulated.files.replace_by(folder, DATA)
 
 
 class SimulatedClock(Clock):

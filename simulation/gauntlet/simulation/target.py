@@ -107,6 +107,12 @@ class SimulatedTarget(Target):
             self.versions[name] = member.version
         await self.wait_healthy(self.options.start_timeout)
 
+    def move_time_here(self) -> None:
+        """Makes the running loop live in the cluster's time, in place of the loop that did so far."""
+        assert self._time is not None
+        self._time.end()
+        self._time.begin()
+
     def _make_member(self, cluster: Cluster, process: Process) -> SimulatedMember:
         return SimulatedMember(SimulatedProcess(process, cluster.join, aims=self._chosen is None))
 

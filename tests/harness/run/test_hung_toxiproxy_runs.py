@@ -36,7 +36,8 @@ def test_a_correct_store_is_valid(tmp_path: Path) -> None:
     result = run_with_deadlock(PLAN, tmp_path)
     result.check()
     assert (result.results["faults"]["took_effect"], result.results["faults"]["total"]) == (1, 1)
-    planned, hang = result.directory.faults()
+    # A checkpoint may record the replacement before the planned fault has ended.
+    planned, hang = sorted(result.directory.faults(), key=lambda fault: fault["name"] == "toxiproxy-hang")
     assert "no response from toxiproxy to DELETE" in hang["evidence"]["proof"]
     assert planned["start_ns"] < hang["start_ns"] < hang["end_ns"] < planned["end_ns"] <= hang["served_ns"]
     excused = {(cause.effect, cause.member) for cause in causes_of(hang)}

@@ -169,6 +169,12 @@ class Client:
             raise ValueError("require_leader is for gRPC clients, not for those of the JSON gateway")
         self.requires_leader = self._connection.requires_leader = True
 
+    def move_to(self, member: str, connection: Connection) -> None:
+        """Sends its later calls to another member, as a client does whose own has left the cluster."""
+        connection.requires_leader = self.requires_leader
+        self.member, self._connection = member, connection
+        self._token, self.needs_token = NO_TOKEN, bool(self.user)
+
     # ---- what all calls go through ----
 
     async def call(self, rpc: str, request: Message, *, timeout: float | None = None) -> Any:

@@ -13,7 +13,8 @@ from gauntlet.harness.records.schema import FaultRecord, Members
 class Cluster:
     """`left_out`: why, by the name of the fault. `checked`: the results so far, by the name of the check.
     `idle_sites`: the named sites of lock delays, if none of them delayed.
-    `unmet_needs`: what workloads and faults had to do without, a sentence each."""
+    `unmet_needs`: what workloads and faults had to do without, a sentence each.
+    `scripted`: whether a scenario injected the faults."""
 
     members: Members
     faults: list[FaultRecord]
@@ -22,3 +23,4 @@ class Cluster:
     checked: Mapping[str, CheckResult]
     idle_sites: Sequence[str] = ()
     unmet_needs: Sequence[str] = ()
+    scripted: bool = False

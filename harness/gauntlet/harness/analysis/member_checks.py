@@ -60,6 +60,10 @@ def check_faults(run: Run, _tally: Tally, cluster: Cluster) -> CheckResult:
     if cluster.idle_sites:
         never = f"no lock was delayed at {', '.join(cluster.idle_sites)}"
         return CheckResult("faults", Verdict.UNKNOWN, never, details)
+    if cluster.scripted and in_vain:  # its test's assertions relied on each of them
+        fault = next(fault for fault in done if not fault.evidence.took_effect)
+        seen = f" ({fault.evidence.proof})" if fault.evidence.proof else ""
+        return CheckResult("faults", Verdict.UNKNOWN, f"the fault {fault.name} took no effect{seen}", details)
     summary = f"{details['took_effect']} of {len(done)} faults took effect" if done else "none"
     names = {each.name for each in done}
     refused = [each for each in refused if each.name not in names or not _waited_in_vain(each)]

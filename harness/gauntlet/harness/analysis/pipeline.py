@@ -44,6 +44,7 @@ from gauntlet.harness.records.rundir import (
     EPOCH_OF,
     INTERRUPTED,
     SPOILED_BY,
+    TEST_COMMAND,
     RunDirectory,
     RunDirectoryError,
     reading,
@@ -130,13 +131,19 @@ def _with_the_plans_checks(names: Sequence[str], plan: Plan, directory: RunDirec
         watched = directory.watches_file.exists() and directory.watches_file.stat().st_size
         return (*earlier.CHECKS, "watch") if watched else earlier.CHECKS
     also_checked = directory.read_plan().get("also_checked", ())
-    return (*names, *OF_APPLICATIONS * plan.relayed, *plan.checks, *also_checked)
+    of_other_clients = OF_APPLICATIONS if plan.relayed or plan.scripted else ()
+    return (*names, *of_other_clients, *plan.checks, *also_checked)
 
 
 def required_checks(directory: RunDirectory) -> set[str]:
     """Those of them that must have had something to look at."""
     plan, judged = planned(directory, directory.read_plan())
-    return {*judged.subjects, *plan.checks, APPLICATION, "stats"}
+    return {*judged.subjects, *plan.checks, *_of_an_application(plan), "stats"}
+
+
+def _of_an_application(plan: Plan) -> set[str]:
+    """Returns the checks that need an application's requests. A scenario may do without any."""
+    return set() if plan.scripted else {APPLICATION}
 
 
 Tell = Callable[[str], None]  # is told what begins
@@ -187,6 +194,7 @@ def judge(
         checked,
         named_in_vain(stored),
         stored.get("unmet_needs", ()),
+        plan.scripted,
     )
     beside = (*BESIDE, *(name for each in cluster.faults for name in each.checks))
     beside += Sizes.checks * bool(plan.episodes and not plan.profile)
@@ -211,7 +219,8 @@ def judge(
                 checked[name] = applied(of_members.get(name) or find(name), run)
             except (HistoryError, UnknownCheck) as error:
                 raise RunDirectoryError(f"{directory.history_file}: {error}") from error
-        unused = plan.relayed and not (run.processes or run.undecoded)
+        unused = plan.relayed and not (run.processes or run.undecoded or plan.scripted)
+        has_parts = bool(run.processes) if plan.scripted else plan.relayed
         weakened, hints = weakened_rules(facts, run), _hints(facts, run, checked.values())
         if lend:
             lend(run)
@@ -220,10 +229,10 @@ def judge(
     # Nobody administers somebody else's cluster, and a fault may have been refused.
     found = [each for each in checked.values() if each.exercised or each.name in (*asked, *always)]
     required = {*judged.subjects} | {*plan.checks, *always} - {"logs", "liveness"}
-    verdict = overall(found, required | {APPLICATION})
-    reasons = [
-        each for each in found if not plan.relayed or each.exercised or each.name in (*required, APPLICATION)
-    ]
+    counting = required | _of_an_application(plan)
+    verdict = overall(found, counting)
+    has_other_clients = plan.relayed or plan.scripted
+    reasons = [each for each in found if not has_other_clients or each.exercised or each.name in counting]
     undecided = why_undecided(reasons, plan, facts, cluster, unused) if verdict is Verdict.UNKNOWN else None
     spoiling = (bug for each in found for bug in each.known_bugs if bug in SPOILS_THE_RUN)
     if verdict is Verdict.VALID and (bug := next(spoiling, None)):
@@ -245,7 +254,7 @@ def judge(
         stats=checked["stats"].details,
         faults=checked["faults"].details,
         state=state,
-        command=str(stored.get("command") or plan.command()) if EPOCH_OF in stored else plan.command(),
+        command=_command_of(plan, stored),
         run_dir=str(directory.path),
         certificate=directory.certificate_file.name,
         versions={**stored.get("versions", {}), "judge": gauntlet_version(), "kernel": kernel},
@@ -254,8 +263,9 @@ def judge(
         not_undone=cluster.members.not_undone,
         weakened=weakened,
         hints=hints if verdict is Verdict.INVALID else [],
+        absent=cluster.members.absent,
     )
-    if plan.relayed and not missing:
+    if has_parts and not missing:
         results.parts = parts(found, required, cluster.members.exits)
         of_store = first_explanation(each for each in found if each.name != APPLICATION)
         if results.parts.blamed == "store":
@@ -267,6 +277,13 @@ def judge(
         certified = (each for each in found if each.name in (*asked, "stats"))
         directory.write_certificate(certificates.lines(certified))
     return written
+
+
+def _command_of(plan: Plan, stored: Mapping[str, Any]) -> str:
+    """Returns the command that repeats the run. Only its test repeats a scenario."""
+    if plan.scripted:
+        return str(stored.get(TEST_COMMAND, ""))
+    return str(stored.get("command") or plan.command()) if EPOCH_OF in stored else plan.command()
 
 
 def _hints(facts: Facts, run: Run, checks: Iterable[CheckResult]) -> list[str]:

@@ -8,7 +8,7 @@ from gauntlet.checkers.facts import Facts
 from gauntlet.checkers.registry import FAILED
 from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.analysis.cluster import Cluster
-from gauntlet.harness.plan import Plan
+from gauntlet.harness.plan import NO_WORKLOAD, Plan
 from gauntlet.harness.records.schema import Undecided
 from gauntlet.harness.settings.terms import DISPOSABLE
 from porcupine.search import Verdict
@@ -44,6 +44,8 @@ def why_undecided(
     reason = unknown[first].summary
     if FAILED in unknown[first].details:
         return Undecided(f"{first}: {reason}", ["fix it; `gauntlet recheck DIR` checks again"])
+    if plan.scripted and first != "members":
+        return _of_a_scenario(first, unknown[first], plan, cluster)
     if first == "faults" and cluster.members.ended_before_faults:
         return Undecided(reason, ["an application that runs longer", "--faults none"])
     if plan.relayed and first not in ("members", "faults"):  # --rate and --clients do not govern its load
@@ -73,6 +75,18 @@ def why_undecided(
     if cluster.members.workload and cluster.members.workload.missing:
         advice = [f"another cluster, because {need}" for need in cluster.unmet_needs] + advice
     return Undecided(reason, advice)
+
+
+def _of_a_scenario(name: str, check: CheckResult, plan: Plan, cluster: Cluster) -> Undecided:
+    """The test decides how long a scenario lasts, so no option helps."""
+    if name == "faults" and not cluster.members.faults_broke_off:
+        return Undecided(check.summary, ["a longer block, with a workload or with calls that meet the fault"])
+    if name == "stats" and plan.workload == NO_WORKLOAD:
+        advice = ["calls through `client()` or `endpoints` that succeed, a fault, or a workload"]
+        return Undecided(check.summary, advice)
+    if name in ORDER and name != "stats":
+        return Undecided(check.summary)
+    return Undecided(f"{name}: {check.summary}", ["more time for the workload outside faults: `sleep(5)`"])
 
 
 def _round(value: float) -> str:

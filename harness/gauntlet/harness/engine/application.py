@@ -94,7 +94,7 @@ class Application:
             return number
 
         plan, stack = self._plan, self._stack
-        addresses = ["{}:{}".format(*self._access.addresses[name]) for name in self._run.target.members]
+        addresses = [self.address_of(name) for name in self._run.target.members]
         host, _, port = addresses[0].rpartition(":")
         shared = self.variables | {ADDRESSES: ",".join(addresses), HOST: host, PORT: port}
         shared |= {"GAUNTLET_SEED": str(plan.seed), "GAUNTLET_RUN": str(self._directory.path.absolute())}
@@ -137,6 +137,16 @@ class Application:
             habits, debts, self._relay.gates, self.over, longest_ttl, plan.fault_scale, Random(plan.seed)
         )
         self.recovery = Recovery(plan, self._run.target, debts, self._copies, self._ready, self._say)
+
+    def address_of(self, member: str) -> str:
+        """Returns the `HOST:PORT` of the relay before a member or a spare."""
+        return "{}:{}".format(*self._access.addresses[member])
+
+    def environment(self) -> dict[str, str]:
+        """Returns `variables` for the members that the cluster has now."""
+        scheme = "https" if self._access.tls else "http"
+        urls = (f"{scheme}://{self.address_of(name)}" for name in self._run.target.members)
+        return self.variables | {ENDPOINTS: ",".join(urls)}
 
     async def _route(self, member: str, ours: Address, peer: Address) -> Route:
         """The other commands go past the links that faults break."""

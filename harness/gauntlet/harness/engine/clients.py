@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-from collections.abc import Container, Iterable
+from collections.abc import Awaitable, Callable, Container, Iterable, Sequence
 from functools import partial
 
 from gauntlet.api.errors import RpcError
@@ -22,6 +22,7 @@ from gauntlet.harness.targets.foreign import not_offered
 from gauntlet.harness.transport.channel import Dial
 from gauntlet.workloads.client import PATHS, Client
 from gauntlet.workloads.logins import Logins
+from google.protobuf.message import Message
 
 CONNECT_SECONDS = 20.0
 
@@ -75,6 +76,22 @@ class ClientPool:
                 await connection.close()
         self._open = [each for each in self._open if each[0] not in gone]
 
+    async def move(self, numbers: Container[int], members: Sequence[str]) -> None:
+        """Connects the clients with these numbers to one of `members`, if theirs is not among them."""
+        abandoned = []
+        for place, (client, connection) in enumerate(self._open):
+            if connection is None or client.number not in numbers or client.member in members:
+                continue
+            member = members[client.number % len(members)]
+            dial = self._target.gateway if client.by_gateway else self._target.dial
+            assert dial is not None
+            new = self._connection(self._target.members[member].endpoint, dial)
+            client.move_to(member, new)
+            self._open[place] = client, new
+            abandoned.append(connection)
+        for connection in abandoned:
+            await connection.close()
+
     def by_gateway(self, member: str) -> Client:
         assert self._target.gateway is not None
         endpoint = self._target.members[member].endpoint
@@ -88,8 +105,11 @@ class ClientPool:
         channel = self._target.wire(endpoint, None)
         return [self._on(endpoint, lambda _endpoint, _tls: channel, member) for _ in range(count)]
 
+    def _connection(self, endpoint: str, dial: Dial) -> EtcdClient:
+        return EtcdClient(endpoint, timeout=self._plan.timeout, dial=guarded(dial, self._guard))
+
     def _on(self, endpoint: str, dial: Dial, member: str) -> Client:
-        connection = EtcdClient(endpoint, timeout=self._plan.timeout, dial=guarded(dial, self._guard))
+        connection = self._connection(endpoint, dial)
         client = self.of(connection, member)
         self._open[-1] = client, connection
         return client
@@ -133,16 +153,7 @@ class ClientPool:
         """From now on every client is root until it logs in as somebody else. client: none of a workload."""
         if self._user is not None:  # it is on, and who we are is somebody else's business
             return
-        call = partial(client.call, timeout=CONNECT_SECONDS)  # a password can take seconds
-        try:
-            await call("Auth/UserAdd", pb.AuthUserAddRequest(name=ROOT, password=ROOT))
-            await call("Auth/RoleAdd", pb.AuthRoleAddRequest(name=ROOT))
-            await call("Auth/UserGrantRole", pb.AuthUserGrantRoleRequest(user=ROOT, role=ROOT))
-            await call("Auth/AuthEnable", pb.AuthEnableRequest())
-        except RpcError as error:
-            if not_offered(error):
-                raise NotPossible(f"this store does not offer authentication: {error.message}") from error
-            raise TargetError(f"authentication could not be turned on: {error}") from error
+        await _enable_auth(partial(client.call, timeout=CONNECT_SECONDS))  # a password can take seconds
         self.as_root(True)
 
     @property
@@ -169,6 +180,24 @@ class ClientPool:
         for login in list(self._logins.values()):
             await login.close()
         await self.release(client for client, _ in self._open)
+
+
+async def turn_auth_on_unrecorded(target: Target) -> None:
+    """Does what `ClientPool.turn_auth_on` does, for a cluster on which no run has begun."""
+    async with target.connect(next(iter(target.members.values())).direct, CONNECT_SECONDS) as client:
+        await _enable_auth(lambda rpc, request: client.call(PATHS[rpc], request))
+
+
+async def _enable_auth(call: Callable[[str, Message], Awaitable[object]]) -> None:
+    try:
+        await call("Auth/UserAdd", pb.AuthUserAddRequest(name=ROOT, password=ROOT))
+        await call("Auth/RoleAdd", pb.AuthRoleAddRequest(name=ROOT))
+        await call("Auth/UserGrantRole", pb.AuthUserGrantRoleRequest(user=ROOT, role=ROOT))
+        await call("Auth/AuthEnable", pb.AuthEnableRequest())
+    except RpcError as error:
+        if not_offered(error):
+            raise NotPossible(f"this store does not offer authentication: {error.message}") from error
+        raise TargetError(f"authentication could not be turned on: {error}") from error
 
 
 async def turn_auth_off(target: Target) -> None:

@@ -52,7 +52,7 @@ def count_epochs(plan: Plan, replaceable: bool) -> int:
     large. replaceable: whether the run may start further clusters."""
     if plan.relayed:
         return math.ceil(plan.duration / plan.epoch) if plan.epoch else 1
-    if plan.only or plan.until or (needs_new_clusters(plan) and not replaceable):
+    if plan.only or plan.until or plan.scripted or (needs_new_clusters(plan) and not replaceable):
         return 1
     if not plan.epoch and needing_the_whole_run(plan) and plan.rate * plan.duration <= MOST_STEPS:
         return 1

@@ -23,6 +23,7 @@ from gauntlet.harness.faults.triggered import Triggered
 from gauntlet.harness.plan import FaultUnavailable, NotPossible, Plan
 from gauntlet.harness.targets.base import CLOCK, DISK, PACKETS, PEER_PACKETS, POWER, TRACED, Target
 from gauntlet.harness.targets.capabilities import Capabilities
+from gauntlet.harness.targets.roster import member_names
 
 LONG_SECONDS: Final = 15.0  # of a run that has a quiet stretch
 QUIET_SECONDS: Final = 5.0
@@ -40,7 +41,7 @@ def choose(plan: Plan, target: Target) -> tuple[Plan, FaultPlan]:
         return plan, FaultPlan()
     if plan.phases:
         written = read_plan(
-            Path(plan.phases), target.member_names, str(plan.seed), _capabilities(plan, target)
+            Path(plan.phases), member_names(target), str(plan.seed), _capabilities(plan, target)
         )
         return plan, written.scaled(plan.fault_scale)
     faults, asked, unwanted = _draw(plan, target, str(plan.seed)), _names(plan.faults), _names(plan.left_out)
@@ -139,7 +140,7 @@ def _kinds(plan: Plan) -> list[type[Fault]]:
 
 def _draw(plan: Plan, target: Target, seed: str) -> FaultPlan:
     seconds = ROUND_SECONDS if plan.unlimited else plan.duration / plan.fault_scale
-    kinds, members, able = _kinds(plan), target.member_names, _capabilities(plan, target)
+    kinds, members, able = _kinds(plan), member_names(target), _capabilities(plan, target)
     triggered = [kind for kind in kinds if issubclass(kind, Triggered)]
     drawn = make_plan([kind for kind in kinds if kind not in triggered], members, seed, seconds, able)
     return with_rounds(drawn, triggered, members, able).scaled(plan.fault_scale)

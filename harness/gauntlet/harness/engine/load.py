@@ -52,6 +52,7 @@ class Load:
         self._prompt: list[int] = []
         self._own: list[int] = []  # not the harness's, nor the administrator's
         self._unanswered: list[Client] | None = []  # those, until one of them has had a response
+        self._members = list(run.target.members)  # all workloads share this list
         self._kinds = [*run.workloads, *_beside(run)]
         self._again = {kind for kind in dict.fromkeys(self._kinds) if starts_again(kind, plan)}
         self._places = [number for number, kind in enumerate(self._kinds) if kind in self._again]
@@ -72,7 +73,7 @@ class Load:
 
     def _new(self, number: int, epoch: int) -> Workload:
         plan, target, clients, kind = self._run.plan, self._run.target, self._clients, self._kinds[number]
-        members, connect = list(target.members), partial(self._noted, clients.connect, kind)
+        members, connect = self._members, partial(self._noted, clients.connect, kind)
         etcd = connect(members[number % len(members)])
         etcd.only = self._only
         place = Place(
@@ -89,6 +90,11 @@ class Load:
         )
         prefix = epoch_prefix(plan.prefix, epoch if kind in self._again else 0)
         return kind(etcd, Settings(plan.seed, plan.clients, plan.keys, prefix), place)
+
+    async def follow_members(self) -> None:
+        """Moves the clients of members that have left the cluster to the others."""
+        self._members[:] = self._run.target.members
+        await self._clients.move({*self._own, *self.probes}, self._members)
 
     def rest(self, resting: bool, but_beside: bool = False) -> None:
         """Resting clients take only the steps that they are given."""
@@ -167,13 +173,21 @@ class Load:
         elif kind is Sizes and kind not in self._run.workloads:
             self.hidden.append(client.number)
         elif kind is not Maintenance:
-            self._own.append(client.number)
-            if self._unanswered is not None:
-                self._unanswered.append(client)
-            self.usage.clients.add(client.number)
+            self.adopt(client)
             self.evidence.expect(client.number, self._name(kind))
             self._prompt += [client.number] * (kind in BUILT_IN)
         return client
+
+    def adopt(self, client: Client) -> None:
+        """Counts this client's calls as part of the load."""
+        self._own.append(client.number)
+        if self._unanswered is not None:
+            self._unanswered.append(client)
+        self.usage.clients.add(client.number)
+
+    def new_lease(self) -> int:
+        """Returns an ID that the run may use for a lease, or 0 where the store may choose any."""
+        return 0 if self._guard is None else self._guard.new_lease()
 
     def _name(self, kind: type[Workload]) -> str:
         return MIXED if self._mixed else kind.name()

@@ -39,6 +39,7 @@ from gauntlet.harness.engine.borders import BACKLOG, Borders, Stage
 from gauntlet.harness.engine.carry import Carry
 from gauntlet.harness.engine.clients import CONNECT_SECONDS, ClientPool
 from gauntlet.harness.engine.compaction_probe import CompactionProbe
+from gauntlet.harness.engine.controls import Controls
 from gauntlet.harness.engine.durable_state import DurableState
 from gauntlet.harness.engine.episode_player import EpisodePlayer, Scene
 from gauntlet.harness.engine.epoch import Epochs, Notes
@@ -53,12 +54,13 @@ from gauntlet.harness.engine.resources import leftovers, levels
 from gauntlet.harness.engine.services import Services
 from gauntlet.harness.engine.store_watch import StoreWatch
 from gauntlet.harness.faults import FaultContext, LeaderObserver, Schedule
+from gauntlet.harness.faults.blocks import Blocks
 from gauntlet.harness.records.rundir import COMPLETE, INTERRUPTED
 from gauntlet.harness.records.schema import Border, Incident, Machine, Members
 from gauntlet.harness.records.versions import versions
 from gauntlet.harness.settings.terms import probe_key
 from gauntlet.harness.targets import PROCESS, MemberDied, TargetError
-from gauntlet.harness.targets.base import NotServing
+from gauntlet.harness.targets.base import NotServing, StatusClient
 from gauntlet.harness.text.redaction import redact_json
 from gauntlet.harness.tools.machine import machine
 from gauntlet.harness.tools.tasks import ended, raise_errors
@@ -100,7 +102,7 @@ class Play:
     ) -> None:
         self.prepared, self.plan, self.target = prepared, prepared.plan, prepared.target
         self.view, self.observer, self.stop = view, observer, stop
-        self.members = Members()
+        self.members = Members(absent=list(prepared.absent))
         self.load_seconds = 0.0
         self.after_load: Callable[[], None] | None = None  # of a run without epochs, at a checkpoint
         self._epochs = epochs
@@ -117,6 +119,8 @@ class Play:
         self._over = enough if prepared.epoch else None  # ends the load and the faults before their time
         if self._application:
             self._over = self._application.over
+        elif self.plan.scripted:
+            self._over = asyncio.Event()
         self._claim: Claim | None = None
         self._schedule: Schedule | None = None
         self._faults = Notes(lambda: [epoch.faults for epoch in epochs.open])
@@ -225,7 +229,7 @@ class Play:
         recorder = self._recorder = Recorder(
             history, self.clock, relayed=self.plan.relayed, digests=self.plan.digests
         )
-        if self.prepared.epochs > 1 or self.plan.relayed:
+        if self.prepared.epochs > 1 or (self.plan.relayed and not self.plan.scripted):
             self._carry = Carry(recorder.number)
             recorder.taps.append(self._carry.note)
         recorder.counts = self.view.counts
@@ -307,6 +311,8 @@ class Play:
             return
         self._stack.push_async_callback(application.close)
         await application.listen(self._recorder, self._clients.numbers, self._load.usage, self._store)
+        if self.plan.scripted:
+            return
         if self.plan.standing:
             self.stop.instead = application.over
             self.observer.standing(application.variables)
@@ -325,13 +331,18 @@ class Play:
 
     async def _load_under_faults(self) -> None:
         """For `plan.duration` seconds, and until the schedule is through: that waits for the cluster."""
-        witnesses = {name: _Witness(self._direct[name], self._watching[name]) for name in self._direct}
-        leader = self._leader = LeaderObserver(self.target.witnesses(witnesses), self.clock, self._leaders)
+        leader = self._leader = LeaderObserver(self._witnesses(), self.clock, self._leaders)
         watch = asyncio.create_task(leader.run(), name="leader")
         self._stack.push_async_callback(ended, watch)
         self.view.leader, pool = leader.current, self._clients
         context = FaultContext(
-            self.target, leader.current, pool.lend, reserved=self._load.reserved(), as_root=pool.as_root
+            self.target,
+            leader.current,
+            pool.lend,
+            down=set(self.prepared.absent),
+            reserved=self._load.reserved(),
+            as_root=pool.as_root,
+            scripted=self.plan.scripted,
         )
         if self._carry and not self._facts.managed:
             self.members.examined = await count_members(self._direct, probe_key(self.plan.prefix))
@@ -341,6 +352,23 @@ class Play:
         finally:
             self.target.delay_locks(False)
         self.members.workload = self._load.record()
+
+    def _witnesses(self) -> Mapping[str, StatusClient]:
+        clients = {name: _Witness(self._direct[name], self._watching[name]) for name in self._direct}
+        return self.target.witnesses(clients)
+
+    async def _follow_members(self) -> None:
+        """Makes the observers and the load use the members that the cluster has now."""
+        members = self.target.members
+        for name in [name for name in self._direct if name not in members]:
+            await self._store.remove(name)
+            del self._direct[name], self._watching[name]
+        for name in [name for name in members if name not in self._direct]:
+            self._direct |= await self._direct_connections({name: members[name].direct})
+            self._watching[name] = self._clients.of(self._direct[name], name, WATCH_SECONDS)
+            self._store.add(name, self._watching[name])
+        self._leader.follow(self._witnesses())
+        await self._load.follow_members()
 
     async def _drive(self, context: FaultContext, watch: asyncio.Task[None]) -> None:
         self.view.clock = self._load_clock = RunClock(asyncio.get_running_loop().time)
@@ -425,6 +453,9 @@ class Play:
             schedule.around_phase = self._application.recovery.around
         self.view.active = lambda: schedule.active
         try:
+            if self.plan.scripted:
+                await self._follow_script(schedule, context)
+                return
             if self.plan.episodes:
                 await self._play_episodes(schedule, context)
                 return
@@ -432,18 +463,42 @@ class Play:
             await schedule.run(self.clock, extensions(self.plan, self.target, planned), self.plan.unlimited)
             self.members.ended_before_faults = planned > 0 and not schedule.records
         except TargetError as error:
-            if not self._note_deaths():
-                self.members.faults_broke_off = str(error)
-                if isinstance(error, NotServing):
-                    self.members.broke_off_unserved, self.members.unserved_member = True, error.member
-                    self._patience = SECOND_CHANCE
-                self.observer.say(f"the schedule of faults broke off: {error}")
-                if self._over and not self._application:
-                    self._over.set()
+            self._note_broken_schedule(error)
+            if self.members.faults_broke_off and self._over and not self._application:
+                self._over.set()
         finally:
             if schedule.not_undone():
                 undoing = asyncio.create_task(schedule.keep_undoing(), name="undo")
                 self._stack.push_async_callback(self._stop_undoing, schedule, undoing)
+
+    def _note_broken_schedule(self, error: TargetError) -> None:
+        if self._note_deaths():
+            return
+        self.members.faults_broke_off = str(error)
+        if isinstance(error, NotServing):
+            self.members.broke_off_unserved, self.members.unserved_member = True, error.member
+            self._patience = SECOND_CHANCE
+        self.observer.say(f"the schedule of faults broke off: {error}")
+
+    async def _follow_script(self, schedule: Schedule, context: FaultContext) -> None:
+        assert self._over is not None
+        try:
+            async with Blocks(schedule, context, self.clock, self._note_broken_schedule) as blocks:
+                controls = Controls(
+                    self.prepared,
+                    blocks,
+                    self._clients,
+                    self._load,
+                    self._leader,
+                    self._application,
+                    self._follow_members,
+                )
+                await controls.wait_for_load()
+                await self.observer.follow_script(controls)
+            if not (self._note_deaths() or self.members.faults_broke_off):
+                await controls.complete_evidence(OVERTIME)
+        finally:
+            self._over.set()
 
     async def _stop_undoing(self, schedule: Schedule, undoing: asyncio.Task[None]) -> None:
         """What is not undone by now is left to the watchdog, and to whoever reads the verdict."""
@@ -481,9 +536,9 @@ class Play:
 
     async def _until_over(self, faults: asyncio.Task[None]) -> None:
         """Until the planned end, and that of the faults unless the load is to be cut short; or until a member
-        ended by itself."""
+        ended by itself. A scenario goes on until its test has left it."""
         overtime, seconds = 0.0, self.plan.until or self.plan.duration
-        while not self._note_deaths():
+        while not self._note_deaths() or (self.plan.scripted and not faults.done()):
             raise_errors(self._load.tasks)
             if self._over and self._over.is_set():
                 self._loading = False
@@ -572,7 +627,7 @@ class Play:
             self._ends_briefly
             or self._found_down
             or not of_leases
-            or not (simulated or self.prepared.faults.faults)
+            or not (simulated or self.prepared.has_faults)
         ):
             return
         self.phase("letting leases run out")
@@ -587,12 +642,14 @@ class Play:
 
     async def _read_everything(self) -> None:
         self.phase("reading every key on every member")
-        if self.prepared.faults.faults and not self._found_down:
+        if self.prepared.has_faults and not self._found_down:
             await self.stop.unless(self._durable.read_all())
             self.members.workload = self._load.record()
         there = [name for name, member in self.target.members.items() if member.running]
         through = {name: self._clients.connect(name) for name in there}
         writers: list[Writer] = [*self._load.writers, *filter(None, [self._application])]
+        if self.plan.scripted and not self._application:
+            writers.append(self._store)  # the test's keys may be anywhere
         attempts, seconds = (1, LOST_SECONDS) if self._found_down else (READ_ATTEMPTS, DRAIN_SECONDS)
         await self.stop.unless(final_reads(writers, through, attempts))
         if self._epochs.count > 1 and not self._found_down:  # the keys of earlier epochs too

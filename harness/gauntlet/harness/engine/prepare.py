@@ -15,7 +15,7 @@ from gauntlet.checkers.txn.anomalies import NO_ORDER, STRICT_SERIALIZABLE, WRONG
 from gauntlet.harness.application.readiness import Readiness
 from gauntlet.harness.engine.epochs import count_epochs, has_own_classes, needs_new_clusters, plan_of
 from gauntlet.harness.engine.fault_choice import choose, possible
-from gauntlet.harness.engine.needs import UnmetNeed, needs_of_fault, needs_of_run, unmet_needs
+from gauntlet.harness.engine.needs import GROWN, UnmetNeed, needs_of_fault, needs_of_run, unmet_needs
 from gauntlet.harness.engine.observer import Observer
 from gauntlet.harness.engine.stimuli import faults_named
 from gauntlet.harness.errors import unknown
@@ -47,12 +47,14 @@ from gauntlet.workloads.workload import Workload
 from porcupine.subclasses import as_meant
 
 START_SECONDS = 30.0  # until every member serves
+STANDING_SPARES = 2
 
 
 @dataclass(frozen=True, slots=True)
 class PreparedRun:
     """`plan` has the run's own key prefix. `workloads`: one for each client. `faults`: those on its first
-    cluster. `epochs`: as planned. `epoch`: the number of the first on this cluster, in a long run."""
+    cluster. `epochs`: as planned. `epoch`: the number of the first on this cluster, in a long run.
+    `absent`: members of a running cluster that a test has taken down, and that take no part."""
 
     plan: Plan
     target: Target
@@ -62,6 +64,12 @@ class PreparedRun:
     epoch: int = 0
     profile: Profile = field(default_factory=Profile)
     unmet: Sequence[UnmetNeed] = ()
+    absent: Sequence[str] = ()
+
+    @property
+    def has_faults(self) -> bool:
+        """Whether faults are planned, or a scenario may inject some."""
+        return bool(self.faults.faults) or self.plan.scripted
 
     @property
     def prefix(self) -> str:
@@ -91,6 +99,8 @@ def prepare(plan: Plan, where: Path | Target, observer: Observer | None = None) 
     """Starts and writes nothing. where: the folder for the members of a new cluster, or a running one."""
     require_posix()
     features, is_running = plan.spec.features, isinstance(where, Target)
+    if plan.scripted and not is_running:
+        raise PlanError("scripted is no setting: use `with gauntlet_cluster.scenario()`")
     if not features.managed and (not plan.disposable or plan.prefix == DEFAULT.prefix or is_running):
         plan = replace(plan, prefix=new_run_prefix(plan.prefix))  # keys that nobody has used
     profile = read_profile(plan.profile)
@@ -142,6 +152,7 @@ def standing_target(plan: Plan, members: Path) -> Target:
     else:
         faults = [*parse_faults(plan.faults), *faults_named(plan)]
     needs = needs_of_run(plan, plan.client_workloads(), faults) | Needs(links=ALL_LINKS)
+    needs |= Needs(spares=max(STANDING_SPARES, GROWN - plan.nodes))  # a test may add members at any time
     return _provide_for(plan, needs, members, Observer())
 
 
@@ -202,24 +213,19 @@ def _check_application(plan: Plan) -> None:
     for name in unusable:
         if getattr(plan, name) != getattr(DEFAULT, name):
             raise PlanError(f"{option_of(name)} needs a command: gauntlet run ... -- COMMAND")
+    if plan.scripted and (alone := _needing_the_cluster(plan)):
+        raise NotPossible(f"the workload {alone[0]} needs the whole cluster and cannot run in a scenario")
     if not plan.relayed:
-        if plan.workload == NO_WORKLOAD:
+        if plan.workload == NO_WORKLOAD and not plan.scripted:
             raise PlanError(
                 "--workload none needs other clients: gauntlet run ... -- COMMAND, or gauntlet up"
             )
         return
     if plan.standing and plan.application:
         raise PlanError("a standing cluster takes no command")
-    if plan.spec.features.virtual_time:
-        raise NotPossible("an application cannot connect to a simulated cluster; use --target reference")
-    if plan.confined:
-        raise NotPossible(
-            "an application cannot be confined to a key prefix; if this cluster and its data may be"
-            f" destroyed, add {DISPOSABLE}"
-        )
-    if plan.spec.features.behind_proxy and not plan.spec.features.local_processes:
-        raise NotPossible("with an application, proxy: needs members that are local processes")
-    if whole := [kind.name() for kind in plan.workloads() if not kind.mixes or kind.makes_users]:
+    if why := why_no_relay(plan):
+        raise NotPossible(why)
+    if whole := _needing_the_cluster(plan):
         raise NotPossible(
             f"the workload {whole[0]} needs the whole cluster and cannot run beside an application"
         )
@@ -232,6 +238,26 @@ def _check_application(plan: Plan) -> None:
             raise PlanError(
                 f"cannot start {program!r}: {why}" + "; for a shell command use sh -c" * (" " in program)
             )
+
+
+def why_no_relay(plan: Plan) -> str:
+    """Returns why other clients cannot be recorded on the plan's cluster, or an empty text if they can."""
+    features = plan.spec.features
+    if features.virtual_time:
+        return "an application cannot connect to a simulated cluster; use --target reference"
+    if plan.confined:
+        return (
+            "an application cannot be confined to a key prefix; if this cluster and its data may be"
+            f" destroyed, add {DISPOSABLE}"
+        )
+    if features.behind_proxy and not features.local_processes:
+        return "with an application, proxy: needs members that are local processes"
+    return ""
+
+
+def _needing_the_cluster(plan: Plan) -> list[str]:
+    """Returns the names of the workloads whose checks allow no other clients."""
+    return [kind.name() for kind in plan.workloads() if not kind.mixes or kind.makes_users]
 
 
 def _check_confinable(plan: Plan, target: Target) -> None:

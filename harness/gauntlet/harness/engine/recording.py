@@ -39,7 +39,7 @@ def recording(prepared: PreparedRun, path: Path) -> Iterator[RunDirectory]:
     begun: dict[str, object] = {
         "state": RUNNING,
         "started": stamp,
-        "command": plan.command(),
+        "command": "" if plan.scripted else plan.command(),
         "versions": versions(),
         "judged_by": judged_by(prepared.workloads),
         "schedule": redact_json(replace(prepared.faults, phases=prepared.faults.phases[:PHASES]).as_json()),

@@ -67,7 +67,7 @@ class Services:
 
     def owed(self) -> Iterator[Service]:
         calls, plan = self.usage.calls, self._run.plan
-        expires = calls["Lease/LeaseGrant"] and self._run.faults.faults
+        expires = calls["Lease/LeaseGrant"] and self._run.has_faults
         writes = any(calls[rpc] for rpc in ("KV/Put", "KV/Txn", "Lock/Lock", "Election/Campaign"))
         unary: dict[str, tuple[str, Callable[[str], Awaitable[object]]]] = {
             "KV/Range": ("read", self._read),
@@ -80,7 +80,7 @@ class Services:
                 more = calls[rpc] // (5 * len(self._at)) if rpc in self.usage.failed else 0
                 yield Service(name, ask, True, min(MOST_TIMES, 1 + more))
         # On an external cluster, other clients' load may be the reason.
-        for member in self._at if self._run.faults.faults and self._facts.managed else ():
+        for member in self._at if self._run.has_faults and self._facts.managed else ():
             if member in self.usage.fastest_at:
                 yield Service(EARLIER_SPEED, self._keep_up, takes=2 * SLOW_SECONDS, member=member)
         if expires and writes:

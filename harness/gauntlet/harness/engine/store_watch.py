@@ -25,11 +25,11 @@ class StoreWatch:
     """`begin` and `end` hold the keys that the run may touch: all there are, where the cluster is ours."""
 
     def __init__(self, clients: Mapping[str, Client], begin: bytes, end: bytes) -> None:
-        self._clients = clients
+        self._clients = dict(clients)
         self.scope = begin, end
         self._seen = dict.fromkeys(clients, 0)
         self._advanced = asyncio.Event()
-        self._tasks: list[asyncio.Task[None]] = []
+        self._tasks: dict[str, asyncio.Task[None]] = {}  # by member
         self.listener: Callable[[Sequence[Any]], None] = lambda _events: None  # gets those of every member
 
     async def start(self, seconds: float) -> None:
@@ -39,21 +39,36 @@ class StoreWatch:
             return
         revision = begun.header.revision
         self._seen = dict.fromkeys(self._clients, revision)
-        for member, client in self._clients.items():
-            watching = client.watch(
-                *self.scope,
-                start_revision=revision + 1,
-                seen=partial(self._note, member),
-                fragment=True,
-                progress_notify=True,
-            )
-            self._tasks.append(asyncio.create_task(watching, name=f"store watch of {member}"))
+        for member in self._clients:
+            self._watch(member)
+
+    def _watch(self, member: str) -> None:
+        watching = self._clients[member].watch(
+            *self.scope,
+            start_revision=self._seen[member] + 1,
+            seen=partial(self._note, member),
+            fragment=True,
+            progress_notify=True,
+        )
+        self._tasks[member] = asyncio.create_task(watching, name=f"store watch of {member}")
+
+    def add(self, member: str, client: Client) -> None:
+        """Watches a new member too, from the newest revision that any other has sent."""
+        self._clients[member], self._seen[member] = client, max(self._seen.values())
+        if self._tasks:
+            self._watch(member)
+
+    async def remove(self, member: str) -> None:
+        """Stops watching a member that has left the cluster."""
+        if member in self._tasks:
+            await ended(self._tasks.pop(member))
+        del self._clients[member], self._seen[member]
 
     async def _read(self, seconds: float, **fields: Any) -> Any:
         loop = asyncio.get_running_loop()
         deadline = loop.time() + seconds
         while True:
-            for client in self._clients.values():
+            for client in list(self._clients.values()):
                 with contextlib.suppress(RpcError):
                     return await client.range(*self.scope, **fields)
             if loop.time() >= deadline:
@@ -136,4 +151,4 @@ class StoreWatch:
                     await asyncio.sleep(_LOOK_AGAIN)
 
     async def close(self) -> None:
-        await ended(*self._tasks)
+        await ended(*self._tasks.values())

@@ -13,8 +13,6 @@ Rules:
 
 from __future__ import annotations
 
-import asyncio
-import shutil
 from abc import abstractmethod
 from collections.abc import Sequence
 from contextlib import suppress
@@ -31,11 +29,11 @@ from gauntlet.harness.faults.administrator import SECONDS, Administrator, NotYet
 from gauntlet.harness.faults.fault import MEMBERS, Fault, FaultContext, Params, Refused
 from gauntlet.harness.faults.membership import Newcomer
 from gauntlet.harness.faults.process import until_it_serves
-from gauntlet.harness.targets.base import LOCAL_FILES, RESTORED, NotServing, TargetError
+from gauntlet.harness.targets.base import LOCAL_FILES, RESTORED, NotServing
 from gauntlet.harness.targets.data import DATABASE
 from gauntlet.harness.targets.links import PEER
-from gauntlet.harness.targets.programs import MemberPlan, release
-from gauntlet.harness.tools.spawn import spawn, tail
+from gauntlet.harness.targets.programs import release
+from gauntlet.harness.targets.restoration import Restoration
 from gauntlet.harness.tools.tasks import shielded
 
 if TYPE_CHECKING:
@@ -225,42 +223,20 @@ class Restore(Disaster):
             (scratch / "snapshot").write_bytes(b"".join(each.blob for each in pieces))
 
     async def rebuild(self, source: LocalMember, scratch: Path) -> None:
-        saved = (
-            [scratch / "snapshot"] if self._streamed else [source.plan.data / DATABASE, "--skip-hash-check"]
-        )
-        cluster = ",".join(f"{name}={each.peer_url}" for name, each in self._local.items())
-        token = f"{source.plan.token}-{self.id}"
-        plans = {
-            each: replace(each.plan, initial_cluster=cluster, token=token) for each in self._local.values()
-        }
-        for member, plan in plans.items():
-            await _restore([*member.runs.etcdutl, "snapshot", "restore", *map(str, saved)], plan, scratch)
+        saved = scratch / "snapshot" if self._streamed else source.plan.data / DATABASE
+        restoration = Restoration(self.target, f"{source.plan.token}-{self.id}", scratch)
+        await restoration.unpack(saved, has_hash=self._streamed)
         await self._replace_cluster()
         if self._admin.client().user:  # etcd holds a call until its log is as long as at the token's login
             self.context.as_root(True)
-        for each in (*plans, *self.target.spares.values()):
-            cast("LocalMember", each).note(RESTORED)
-        for member, plan in plans.items():
-            await asyncio.to_thread(shutil.rmtree, plan.data)
-            (scratch / member.name).rename(plan.data)
-            member.plan = plan
-            await member.restart()
-        for member in plans:
+        for spare in self.target.spares.values():
+            cast("LocalMember", spare).note(RESTORED)
+        await restoration.start_members()
+        for member in self._local.values():
             await self._serve(member)
 
     def words(self) -> str:
         return f"cluster restored from a {'snapshot' if self._streamed else 'database file'}"
-
-
-async def _restore(command: Sequence[str], plan: MemberPlan, scratch: Path) -> None:
-    """Into a directory of the member's name, so that a failure leaves the old cluster whole."""
-    log = scratch / "restore.log"
-    child = spawn([*command, *replace(plan, data=scratch / plan.name).restore_flags()], log)
-    with suppress(TimeoutError):
-        await child.wait(SECONDS)
-    await child.stop(0.0)
-    if child.returncode:
-        raise TargetError(f"the snapshot was not restored for {plan.name}: {' '.join(tail(log, 2))}")
 
 
 class ForceNewCluster(Disaster):

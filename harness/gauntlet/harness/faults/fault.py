@@ -101,6 +101,8 @@ class FaultContext:
     """The links of each copy to each member."""
     moments: Moments | None = None
     """For faults that the command's traffic triggers."""
+    scripted: bool = False
+    """Whether a scenario injects the faults. Then each has to show its effect, also under another."""
 
     def need_all_members(self) -> None:
         """Raises `Refused` while a fault holds any."""

@@ -52,6 +52,11 @@ class LeaderObserver:
     def term(self) -> int:
         return self._seen.term if self._seen is not None else 0
 
+    def follow(self, clients: Mapping[str, StatusClient]) -> None:
+        """Asks these members from now on."""
+        self._clients = dict(clients)
+        self._claimants = [name for name in self._claimants if name in clients]
+
     async def run(self) -> None:
         """Until cancelled."""
         while True:
@@ -59,8 +64,9 @@ class LeaderObserver:
             await asyncio.sleep(self._interval)
 
     async def sample(self) -> Leadership:
-        answers = await asyncio.gather(*(self._ask(name) for name in self._clients))
-        told = {name: status for name, status in zip(self._clients, answers, strict=True) if status}
+        clients = self._clients
+        answers = await asyncio.gather(*(self._ask(client) for client in clients.values()))
+        told = {name: status for name, status in zip(clients, answers, strict=True) if status}
         terms = _claims(told)
         self._claimants = [name for name in self._claimants if name in terms or name not in told]
         self._claimants += [name for name in terms if name not in self._claimants]
@@ -76,9 +82,9 @@ class LeaderObserver:
         self._writer.write({"type": type, "at_ns": self._clock.ns(), **fields})
         self._writer.flush()
 
-    async def _ask(self, name: str) -> pb.StatusResponse | None:
+    async def _ask(self, client: StatusClient) -> pb.StatusResponse | None:
         try:
-            status: pb.StatusResponse = await self._clients[name].status(timeout=self._timeout)
+            status: pb.StatusResponse = await client.status(timeout=self._timeout)
         except RpcError:
             return None
         return status

@@ -15,7 +15,7 @@ Rules:
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from random import Random
 from statistics import fmean
@@ -56,6 +56,13 @@ class PlannedFault:
             "end": self.end,
             "params": self.params,
         }
+
+
+@dataclass(frozen=True, slots=True)
+class HeldFault(PlannedFault):
+    """A fault that has no planned end. Once it has started, it lasts until `hold` returns."""
+
+    hold: Callable[[Fault], Awaitable[None]]
 
 
 @dataclass(frozen=True, slots=True)

@@ -80,28 +80,48 @@ def _fault(
 ) -> PlannedFault:
     if not isinstance(table.get("name"), str):
         raise FaultSpecError("a fault has no name")
-    own = table.keys() & {"do", "undo"}
-    if own and not (table.get("do") and table.get("undo")):
-        raise FaultSpecError(f"{table['name']} needs both commands, do and undo")
-    kinds = [Command.called(table["name"])] if own else parse_faults(table["name"])
-    if len(kinds) != 1:
-        raise FaultSpecError(f"{table['name']} is not one fault")
-    kind = for_cluster_of(len(members), kinds[0])
+    kind = for_cluster_of(len(members), kind_of(table["name"], table))
     refusal = kind.refusal(allowed, members)
     if refusal is not None:
         raise FaultSpecError(refusal)
-    drawn = kind.draw(random, members)
     given = {name: value for name, value in table.items() if name not in _WHEN}
+    params = params_of(kind, given, members, random, _WHEN)
+    start = _seconds(table, "start", 0.0)
+    return PlannedFault(id, kind, start, start + _seconds(table, "seconds", kind.seconds[0]), params)
+
+
+def kind_of(name: str, given: Mapping[str, Any]) -> type[Fault]:
+    """Returns the one fault of this name, or a command fault if `do` and `undo` are given. FaultSpecError."""
+    own = given.keys() & {"do", "undo"}
+    if own and not (given.get("do") and given.get("undo")):
+        raise FaultSpecError(f"{name} needs both commands, do and undo")
+    kinds = [Command.called(name)] if own else parse_faults(name)
+    if len(kinds) != 1:
+        raise FaultSpecError(f"{name} is not one fault")
+    return kinds[0]
+
+
+def params_of(
+    kind: type[Fault],
+    given: Mapping[str, Any],
+    members: Sequence[str],
+    random: Random,
+    other_keys: Sequence[str] = (),
+) -> dict[str, Any]:
+    """Returns the given parameters of a fault, and draws the others.
+
+    Raises FaultSpecError for a wrong one. `other_keys` are what else a misspelt name may have meant.
+    """
+    drawn = kind.draw(random, members)
     usual = usual_values(kind, members)
     for name, value in given.items():
         if name not in usual:
-            raise FaultSpecError(unknown(f"value of {kind.name()}", name, [*_WHEN, *usual]))
+            raise FaultSpecError(unknown(f"value of {kind.name()}", name, [*other_keys, *usual]))
         if wanted := _wanted(kind, name, value, usual[name], members):
             raise FaultSpecError(f"{name} of {kind.name()} is {value!r}, not {wanted}")
-    if twice := _twice(drawn | given, members):
+    if twice := _twice({**drawn, **given}, members):
         raise FaultSpecError(f"{kind.name()} would have {twice} in two places: say all of {', '.join(drawn)}")
-    start = _seconds(table, "start", 0.0)
-    return PlannedFault(id, kind, start, start + _seconds(table, "seconds", kind.seconds[0]), drawn | given)
+    return drawn | dict(given)
 
 
 def usual_values(kind: type[Fault], members: Sequence[str]) -> dict[str, list[Any]]:

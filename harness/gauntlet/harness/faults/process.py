@@ -53,13 +53,15 @@ class ProcessFault(Fault):
     async def heal(self) -> None:
         while self._down:
             name = self._down[0]
-            await self.bring_back(name)
+            if name in self.target.members:  # a scenario may have removed it
+                await self.bring_back(name)
             self._down.remove(name)
             self.context.down.discard(name)
 
     def states(self) -> dict[str, str | None]:
         """Of the processes that were taken down, as the system sees them now."""
-        return {name: self.target.members[name].state(pid) for name, pid in self._pids.items()}
+        members = self.target.members
+        return {name: members[name].state(pid) for name, pid in self._pids.items() if name in members}
 
     @abstractmethod
     async def take_down(self, name: str) -> None: ...

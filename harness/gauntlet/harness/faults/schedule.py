@@ -31,7 +31,7 @@ from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults.command import Command, not_undone
 from gauntlet.harness.faults.fault import Fault, FaultContext, Refused, as_meant
 from gauntlet.harness.faults.legacy import also_with_target
-from gauntlet.harness.faults.plan import FaultPlan, Phase, PlannedFault
+from gauntlet.harness.faults.plan import FaultPlan, HeldFault, Phase, PlannedFault
 from gauntlet.harness.faults.replacements import Replacements
 from gauntlet.harness.targets.base import TargetError
 from gauntlet.harness.text.redaction import redact_json
@@ -234,7 +234,10 @@ class Schedule:
         try:
             await fault.start()
             evidence["applied"] = True
-            await self._until(clock, begin + int(planned.end * 1e9))
+            if isinstance(planned, HeldFault):
+                await planned.hold(fault)
+            else:
+                await self._until(clock, begin + int(planned.end * 1e9))
             while outlasted := _outlasted(planned.fault, phase, (clock.ns() - begin) / 1e9):
                 await asyncio.wait(outlasted)
             evidence["took_effect"] = await fault.took_effect()

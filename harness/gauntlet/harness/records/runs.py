@@ -102,6 +102,9 @@ def summary(path: Path) -> RunSummary:
         return RunSummary(path, state, str(error).removeprefix(f"{path}/"))
     state, about = _outcome(plan, results)
     stats = results.stats if results else {}
+    faults = str(plan.get("phases") or plan.get("faults", ""))
+    if plan.get("scripted") and results:
+        faults = ",".join(results.faults.get("by_name", ())) or faults
     return RunSummary(
         path,
         state,
@@ -109,9 +112,9 @@ def summary(path: Path) -> RunSummary:
         str(plan.get("started", "")),
         str(plan.get("target", "")),
         load_of(plan),
-        str(plan.get("phases") or plan.get("faults", "")),
+        faults,
         plan.get("seed"),
-        None if plan.get("duration") == UNLIMITED else plan.get("duration"),
+        None if plan.get("duration") == UNLIMITED or plan.get("scripted") else plan.get("duration"),
         stats.get("operations"),
         stats.get("service") or {},
         printable(str(plan.get("test", ""))),

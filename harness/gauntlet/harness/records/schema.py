@@ -228,6 +228,7 @@ class Members(Struct):
     recovered: list[Recovered] = []  # the copies of the command
     stopped_after: float = 0.0  # seconds, if it was a default limit that stopped the command
     not_undone: list[str] = []  # for each member that a user's command has left broken, how to repair it
+    absent: list[str] = []  # members that a test had taken down before the run
 
     def to_json(self) -> dict[str, Any]:
         """Earlier releases expect an optional part to be absent, not null."""
@@ -240,7 +241,7 @@ class Members(Struct):
             "border",
             "episodes",
         )
-        optional += ("recovered", "stopped_after", "not_undone")
+        optional += ("recovered", "stopped_after", "not_undone", "absent")
         return {name: value for name, value in to_builtins(self).items() if value or name not in optional}
 
 
@@ -330,6 +331,7 @@ class Results(Struct):
     not_undone: list[str] = []  # as in `Members`
     weakened: list[WeakenedRule] = []
     hints: list[str] = []  # what to declare, if a finding comes from something that Gauntlet cannot see
+    absent: list[str] = []  # as in `Members`
 
     @property
     def setup_notes(self) -> list[str]:
@@ -370,6 +372,8 @@ class Results(Struct):
                 f"the command was stopped at the default limit of {self.stopped_after:g} s, and a longer"
                 " --duration waits for it"
             )
+        if self.absent:
+            caveats.append(f"down from the start, and so not examined: {', '.join(self.absent)}")
         return caveats + self.not_undone
 
     @property

@@ -1,6 +1,7 @@
 """index.html: all runs of a folder, failures first, then the newest; trends; filters; links.
 
-Runs with the same test, workload, target and faults are compared. Their trends are SVG, and need no script.
+A pytest test has one row, whatever its runs. Runs with the same test,
+workload, target and faults are compared. Their trends are SVG, and need no script.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from urllib.parse import quote
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.rundir import RunDirectory, RunDirectoryError, write_lines
 from gauntlet.harness.records.runs import HUNT_FILE, RunSummary
+from gauntlet.harness.records.tests import FAILED, PASSED, by_test
 from gauntlet.harness.report.html import chip, text
 from gauntlet.harness.report.shell import document, fill
 from gauntlet.harness.report.trends import Point, trends
@@ -28,15 +30,16 @@ _HEADS: Final = (
     *("Seed", "Duration", "Operations", "Throughput", "p99", "Unavailable"),
 )
 _FIRST_NUMBER = 4  # of them
-_RANKS: Final = {"valid": 0, "invalid": 2}
+_RANKS: Final = {"valid": 0, PASSED: 0, "invalid": 2}
 
 
 def write_index(folder: Path, runs: Sequence[RunSummary], findings: str = "", result: str = "") -> Path:
     """`runs`: the oldest first. findings, result: of a hunt, as HTML; its runs are no two alike, and have no
     trends. HarnessError where the page cannot be written."""
     page = folder / "index.html"
-    ranked = sorted(runs, key=lambda run: _RANKS.get(run.state, 1))[::-1]
-    counts = Counter(run.state for run in runs)
+    rows = by_test(folder, runs)
+    ranked = sorted(rows, key=lambda run: _RANKS.get(run.state, 1))[::-1]
+    counts = Counter(run.state for run in rows)
     numbers = "".join(
         f"<li><b>{count:,}</b> <span>{text(state)}</span></li>" for state, count in counts.most_common()
     )
@@ -46,13 +49,13 @@ def write_index(folder: Path, runs: Sequence[RunSummary], findings: str = "", re
         numbers=numbers,
         findings=f'<section id="findings"><h2>Findings</h2>{findings}</section>' if findings else "",
         trends="" if findings or result else _trends(folder, runs),
-        filters=_filters(runs),
+        filters=_filters(rows),
         heads="".join(
             f'<th scope="col" role="columnheader"{" class=n" if number >= _FIRST_NUMBER else ""}>{head}</th>'
             for number, head in enumerate(_HEADS)
         ),
         rows="".join(_row(folder, run) for run in ranked[:MOST_ROWS]),
-        rest=f"{len(runs) - MOST_ROWS:,} more runs are left out." if len(runs) > MOST_ROWS else "",
+        rest=f"{len(rows) - MOST_ROWS:,} more runs are left out." if len(rows) > MOST_ROWS else "",
     )
     name = folder.absolute().name
     of_a_hunt = (folder / HUNT_FILE).exists()
@@ -71,8 +74,14 @@ def link(folder: Path, path: Path) -> str:
     return quote(os.path.relpath(next(filter(Path.exists, pages), path), folder))
 
 
+def colour_of(state: str) -> str:
+    """Returns the class of page.css for a verdict, or for the outcome of a test."""
+    if state in ("valid", "invalid", "unknown"):
+        return state
+    return {PASSED: "valid", FAILED: "invalid"}.get(state, "plain")
+
+
 def _row(folder: Path, run: RunSummary) -> str:
-    known = run.state if run.state in ("valid", "invalid", "unknown") else "plain"
     about = f'<span class="note">{text(run.about)}</span>' if run.about else ""
     what = text(" on ".join(filter(None, (run.workload, run.short_target))) or run.path.name)
     if run.test:
@@ -81,9 +90,9 @@ def _row(folder: Path, run: RunSummary) -> str:
     begun = text(clock(run.started) or run.path.name)
     cells = [
         f'<a href="{link(folder, run.path)}">{begun}</a>' if run.path.exists() else begun,
-        chip(run.state, known),
+        chip(run.state, colour_of(run.state)),
         f"{what}{about}",
-        text(run.faults.replace(",", ", ")),
+        text(os.path.basename(run.faults).replace(",", ", ")),  # it may be the path of a plan
         "" if run.seed is None else str(run.seed),
         "" if run.duration is None else f"{run.duration:g} s",
         "" if run.operations is None else f"{run.operations:,}",

@@ -10,7 +10,7 @@ from urllib.parse import quote
 
 from gauntlet.checkers.explain.story import what_was_due
 from gauntlet.checkers.guarantees import active
-from gauntlet.harness.records.rundir import RunDirectory
+from gauntlet.harness.records.rundir import TEST_COMMAND, RunDirectory
 from gauntlet.harness.report.about import drawn
 from gauntlet.harness.report.data import COUNTED_NS, Record, RunFiles, leader_spans
 from gauntlet.harness.report.html import chip, facts, fold, numbers, table, text
@@ -81,7 +81,7 @@ def _numbers(run: RunFiles) -> str:
 
 
 def _command(run: RunFiles) -> str:
-    command = run.results.command or run.plan.get("command")
+    command = run.plan.get(TEST_COMMAND) or run.results.command or run.plan.get("command")
     if not command:
         return ""
     return (

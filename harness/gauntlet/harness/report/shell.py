@@ -7,7 +7,7 @@ from pathlib import Path
 from string import Template
 from typing import Literal
 
-Kind = Literal["report", "long", "index", "finding", "conformance", "bench"]
+Kind = Literal["report", "long", "index", "finding", "conformance", "bench", "test"]
 _SCRIPTS = {"report": "page.js", "index": "index.js"}
 
 

@@ -110,7 +110,7 @@ def _document(kind: Kind, run: RunFiles, body: str) -> str:
     target = tested_of(plan)
     if "instrumented" in (plan.get("versions") or {}):
         target += ", instrumented"
-    parts = [target, load_of(plan), seed, clock(plan.get("started"))]
+    parts = [plan.get("test"), target, load_of(plan), seed, clock(plan.get("started"))]
     title = f"{said.verdict}: {said.sentence}"
     footer = f"From the run directory {run.path.name}. Check it again: gauntlet recheck {run.path}"
     if source:

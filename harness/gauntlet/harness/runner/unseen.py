@@ -25,11 +25,13 @@ _VERDICTS: Final = frozenset(
 
 @dataclass(eq=False)
 class Entry:
-    """`summary`: the verdict, and where to look."""
+    """`summary`: the verdict, and where to look. `declared`: whether a test has expected this verdict."""
 
     result: Watched
     summary: str
     seen: bool = False
+    verdict: str = "invalid"
+    declared: bool = False
 
 
 @dataclass(slots=True)
@@ -56,6 +58,9 @@ class Watched:
 
     __slots__ = ()
 
+    def check(self) -> None:
+        """Raises AssertionError unless the verdict is valid."""
+
     if not TYPE_CHECKING:  # or type checkers would accept any attribute
 
         def __getattribute__(self, name: str) -> Any:
@@ -64,10 +69,10 @@ class Watched:
             return super().__getattribute__(name)
 
 
-def watch(result: Watched, summary: str) -> None:
+def watch(result: Watched, summary: str, verdict: str = "invalid") -> None:
     """Expects the running test, if there is one, to read the verdict of this result."""
     if _open:
-        entry = Entry(result, summary)
+        entry = Entry(result, summary, verdict=verdict)
         _open[-1].entries.append(entry)
         _entries.add(entry)
 

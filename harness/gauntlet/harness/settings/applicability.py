@@ -8,6 +8,9 @@ from gauntlet.harness.settings.options import MUTANTS, Options, names_in
 from gauntlet.harness.settings.spec import Kind, TargetSpec
 
 ONLY_EXTERNAL = "it is for --target endpoints:..."
+_OF_A_SCHEDULE = ("faults", "phases", "episodes", "only", "left_out", "allow_missing_faults", "fault_scale")
+_OF_A_LENGTH = ("duration", "until", "epoch")
+_OF_A_WORKLOAD = ("rate", "clients", "keys", "calls")
 
 
 def conflict(options: Options) -> str | None:
@@ -37,6 +40,15 @@ def why_unused(options: Options, name: str) -> str:
         return ""
     if reason := why_target_ignores(spec, name):
         return reason
+    if options.scripted:
+        if name in _OF_A_SCHEDULE:
+            return "a scenario has only the faults of its blocks"
+        if name in _OF_A_LENGTH:
+            return "a scenario lasts as long as its block"
+        if name in names_in(Scope.COMMAND) or name in ("application", "standing", "default_duration"):
+            return "a scenario takes no command"
+        if name in _OF_A_WORKLOAD and options.workload == "none":
+            return "the scenario has no workload"
     if options.episodes:
         has_built_in_faults = options.faults != "none" and ":" not in options.faults
         of_a_schedule = name in ("duration", "left_out", "allow_missing_faults", "fault_scale")

@@ -390,6 +390,9 @@ class Options:
     default_duration: bool = option(
         False, Scope.RUN, "", "`duration` is the default limit of a command, and nobody's choice."
     )
+    scripted: bool = option(
+        False, Scope.RUN, "", "A scenario injects the faults and ends the run. Only `scenario()` sets this."
+    )
 
 
 OPTIONS: Final[dict[str, Option]] = {field.name: field.metadata["option"] for field in fields(Options)}

@@ -33,10 +33,11 @@ from gauntlet.harness.settings.spec import Kind, TargetSpec
 STORE: Final = "store"
 PROFILE: Final = "profile"
 FAIL_UNSEEN: Final = "fail-unseen"
+STRICT_TESTS: Final = "strict-tests"
 TARGET_VARIABLE: Final = "GAUNTLET_TARGET"
 OUTPUT_KEYS: Final = ("out", "ui", "ui-listen", "verbose", "json")  # options of `run` that are in no plan
 _NAMES: Final = {option.key: name for name, option in OPTIONS.items() if option.usage}
-KEYS: Final = (STORE, FAIL_UNSEEN, *OUTPUT_KEYS, *_NAMES)
+KEYS: Final = (STORE, FAIL_UNSEEN, STRICT_TESTS, *OUTPUT_KEYS, *_NAMES)
 SUITE: Final = "chaos"  # the folder that `gauntlet init` writes
 USE_STORE: Final = f"`{STORE}` in [tool.{TABLE}] of {FILE} names the store for every command and for pytest"
 ONLY_RUNS: Final = "only run, up and cleanup read that"
@@ -54,7 +55,8 @@ _PYTEST_FILES: Final = {  # in pytest's order, with the places of its settings
 def check_table(config: Config) -> Config:
     """ConfigError for a key that no entry point has: it may be `store`, misspelt."""
     config.check(KEYS)
-    fails_unseen(config)
+    is_on(config, FAIL_UNSEEN)
+    is_on(config, STRICT_TESTS)
     return config
 
 
@@ -86,7 +88,7 @@ def project_layers(config: Config, reads_all: bool = False) -> list[list[Setting
     rest = []
     for key in sorted(config.values, key=lambda key: key == "target"):  # its note stands next to the verdict
         name = _NAMES.get(key, key)
-        if key in (STORE, PROFILE, FAIL_UNSEEN):
+        if key in (STORE, PROFILE, FAIL_UNSEEN, STRICT_TESTS):
             continue
         if key == "target":
             rest.append(_read(config, name, unread="" if reads_all else USE_STORE))
@@ -190,11 +192,11 @@ def target_variable(reads_it: bool = False) -> list[Setting]:
     return [Setting("target", target, Source.VARIABLE, TARGET_VARIABLE, unread=unread)]
 
 
-def fails_unseen(config: Config) -> bool:
-    """ConfigError for a value that is no boolean."""
-    config = _defining(config, FAIL_UNSEEN)
-    value = config.values.get(FAIL_UNSEEN)
-    return bool(value == "true" or (value != "false" and config.get(FAIL_UNSEEN, bool)))
+def is_on(config: Config, key: str) -> bool:
+    """Returns the value of a switch that tables inherit. ConfigError for one that is no boolean."""
+    config = _defining(config, key)
+    value = config.values.get(key)
+    return bool(value == "true" or (value != "false" and config.get(key, bool)))
 
 
 def simulated_target(text: str) -> str:

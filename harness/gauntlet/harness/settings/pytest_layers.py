@@ -19,8 +19,11 @@ from gauntlet.harness.settings.config import Config, ConfigError, read_config, s
 from gauntlet.harness.settings.option import Option, Paths, Scope
 from gauntlet.harness.settings.options import OPTIONS, names_in
 from gauntlet.harness.settings.project import (
+    FAIL_UNSEEN,
+    STRICT_TESTS,
     USE_STORE,
     check_table,
+    is_on,
     parse_in_file,
     project_layers,
     pytest_files,
@@ -41,12 +44,14 @@ from gauntlet.harness.settings.pytest_options import (
 )
 from gauntlet.harness.settings.resolve import Resolved, Setting, Source, from_code, resolve
 
+Node = pytest.Item | pytest.Collector
+
 _OF_A_MARK: Final = "of a mark"
 _FOR_CONFORMANCE: Final = (*names_in(Scope.STORE, Scope.LIMIT, Scope.PERMISSION), "toxiproxy", "seed")
 
 
-def for_test(config: pytest.Config, item: pytest.Item | None = None) -> Resolved:
-    """Returns the settings of a test. Without an item, they are those of a test that has no mark."""
+def for_test(config: pytest.Config, item: Node | None = None) -> Resolved:
+    """Returns the settings of a test or a module. Without an item, those of a test that has no mark."""
     default_target = typed_value(config, "target") or _own_target(config)
     layers = [*project_layers(project_table(config)), _ini_layer(config, default_target), target_variable()]
     typed = _typed_layer(config, default_target)
@@ -98,7 +103,7 @@ def for_conformance(config: pytest.Config) -> Resolved:
     return resolved
 
 
-def _marks(item: pytest.Item) -> list[Mapping[str, Any]]:
+def _marks(item: Node) -> list[Mapping[str, Any]]:
     """Returns the arguments of the test's marks, the closest last."""
     return [mark.kwargs for mark in item.iter_markers("gauntlet")][::-1]
 
@@ -155,9 +160,10 @@ def _texts(option: Option, given: object) -> list[str]:
     return [line.strip() for line in str(given).splitlines() if line.strip()]
 
 
-def _unread_files(item: pytest.Item) -> list[Setting]:
+def _unread_files(item: Node) -> list[Setting]:
     """Returns the settings in the files around a test that pytest did not read."""
-    config, test_file = item.config, Path(item.location[0])
+    config = item.config
+    test_file = Path(os.path.relpath(file_of(item), config.rootpath))
     layer = unread_pytest_targets(config.rootpath, config.inipath)
     nearest = read_config((config.rootpath / test_file).resolve().parent)
     if nearest.path and nearest.path != project_table(config).path:
@@ -202,7 +208,7 @@ def _target_beside(config: pytest.Config, name: str, by_option: bool) -> str | N
     another place.
     """
     typed = list(map(str, config.invocation_params.args))
-    addopts = _expanded(config, config.getini("addopts"))
+    addopts = expanded(config, config.getini("addopts"))
 
     def turned_on_in(arguments: Sequence[str]) -> bool:
         if by_option:
@@ -216,7 +222,7 @@ def _target_beside(config: pytest.Config, name: str, by_option: bool) -> str | N
         [argument for argument in typed if argument.startswith("@")],
         shlex.split(os.environ.get("PYTEST_ADDOPTS", "")),
     ):
-        if turned_on_in(arguments := _expanded(config, place)):
+        if turned_on_in(arguments := expanded(config, place)):
             return _target_among(config, arguments) or without_a_target
     if turned_on_in(addopts):
         return _target_among(config, addopts) or _target_of_the_file(config) or without_a_target
@@ -225,15 +231,15 @@ def _target_beside(config: pytest.Config, name: str, by_option: bool) -> str | N
     return _target_of_the_file(config) or _target_among(config, addopts) or without_a_target
 
 
-def _expanded(config: pytest.Config, arguments: Sequence[str]) -> list[str]:
+def expanded(config: pytest.Config, arguments: Sequence[str]) -> list[str]:
     """Returns the arguments with the lines of each @FILE in its place."""
-    expanded = []
+    words = []
     for argument in arguments:
         if argument.startswith("@") and (file := config.invocation_params.dir / argument[1:]).is_file():
-            expanded += _expanded(config, os.fsdecode(file.read_bytes()).splitlines())
+            words += expanded(config, os.fsdecode(file.read_bytes()).splitlines())
         else:
-            expanded.append(argument)
-    return expanded
+            words.append(argument)
+    return words
 
 
 def _target_among(config: pytest.Config, arguments: Sequence[str]) -> str | None:
@@ -253,6 +259,26 @@ def _target_of_the_file(config: pytest.Config) -> str | None:
     if config.inipath and (target := pytest_settings(config.inipath).get("gauntlet_target")):
         return target_from(config.inipath.parent, str(target))
     return store_of(project_table(config))
+
+
+def file_of(node: Node) -> Path:
+    """Returns the file of a test or a module. Before version 7, pytest had only `fspath`."""
+    return Path(getattr(node, "path", None) or str(node.fspath))
+
+
+def out_folder(config: pytest.Config) -> Path | None:
+    """Returns the folder that keeps the runs of all tests, if there is one."""
+    given: str | None = setting(config, "out")
+    return None if given is None else Path(config.rootpath, given)
+
+
+def is_strict(config: pytest.Config) -> bool:
+    return bool(setting(config, "strict_tests")) or is_on(project_table(config), STRICT_TESTS)
+
+
+def fails_unseen(config: pytest.Config) -> bool:
+    by_option = bool(setting(config, "fail_unseen"))
+    return by_option or is_strict(config) or is_on(project_table(config), FAIL_UNSEEN)
 
 
 def project_table(config: pytest.Config) -> Config:

@@ -39,6 +39,17 @@ PYTEST_OPTIONS: Final = PLAN_OPTIONS | {
         usage="--fail-unseen",
         help="Fail a test that never reads a verdict that is not valid, or whose rerun replaces one.",
     ),
+    "strict_tests": _plugin_option(
+        False,
+        usage="--strict-tests",
+        help="Fail a test for a verdict that is not valid and not declared by the mark gauntlet_expect, for a"
+        " crash, and for a value of its mark that it leaves unused. `gauntlet init` turns this on.",
+    ),
+    "first_seed": _plugin_option(
+        0,
+        usage="--first-seed N",
+        help="The seed of each test's first run; its further runs get N+1, N+2 and so on.",
+    ),
     "override_marks": _plugin_option(
         False,
         usage="--override-marks",
@@ -115,6 +126,12 @@ def setting(config: pytest.Config, name: str) -> Any:
     """Returns the value of one of the plugin's own options, or None."""
     given = typed_value(config, name)
     return ini_value(config, name) if given is None else given
+
+
+def expected_verdicts(item: pytest.Item) -> tuple[str, ...]:
+    """Returns the verdicts that the test's closest mark gauntlet_expect declares."""
+    mark = item.get_closest_marker("gauntlet_expect")
+    return tuple(mark.args) if mark else ()
 
 
 def may_name_a_store(config: pytest.Config) -> bool:

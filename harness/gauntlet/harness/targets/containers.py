@@ -319,6 +319,7 @@ class ContainerCluster(Target):
             endpoint, past = (f"{_HOST}:{port}" for port in (links[name], direct[name]))
             member = ContainerMember(name, endpoint, past, log, container)
             member.log_entries = launch.log_entries
+            member.peer_url = plan.advertised_peer_url
             member.advertised = relays.get(name, "")
             self.members[name] = self._contained[name] = member
             await member.begin()

@@ -18,6 +18,7 @@ from gauntlet.harness.targets.base import (
     DAMAGED,
     FEW_FILES,
     MENDED,
+    RESTORED,
     Member,
     TargetError,
     TargetOptions,
@@ -42,6 +43,8 @@ from gauntlet.harness.targets.parts import (
     HostDisk,
     InspectableProcess,
     JoiningProcess,
+    NewCluster,
+    RestorableDisk,
     StallingDisk,
     UpgradableProcess,
     VolatileDisk,
@@ -56,12 +59,14 @@ from gauntlet.harness.tools.tasks import shielded
 
 HOST = "127.0.0.1"
 DELAYING = "locks-delay"  # Instrumented members delay their locks while this file exists.
+RESTORE_SECONDS = 40.0
 
 
 class Cluster(Protocol):
     """What a local member needs of its target."""
 
     options: TargetOptions
+    spares: dict[str, Member]
 
     def program_for(self, member: LocalMember, name: str) -> Program: ...
 
@@ -237,6 +242,9 @@ class LocalProcess(JoiningProcess, UpgradableProcess, FailpointProcess, Inspecta
     async def join(self, cluster: str) -> None:
         await asyncio.to_thread(shutil.rmtree, self._member.plan.data, ignore_errors=True)
         self._member.plan = replace(self._member.plan, initial_cluster=cluster, state="existing")
+        if self._member.name in self._cluster.spares:  # if it ended before, that was for its removal
+            self.note_end()
+            self.died = None
         await self.restart()
 
     @property
@@ -288,7 +296,7 @@ class LocalProcess(JoiningProcess, UpgradableProcess, FailpointProcess, Inspecta
             self.died = f"{self._member.name} (pid {child.pid}) died with {how}"
 
 
-class LocalDisk(VolatileDisk, StallingDisk, HostDisk):
+class LocalDisk(VolatileDisk, StallingDisk, HostDisk, RestorableDisk):
     """A data directory of this machine. strace makes the member's writes to it fail or wait."""
 
     def __init__(self, member: LocalMember, log: Path, seed: int) -> None:
@@ -358,6 +366,28 @@ class LocalDisk(VolatileDisk, StallingDisk, HostDisk):
         with suppress(FileNotFoundError):  # it has just dropped an old part
             return log_of(self._data)
         return object()
+
+    async def unpack(self, snapshot: Path, new: NewCluster, folder: Path, has_hash: bool = True) -> None:
+        member, log = self._member, folder.with_suffix(".log")
+        if not member.runs.etcdutl:
+            raise TargetError(f"there is no etcdutl beside the program of {member.name}")
+        plan = replace(member.plan, initial_cluster=new.members, token=new.token, data=folder)
+        command = [*member.runs.etcdutl, "snapshot", "restore", str(snapshot), *plan.restore_flags()]
+        if not has_hash:
+            command.append("--skip-hash-check")
+        child = spawn(command, log)
+        with suppress(TimeoutError):
+            await child.wait(RESTORE_SECONDS)
+        await child.stop(0.0)
+        if child.returncode:
+            raise TargetError(f"the snapshot was not restored for {member.name}: {' '.join(tail(log, 2))}")
+
+    async def replace_data(self, new: NewCluster, folder: Path) -> None:
+        member = self._member
+        member.note(RESTORED)
+        await asyncio.to_thread(shutil.rmtree, self._data)
+        await asyncio.to_thread(folder.rename, self._data)
+        member.plan = replace(member.plan, initial_cluster=new.members, token=new.token)
 
     async def release(self) -> None:
         """Stops tracing the process."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 from gauntlet.harness.targets.failpoints import Failpoints
@@ -166,6 +167,27 @@ class HostDisk(CorruptibleDisk):
 
     @abstractmethod
     async def tear_file(self, which: str) -> str: ...
+
+
+@dataclass(frozen=True, slots=True)
+class NewCluster:
+    """The values of --initial-cluster and --initial-cluster-token for a restore."""
+
+    members: str
+    token: str
+
+
+class RestorableDisk(Disk):
+    """A disk that can be given the data of a new cluster, made from a snapshot. That takes two steps, so that
+    a snapshot which cannot be restored leaves the old cluster whole."""
+
+    @abstractmethod
+    async def unpack(self, snapshot: Path, new: NewCluster, folder: Path, has_hash: bool = True) -> None:
+        """Makes the member's new data directory as `folder`. Raises TargetError."""
+
+    @abstractmethod
+    async def replace_data(self, new: NewCluster, folder: Path) -> None:
+        """Replaces the data of the member, which is down, by what `unpack` has made."""
 
 
 class Clock(ABC):

@@ -18,10 +18,9 @@ from typing import Final
 
 from gauntlet.harness.targets.unsynced import File
 from gauntlet.simulation.etcd.sockets import Send
-from gauntlet.simulation.files import Directory, FileSystem
+from gauntlet.simulation.files import DATA, Directory, FileSystem
 from gauntlet.simulation.process import MS, Life
 
-DATA: Final = PurePath("/var/lib/etcd")
 _BLOCK: Final = 4096
 _COMMIT: Final = 5000 * MS  # the default of ext4
 _LOOK_AGAIN: Final = 20 * MS  # at a disk that has stalled

@@ -38,6 +38,7 @@ def runs(folder: Path, as_json: bool) -> int:
     DIR is the folder of the runs, gauntlet-runs when it is not given.
     """
     from gauntlet.harness.records.runs import UNSUPPORTED, find_runs
+    from gauntlet.harness.records.tests import by_test
     from gauntlet.harness.report.index import write_index
 
     of_a_hunt = _is_hunt(folder)
@@ -50,7 +51,7 @@ def runs(folder: Path, as_json: bool) -> int:
         if as_json:
             print(json.dumps([OUTPUT_FORMAT.stamped(run.to_json()) for run in found], indent=2))
         else:
-            _show(folder, found, page)
+            _show(folder, by_test(folder, found), page)
     if unsupported is not None:
         raise FormatError(f"{unsupported.path}/{unsupported.about}")
     return 0
@@ -100,7 +101,8 @@ def _table(found: Sequence[RunSummary], width: int | None) -> list[str]:
             margin = " " * (len(cells[0]) + len(cells[1]) + 4)
             cells[1] = click.style(cells[1], fg=COLOURS.get(run.state, "magenta"))
             if run.state not in COLOURS:
-                cells[2:] = [folded(f"{run.path.name}: {run.about}", width, margin, margin).lstrip()]
+                words = ": ".join(filter(None, (run.test or run.path.name, run.about)))
+                cells[2:] = [folded(words, width, margin, margin).lstrip()]
         lines.append("  ".join(cells).rstrip())
     return lines
 

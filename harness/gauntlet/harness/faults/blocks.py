@@ -1,0 +1,118 @@
+"""Faults that a test begins and ends itself, carried out by a schedule.
+
+Rules:
+1. Faults whose blocks overlap are one phase of the schedule. When the last of them has ended, every member
+   has to serve again, and the records are written.
+2. A fault that could not heal under another that is in force is refused, because its block would never end.
+3. A fault that fails to start is healed before its error is raised.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import AsyncExitStack
+from dataclasses import dataclass, field
+from itertools import count
+from typing import Any, Self
+
+from gauntlet.harness.faults.fault import Fault, FaultContext, Refused, as_meant
+from gauntlet.harness.faults.plan import HeldFault
+from gauntlet.harness.faults.schedule import Clock, Inject, Schedule
+from gauntlet.harness.targets.base import TargetError
+from gauntlet.harness.tools.tasks import ended, shielded
+
+
+@dataclass(eq=False)
+class _Block:
+    kind: type[Fault]
+    started: asyncio.Future[Fault]
+    release: asyncio.Event = field(default_factory=asyncio.Event)
+    task: asyncio.Task[None] = field(init=False)
+
+    async def hold(self, fault: Fault) -> None:
+        self.started.set_result(fault)
+        await self.release.wait()
+
+
+class Blocks:
+    """An async context manager, at whose end every fault that is still in force is cut short and healed."""
+
+    def __init__(
+        self,
+        schedule: Schedule,
+        context: FaultContext,
+        clock: Clock,
+        broke_off: Callable[[TargetError], None],
+    ) -> None:
+        """`broke_off` is told when a fault has not healed, or the cluster has not recovered."""
+        self._schedule, self._context, self._clock, self._broke_off = schedule, context, clock, broke_off
+        self._numbers = count(1)
+        self._open: dict[str, _Block] = {}  # by the fault's ID
+        self._phase = AsyncExitStack()
+        self._inject: Inject | None = None  # while there is a phase
+        self._changing_phase = asyncio.Lock()
+
+    @property
+    def in_force(self) -> list[Fault]:
+        """The faults that have started, and whose blocks have not ended."""
+        return [block.started.result() for block in self._open.values() if block.started.done()]
+
+    @property
+    def has_begun_any(self) -> bool:
+        return bool(self._open or self._schedule.records)
+
+    async def begin(self, kind: type[Fault], params: dict[str, Any]) -> Fault:
+        """Returns the fault once it has started. Raises Refused, or the error of its start."""
+        async with self._changing_phase:
+            self._check_overlap(kind)
+            if self._inject is None:
+                self._inject = await self._phase.enter_async_context(self._schedule.one_phase(self._clock))
+            id = f"f{next(self._numbers)}"
+            block = self._open[id] = _Block(kind, asyncio.get_running_loop().create_future())
+            block.task = self._inject(HeldFault(id, kind, 0.0, 0.0, params, block.hold), self._context)
+        try:
+            await asyncio.wait((block.started, block.task), return_when=asyncio.FIRST_COMPLETED)
+        except asyncio.CancelledError:
+            await ended(block.task)
+            await self._end(id)
+            raise
+        if block.started.done():
+            return block.started.result()
+        await self._end(id)
+        record = next((record for record in self._schedule.records if record["id"] == id), None)
+        raise Refused(record["evidence"]["refused"] if record else "an earlier command is not undone")
+
+    async def end(self, fault: Fault) -> None:
+        """Observes the fault's effect and heals it. Raises TargetError if the cluster does not recover."""
+        await shielded(self._end(fault.id))
+
+    async def _end(self, id: str) -> None:
+        block = self._open[id]
+        block.release.set()
+        await asyncio.wait([block.task])
+        try:
+            async with self._changing_phase:
+                del self._open[id]
+                if not self._open:
+                    self._inject = None
+                    await self._phase.aclose()
+            if not block.task.cancelled():
+                block.task.result()
+        except TargetError as error:
+            self._broke_off(error)
+            raise
+
+    def _check_overlap(self, kind: type[Fault]) -> None:
+        for block in self._open.values():
+            other = block.kind
+            if as_meant(kind).alone or as_meant(other).alone:
+                raise Refused(f"it cannot overlap {other.name()}")
+            if other.kind in kind.heals_after:
+                raise Refused(f"it cannot heal under {other.name()}, so make it the outer block")
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *why: Any) -> None:
+        await self._phase.__aexit__(*why)

@@ -1,0 +1,1 @@
+"""What the pytest plugin loads once a test uses Gauntlet. pytest_plugin.py has its fixtures and hooks."""

@@ -1,0 +1,301 @@
+"""One attempt at a test that has a cluster: its settings, seeds, runs and outcome, and its folder.
+
+The folder is that of its cluster, or else of its first run. It gets the test's record and page when the test
+fails, and again when the test has ended.
+"""
+
+from __future__ import annotations
+
+import datetime
+import os
+import re
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+import pytest
+from gauntlet.harness.errors import RunFailed
+from gauntlet.harness.plan import Plan, describe_target
+from gauntlet.harness.plugin import repeat
+from gauntlet.harness.plugin.marks import why_unapplied
+from gauntlet.harness.plugin.repeat import Seeds
+from gauntlet.harness.plugin.summary import Line, Listed
+from gauntlet.harness.records.schema import members_of
+from gauntlet.harness.records.tests import FAILED, PAGE, PASSED, RecordedTest
+from gauntlet.harness.report.pytest_page import write_test
+from gauntlet.harness.run import LAST_WORDS, RunResult, default_directory
+from gauntlet.harness.settings.pytest_layers import for_test, is_strict, out_folder
+from gauntlet.harness.settings.pytest_options import expected_verdicts
+from gauntlet.harness.settings.resolve import Resolved, Source
+from gauntlet.harness.testing import OF_THE_CLUSTER, ClusterUnderTest, Settings
+from gauntlet.harness.text.redaction import redact
+from porcupine.search import Verdict
+
+_LONGEST_NAME: Final = 200  # characters of a folder's name
+
+
+class Attempt:
+    """It is the `Owner` of the test's runs."""
+
+    def __init__(self, item: pytest.Item, seeds: Seeds | None = None) -> None:
+        self.item, self.name = item, item.nodeid
+        self.is_strict = is_strict(item.config)
+        self.seeds = seeds or Seeds.of(item.config, [item.nodeid])
+        self.results: list[RunResult] = []
+        self.cluster: ClusterUnderTest | None = None
+        self.resolved = Resolved()
+        self._follows_other_tests = self._is_crash_reported = False  # on its module's cluster
+        self.has_report = False  # of its setup
+        self.crash = ""  # of a member, which no run has reported
+        self._has_looked_for_crash = False
+        self._started = datetime.datetime.now(datetime.UTC).isoformat(timespec="milliseconds")
+        self._plan = Plan()
+        self._parent: Path | None = None
+        self._removable: Path | None = None  # the test's tmp_path
+        self._folder: Path | None = None
+        self._runs: list[Path] = []  # also those that have no result
+        self._lines: list[Line] = []
+        self._unmet_needs: list[str] = []
+        self._outcome, self._failure, self._is_for_verdict = PASSED, "", False
+
+    # What its runs ask.
+
+    @property
+    def command(self) -> str:
+        given = self.resolved.settings.get("seed")
+        seeds = None if given and given.source is Source.CODE else self.seeds
+        return repeat.command(self.item, seeds, self._follows_other_tests)
+
+    def next_seed(self) -> int:
+        return self.seeds.next()
+
+    def expects(self, verdict: str) -> bool:
+        return verdict in expected_verdicts(self.item)
+
+    def begins(self, run: Path) -> None:
+        self._runs.append(run)
+
+    # What its fixtures ask.
+
+    def settings(self, keep_data: bool = True, cluster: Resolved | None = None) -> Settings:
+        """Returns the test's settings. With `keep_data`, members' data stays until its outcome is known.
+        `cluster` has the settings of a cluster that was started before the test."""
+        resolved = self.resolved = for_test(self.item.config, self.item)
+        if cluster is not None:
+            values = resolved.values
+            differing = [name for name in OF_THE_CLUSTER if values.get(name) != cluster.values.get(name)]
+            resolved.drop(sorted(differing), "only a mark of the module can set that for its cluster")
+            resolved.settings |= {
+                name: cluster.settings[name] for name in differing if name in cluster.settings
+            }
+        settings = settings_of(resolved, self.seeds, keep_data)
+        if not settings.draws_seed:
+            self.seeds = Seeds(settings.plan.seed, step=0)
+        self._plan = settings.plan
+        resolved.note_unused(settings.plan)
+        return replace(settings, owner=self)
+
+    def parent(self, tmp_path: Path) -> Path:
+        """Returns the folder in which this test's attempts have theirs."""
+        self._parent = folder_of(self.item, tmp_path)
+        self._removable = None if out_folder(self.item.config) else tmp_path
+        return self._parent
+
+    def use(self, cluster: ClusterUnderTest, is_shared: bool = False) -> None:
+        """Makes the cluster's runs this test's. With a shared cluster, the test gets a folder of its own."""
+        assert self._parent is not None
+        self.cluster = cluster
+        self._folder = default_directory(self._plan, self._parent) if is_shared else cluster.directory
+        if is_shared:
+            self._folder.mkdir(parents=True)
+        cluster.runs, cluster.on_result = self._folder / "runs", self.note
+
+    def follow(self, earlier: Attempt) -> None:
+        """Notes that the test gets the cluster that an earlier one has left. A crash is reported once."""
+        self._follows_other_tests = True
+        self._is_crash_reported = earlier._is_crash_reported or bool(earlier.crash)
+
+    def note(self, result: RunResult) -> None:
+        """Takes a checked run, and adds it to the test's JUnit properties."""
+        self.results.append(result)
+        plan, results, guard = result.directory.read_plan(), result.record, members_of(result.directory).guard
+        warning = "; ".join(filter(None, [guard.warning if guard else "", *results.caveats]))
+        left_out = ", ".join(results.left_out)
+        self.item.user_properties += [
+            ("gauntlet_seed", plan["seed"]),
+            ("gauntlet_directory", str(result.directory.path)),
+            ("gauntlet_verdict", result.verdict.value),
+            ("gauntlet_command", result.command),
+            ("gauntlet_suppressed", results.suppressed),
+            ("gauntlet_faults_left_out", left_out),
+            ("gauntlet_target", result.tested),
+            ("gauntlet_warning", warning),
+        ]
+        notes = [
+            warning and f"warning: {warning}",
+            results.suppressed,
+            left_out and f"faults left out: {left_out}",
+        ]
+        self._lines.append(
+            Line(
+                verdict=result.verdict.value,
+                seed=plan["seed"],
+                target=result.tested,
+                notes=list(filter(None, notes)),
+            )
+        )
+        self._unmet_needs += plan.get("unmet_needs", ())
+        if not_undone := result.record.not_undone:  # whether or not the test reads the verdict
+            self.item.addfinalizer(lambda: pytest.fail("; ".join(not_undone), pytrace=False))
+
+    # What the hooks ask.
+
+    def look_for_crash(self) -> str:
+        """Sets and returns `crash`: how a member has ended by itself, with the end of its log."""
+        if self.cluster is None or self._has_looked_for_crash:
+            return self.crash
+        self._has_looked_for_crash = True
+        is_reported = any(members_of(result.directory).died for result in self.cluster.results)
+        if not (is_reported or self._is_crash_reported) and (error := self.cluster.crash()):
+            last_words = error.detail.expandtabs().splitlines()[-LAST_WORDS:]
+            self.crash = "\n".join([f"{error}, and the test did not stop it", *last_words])
+        return self.crash
+
+    def note_unapplied(self) -> list[str]:
+        """Notes the settings that a test with a running cluster has left unused. Returns the sentences about
+        those that it was written for: the values of its own mark, and authentication."""
+        if self.cluster is None:
+            return []
+        own = {name for mark in self.item.own_markers if mark.name == "gauntlet" for name in mark.kwargs}
+        for name, given in self.resolved.settings.items():
+            if why := why_unapplied(name, self._plan, self.results, self.is_strict):
+                self.resolved.passed_over.append((given, why))
+        missed = [
+            (given, why)
+            for given, why in self.resolved.passed_over
+            if given.name in (*own, "auth") and not self._plan.why_unused(given.name)
+            if given.source is Source.CODE or given is self.resolved.settings.get("auth")
+        ]
+        return Resolved(passed_over=missed).notes()
+
+    @property
+    def notes(self) -> list[str]:
+        """The sentences about settings and needs that did not apply."""
+        return [*self.resolved.notes(), *self._unmet_needs]
+
+    def take_report(self, report: pytest.TestReport, error: BaseException | None) -> None:
+        """Notes how a phase of the test has ended. A failure gets a section that says where to go on."""
+        self.has_report = True
+        if report.skipped and self._outcome == PASSED:
+            self._outcome = "xfailed" if hasattr(report, "wasxfail") else "skipped"
+        if not report.failed or self._outcome == FAILED:
+            return
+        crash = getattr(report.longrepr, "reprcrash", None)
+        self._outcome = FAILED
+        self._failure = redact(crash.message.removeprefix("Failed: ") if crash else report.longreprtext)
+        self._is_for_verdict = isinstance(error, RunFailed)
+        if report.when == "call":
+            self.look_for_crash()
+        lines = self._where_to_go_on(self._write())
+        if self.crash and self.crash.partition("\n")[0] not in self._failure:
+            lines.insert(0, self.crash)
+        if add_section := getattr(report.longrepr, "addsection", None):
+            add_section("gauntlet", "\n".join(lines))
+        else:
+            report.sections.append(("gauntlet", "\n".join(lines)))
+
+    def _where_to_go_on(self, record: RecordedTest | None) -> list[str]:
+        lines = [f"target: {self._tested}"]
+        if record is not None:
+            lines.append(f"report: {self._shown(self._home() / record.main_page)}")
+            if record.logs and not self.results:
+                lines.append(f"logs:   {self._shown(self._home() / record.logs)}")
+        return [*lines, f"repeat: {self.command}"]
+
+    def _shown(self, path: Path) -> str:
+        start, path = self.item.config.invocation_params.dir, Path(os.path.normpath(path))
+        return str(path.relative_to(start) if path.is_relative_to(start) else path)
+
+    def add_properties(self) -> None:
+        """Adds what JUnit's file says of the test as a whole. A test without a run gets a run's too."""
+        if self._parent is None:
+            return
+        home, properties = self._home(), self.item.user_properties
+        if not self.results:
+            properties.append(("gauntlet_seed", self.seeds.first))
+            properties.append(("gauntlet_directory", str(home)))
+            properties.append(("gauntlet_target", self._tested))
+        properties.append(("gauntlet_report", str(home / PAGE)))
+        properties.append(("gauntlet_repeat", self.command))
+
+    def interrupt(self) -> None:
+        self._outcome = "interrupted"
+        self._write()
+
+    def finish(self) -> Listed:
+        """Writes the test's record, and returns what the summary says of it."""
+        self.seeds.remember(self.item.config, self.name, self._outcome == FAILED)
+        record = self._write()
+        lines = list(self._lines)
+        if self.crash:
+            lines.append(
+                Line(verdict=Verdict.INVALID.value, seed=self.seeds.first, target=self._tested, notes=[])
+            )
+        elif self._outcome == FAILED and not self._is_for_verdict:
+            lines.append(Line(verdict=FAILED, seed=self.seeds.first, target=self._tested, notes=[]))
+        return Listed(
+            lines=lines,
+            has_failed=self._outcome == FAILED,
+            page="" if record is None else self._shown(self._home() / record.main_page),
+            command=self.command,
+        )
+
+    @property
+    def _tested(self) -> str:
+        if self._lines:
+            return self._lines[0]["target"]
+        versions = self.cluster.target.versions.values() if self.cluster else ()
+        return describe_target(self._plan.target, versions, self._plan.mutant)
+
+    def _home(self) -> Path:
+        if self._folder is None:
+            assert self._parent is not None
+            begun = (run for run in self._runs if run.exists() or self.results)
+            self._folder = next(begun, None) or default_directory(self._plan, self._parent)
+        return self._folder
+
+    def _write(self) -> RecordedTest | None:
+        """Returns None if the test never got a folder, or pytest's retention policy has removed it."""
+        if self._parent is None or (self._removable is not None and not self._removable.exists()):
+            return None
+        home = self._home()
+        record = RecordedTest(
+            test=self.name,
+            outcome=self._outcome,
+            failure=self._failure,
+            failed_for_verdict=self._is_for_verdict,
+            crash=self.crash,
+            command=self.command,
+            seed=self.seeds.first,
+            tested=self._tested,
+            started=self._started,
+            runs=[os.path.relpath(run, home) for run in self._runs if run.exists()],
+            logs=os.path.relpath(self.cluster.target.options.directory, home) if self.cluster else "",
+        )
+        return write_test(home, record)
+
+
+def settings_of(resolved: Resolved, seeds: Seeds, keep_data: bool = True) -> Settings:
+    """Returns these settings, with the first of the seeds for the cluster unless they fix one."""
+    settings = Settings.of({"keep_data": keep_data, **resolved.values})
+    if not settings.draws_seed:
+        return settings
+    return replace(settings, plan=replace(settings.plan, seed=seeds.first))
+
+
+def folder_of(node: pytest.Item | pytest.Collector, tmp_path: Path) -> Path:
+    """Returns where the runs of a test, or the cluster of a module, go."""
+    out = out_folder(node.config)
+    if out is None:
+        return tmp_path / "gauntlet"
+    return out / re.sub(r"[^\w.-]+", "_", node.nodeid).strip("_")[:_LONGEST_NAME]

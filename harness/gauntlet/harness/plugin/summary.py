@@ -1,0 +1,119 @@
+"""What the plugin writes to the terminal.
+
+The list of runs comes before pytest's failures, and a failure is cut to a screen. So the end of the output
+has the last failure, whole, with its report and its command.
+"""
+
+from __future__ import annotations
+
+import shutil
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from math import ceil
+from pathlib import Path
+from typing import Final, TypedDict
+
+import pytest
+from gauntlet.harness.records.runs import find_runs
+from gauntlet.harness.report.index import write_index
+from gauntlet.harness.settings.pytest_layers import out_folder
+
+_COLOURS: Final = {"valid": "green", "invalid": "red", "unknown": "yellow", "failed": "red"}
+_MARGIN: Final = " " * 8
+_ROWS_AROUND: Final = 14  # that pytest's headings and summary, the report and the command take
+_LEAST_ROWS: Final = 6
+
+
+class Line(TypedDict):
+    """One run, or a failure that no run accounts for."""
+
+    verdict: str
+    seed: int
+    target: str
+    notes: list[str]
+
+
+class Listed(TypedDict):
+    """One attempt at a test, in plain values, which pytest-xdist can send."""
+
+    lines: list[Line]
+    has_failed: bool
+    page: str
+    command: str
+
+
+def fitted(text: str, config: pytest.Config) -> str:
+    """Returns as many of the first lines as leave room on the screen for what follows them. -v keeps all."""
+    if config.getoption("verbose") > 0:
+        return text
+    columns, rows = shutil.get_terminal_size()
+    room = max(rows - _ROWS_AROUND, _LEAST_ROWS)
+    lines = [line for line in text.splitlines() if line.strip()]
+    heights = [ceil(len(line) / columns) for line in lines]
+    if sum(heights) <= room or len(lines) == 1:
+        return "\n".join(lines)
+    kept = 1
+    while sum(heights[: kept + 1]) < room:
+        kept += 1
+    return "\n".join([*lines[:kept], "... the report has the rest, and so has -v"])
+
+
+def write_settings(terminal: pytest.TerminalReporter, tests_by_note: Mapping[str, Sequence[str]]) -> None:
+    """Lists the settings that did not apply."""
+    if tests_by_note:
+        terminal.section("gauntlet settings that did not apply", yellow=True)
+    for note, tests in sorted(tests_by_note.items()):
+        more = f" and {len(tests) - 1} more" if len(tests) > 1 else ""
+        terminal.line(f"{min(tests)}{more}: {note}")
+
+
+def write_runs(
+    terminal: pytest.TerminalReporter,
+    attempts: Sequence[tuple[str, Listed]],
+    campaigns: Sequence[tuple[str, str, str]],
+) -> None:
+    """Lists every run in a line, by target. `campaigns` has the test, the verdict and the seeds of each."""
+    by_target: dict[str, list[tuple[str, Listed, Line]]] = {}
+    for test, listed in attempts:
+        for line in listed["lines"]:
+            by_target.setdefault(line["target"], []).append((test, listed, line))
+    if not (by_target or campaigns):
+        return
+    terminal.section("gauntlet runs")
+    for test, verdict, seeds in campaigns:
+        _write_line(terminal, verdict, f"{test}, {seeds}")
+    for target, runs in by_target.items():
+        terminal.line(f"target: {target}")
+        for test, listed, line in runs:
+            _write_run(terminal, test, listed, line)
+        for note, times in Counter(note for _, _, line in runs for note in line["notes"]).items():
+            terminal.line(f"{_MARGIN}in {times} of these: {note}")
+
+
+def write_index_of(config: pytest.Config) -> Path | None:
+    """Writes the page of all tests and returns its path, if their runs are kept together."""
+    out = out_folder(config)
+    if out is None or not out.is_dir():
+        return None
+    return write_index(out, find_runs(out))
+
+
+def _write_run(terminal: pytest.TerminalReporter, test: str, listed: Listed, line: Line) -> None:
+    config, seed = terminal.config, f", seed {line['seed']}"
+    is_verbose, is_valid = config.getoption("verbose") > 0, line["verdict"] == "valid"
+    room = shutil.get_terminal_size().columns - len(_MARGIN) - len(seed)
+    if is_valid and not is_verbose and len(test) > room > 3:
+        test = "..." + test[3 - room :]
+    _write_line(terminal, line["verdict"], f"{test}{seed}")
+    failure_says_it = listed["has_failed"] and config.getoption("tbstyle") not in ("no", "line")
+    if failure_says_it or (is_valid and not is_verbose):
+        return
+    if listed["page"]:
+        terminal.line(f"{_MARGIN}report: {listed['page']}")
+    if not is_valid:
+        terminal.line(f"{_MARGIN}repeat: {listed['command']}")
+
+
+def _write_line(terminal: pytest.TerminalReporter, verdict: str, text: str) -> None:
+    terminal.write(verdict.upper().ljust(len(_MARGIN)), bold=True, **{_COLOURS[verdict]: True})
+    terminal.line(text)

@@ -1,0 +1,29 @@
+"""The test that runs belong to, as far as they have to know it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Protocol
+
+
+class Owner(Protocol):
+    @property
+    def name(self) -> str:
+        """The test's node ID."""
+
+    @property
+    def command(self) -> str:
+        """The command that repeats the test, with the runs that it has made so far."""
+
+    @property
+    def is_strict(self) -> bool:
+        """Whether its project has `strict-tests`."""
+
+    def next_seed(self) -> int:
+        """Returns the seed for another run, where the user has fixed none."""
+
+    def begins(self, run: Path) -> None:
+        """Is told the directory of each run, before that exists."""
+
+    def expects(self, verdict: str) -> bool:
+        """Returns whether the test has declared this verdict as expected."""

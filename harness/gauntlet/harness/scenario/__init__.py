@@ -1,0 +1,28 @@
+"""Chaos scenarios that a test writes itself: `with gauntlet_cluster.scenario() as cluster`.
+
+The functions `compare`, `put`, `get` and `delete` make the parts of a transaction.
+"""
+
+from gauntlet.api.errors import RpcError
+from gauntlet.harness.errors import ScenarioError
+from gauntlet.harness.scenario.client import Event, RecordedClient, Watch
+from gauntlet.harness.scenario.fault_block import FaultBlock
+from gauntlet.harness.scenario.scenario import Scenario
+from gauntlet.harness.scenario.verbs import Async, Sync
+from gauntlet.workloads.client import compare, delete, get, put
+
+__all__ = [
+    "Async",
+    "Event",
+    "FaultBlock",
+    "RecordedClient",
+    "RpcError",
+    "Scenario",
+    "ScenarioError",
+    "Sync",
+    "Watch",
+    "compare",
+    "delete",
+    "get",
+    "put",
+]

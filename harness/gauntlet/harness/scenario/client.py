@@ -1,0 +1,240 @@
+"""The client that a scenario gives to its test: plain methods, and every call in the history."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import AsyncIterator, Iterable
+from contextlib import asynccontextmanager, suppress
+from typing import Any, NamedTuple
+
+from gauntlet.api.errors import COMPACTED, Code, RpcError
+from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.api.messages import mvccpb, services
+from gauntlet.harness.errors import ScenarioError, unknown
+from gauntlet.harness.scenario.session import WAIT_SECONDS, Session
+from gauntlet.harness.scenario.verbs import Mode, Verbs, verb
+from gauntlet.harness.settings.terms import DISPOSABLE
+from gauntlet.harness.tools.tasks import ended
+from gauntlet.workloads.client import ALL, PATHS, Avoided, Client, Data, data
+
+
+class Event(NamedTuple):
+    """One change of a key."""
+
+    key: str
+    value: str | None
+    """None if the key was deleted."""
+    revision: int
+
+
+class RecordedClient(Verbs[Mode]):
+    """A client whose calls are recorded and checked. Each call is one attempt, and raises `RpcError` if it
+    fails. Keys and values may be text or bytes, and come back as text. `call` gives etcd's own responses."""
+
+    def __init__(
+        self, session: Session, member: str, timeout: float | None, user: str | None, password: str
+    ) -> None:
+        super().__init__(session)
+        self._identity = member, user, password
+        self._timeout = timeout
+
+    @asynccontextmanager
+    async def _client(self) -> AsyncIterator[Client]:
+        plan = self._session.controls.run.plan
+        async with self._session.borrowed(*self._identity) as client:
+            client.timeout = self._timeout or plan.timeout
+            try:
+                yield client
+            except Avoided as error:
+                raise _not_sent(self._session, error) from error
+
+    @verb
+    async def put(self, key: Data, value: Data, *, lease: int = 0) -> int:
+        """Writes a key, and returns the revision of the write."""
+        async with self._client() as client:
+            return (await client.put(key, value, lease=lease)).header.revision
+
+    @verb
+    async def get(self, key: Data, *, serializable: bool = False, revision: int = 0) -> str | None:
+        """Returns the key's value, or None. A `serializable` read asks no quorum, and may be stale."""
+        async with self._client() as client:
+            response = await client.range(key, serializable=serializable, revision=revision)
+        return _text(response.kvs[0].value) if response.kvs else None
+
+    @verb
+    async def get_prefix(
+        self, prefix: Data, *, serializable: bool = False, revision: int = 0
+    ) -> dict[str, str]:
+        """Returns the values of all keys that begin with the prefix."""
+        async with self._client() as client:
+            response = await client.range(*_range(prefix, True), serializable=serializable, revision=revision)
+        return {_text(kv.key): _text(kv.value) for kv in response.kvs}
+
+    @verb
+    async def delete(self, key: Data, *, prefix: bool = False) -> int:
+        """Deletes the key, or all that begin with it, and returns how many there were."""
+        async with self._client() as client:
+            return (await client.delete(*_range(key, prefix))).deleted
+
+    @verb
+    async def txn(
+        self,
+        compare: Iterable[pb.Compare] = (),
+        success: Iterable[pb.RequestOp] = (),
+        failure: Iterable[pb.RequestOp] = (),
+    ) -> pb.TxnResponse:
+        """Atomically runs `success` if every comparison holds, and else `failure`. The response's `succeeded`
+        says which."""
+        async with self._client() as client:
+            return await client.txn(compare, success, failure)
+
+    @verb
+    async def compact(self, revision: int) -> None:
+        """Discards the history before this revision."""
+        async with self._client() as client:
+            await client.compact(revision)
+
+    @verb
+    async def grant(self, ttl: int) -> int:
+        """Returns the ID of a new lease of so many seconds."""
+        async with self._client() as client:
+            return await client.grant(ttl, self._session.controls.load.new_lease())
+
+    @verb
+    async def keep_alive(self, lease: int) -> int:
+        """Renews the lease once, and returns the seconds that it has now: 0 if it has ended."""
+        async with self._client() as client:
+            try:
+                return await client.renew(lease)
+            except TimeoutError as error:
+                raise RpcError(Code.DEADLINE_EXCEEDED, str(error)) from error
+
+    @verb
+    async def time_to_live(self, lease: int) -> int:
+        """Returns the seconds that the lease has left: -1 if it has ended."""
+        async with self._client() as client:
+            return (await client.time_to_live(lease)).TTL
+
+    @verb
+    async def revoke(self, lease: int) -> None:
+        """Ends the lease, and deletes its keys."""
+        async with self._client() as client:
+            await client.revoke(lease)
+
+    @verb
+    async def watch(self, key: Data, *, prefix: bool = False, start_revision: int = 0) -> Watch[Mode]:
+        """Watches the key, or all that begin with it. Returns once the member has created the watch."""
+        session = self._session
+        client = await session.connect(*self._identity)
+        watch: Watch[Mode] = Watch(session, client, _range(key, prefix), start_revision)
+        await watch._created(self._timeout or client.timeout)
+        return watch
+
+    @verb
+    async def call(self, rpc: str, /, **fields: Any) -> Any:
+        """Makes any unary call, as `call("Auth/RoleAdd", name="reader")`, and returns etcd's response."""
+        unary = [name for name, path in PATHS.items() if services[path].unary]
+        if rpc not in unary:
+            raise ScenarioError(unknown("unary call", rpc, unary))
+        request: Any = services[PATHS[rpc]].request(**fields)
+        async with self._client() as client:
+            if rpc == "KV/Compact":  # which has to wait until the run has seen what it discards
+                return await client.compact(request.revision, physical=request.physical)
+            return await client.call(rpc, request)
+
+
+class Watch(Verbs[Mode]):
+    """A watch that resumes after a lost connection, as those of etcd's clients do."""
+
+    def __init__(self, session: Session, client: Client, keys: tuple[bytes, bytes], start: int) -> None:
+        super().__init__(session)
+        self._client = client
+        self._events: deque[Event] = deque()
+        self._error: Exception | None = None  # why no more events will come
+        self._is_created = False
+        self._changed = asyncio.Event()
+        self._task = session.keep_watching(self._follow(keys, start))
+
+    async def _follow(self, keys: tuple[bytes, bytes], start: int) -> None:
+        try:
+            await self._client.watch(*keys, start_revision=start, seen=self._note)
+        except Avoided as error:
+            self._error = _not_sent(self._session, error)
+        except RpcError as error:
+            self._error = error
+        finally:
+            self._error = self._error or ScenarioError("the watch was cancelled, or the cluster restored")
+            self._changed.set()
+
+    def _note(self, response: pb.WatchResponse) -> None:
+        if response.compact_revision:
+            raise COMPACTED.fresh()
+        if response.canceled and not self._client.needs_token:
+            raise RpcError(Code.CANCELLED, response.cancel_reason or "the member cancelled the watch", True)
+        self._is_created |= not response.canceled
+        for event in response.events:
+            value = None if event.type == mvccpb.Event.DELETE else _text(event.kv.value)
+            self._events.append(Event(_text(event.kv.key), value, event.kv.mod_revision))
+        self._changed.set()
+
+    async def _wait(self, events: int, timeout: float) -> bool:
+        """Returns whether the watch was created and has so many events in time. Raises what has ended it."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout):
+                while not (self._is_created and len(self._events) >= events):
+                    if self._error is not None:
+                        raise self._error
+                    self._changed.clear()
+                    await self._changed.wait()
+                return True
+        return False
+
+    async def _created(self, timeout: float) -> None:
+        if not await self._wait(0, timeout):
+            await ended(self._task)
+            raise RpcError(Code.DEADLINE_EXCEEDED, f"{self._client.member} did not create the watch in time")
+
+    @verb
+    async def take(self, count: int = 1, *, timeout: float = WAIT_SECONDS) -> list[Event]:
+        """Waits for the next `count` events, and returns them.
+
+        Raises `ScenarioError` after `timeout` seconds, and `RpcError` if a compaction has ended the watch.
+        """
+        if not await self._wait(count, timeout):
+            came = f"{len(self._events)} of {count} events came in {timeout:g} s"
+            raise ScenarioError(f"{came}{self._session.circumstances()}")
+        return [self._events.popleft() for _ in range(count)]
+
+    @verb
+    async def cancel(self) -> None:
+        """Ends the watch. Events that have come can still be taken."""
+        await ended(self._task)
+
+
+def _not_sent(session: Session, error: Avoided) -> ScenarioError:
+    plan = session.controls.run.plan
+    if plan.confined:
+        return ScenarioError(
+            f"the request was not sent ({error}): on this cluster a test may use only keys below"
+            f" `cluster.prefix` and its own leases, unless it has {DISPOSABLE}"
+        )
+    return ScenarioError(
+        "the request was not sent: the store's profile lacks it, or it meets a known bug that would end the"
+        " cluster; strict=True sends those"
+    )
+
+
+def _range(key: Data, is_prefix: bool) -> tuple[bytes, bytes]:
+    """Returns the key and the end of the range, as etcd wants them."""
+    start = data(key)
+    if not is_prefix:
+        return start, b""
+    stem = start.rstrip(b"\xff")
+    if not stem:
+        return start or ALL, ALL
+    return start, stem[:-1] + bytes([stem[-1] + 1])
+
+
+def _text(value: bytes) -> str:
+    return value.decode(errors="backslashreplace")

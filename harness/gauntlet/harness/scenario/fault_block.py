@@ -1,0 +1,160 @@
+"""A fault as a `with` block, and the checks of what a test asks for."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from random import Random
+from typing import Any, Self
+
+from gauntlet.checkers.registry import find as find_check
+from gauntlet.harness.engine.needs import needs_of_fault
+from gauntlet.harness.errors import ScenarioError
+from gauntlet.harness.faults.fault import Fault, Refused
+from gauntlet.harness.faults.legacy import for_cluster_of
+from gauntlet.harness.faults.plan_file import kind_of, params_of
+from gauntlet.harness.faults.toxic import ClientToxic, PeerToxic
+from gauntlet.harness.provision.cluster import lacks
+from gauntlet.harness.scenario.session import Session
+from gauntlet.harness.toxiproxy.toxics import InvalidToxic, check_attributes, check_stream, check_toxicity
+
+Choice = tuple[type[Fault], dict[str, Any]]  # a fault with its parameters
+
+
+class FaultBlock:
+    """A fault that lasts for a `with` or `async with` block, and is healed also when the block raises.
+
+    At the end of the outermost block, the test waits until every member serves again.
+    """
+
+    def __init__(self, session: Session, choose: Callable[[], Awaitable[Choice]]) -> None:
+        self._session, self._choose = session, choose
+        self._fault: Fault | None = None
+        self._is_open = self._was_entered = False
+
+    @property
+    def members(self) -> list[str]:
+        """The members that the fault hits, in the order in which they were named."""
+        return list(self._started().members)
+
+    @property
+    def params(self) -> dict[str, Any]:
+        """Its parameters, with those that the seed has drawn."""
+        return dict(self._started().params)
+
+    @property
+    def proof(self) -> list[str]:
+        """What was observed of its effect. The list is complete after the block."""
+        return list(self._started().proof)
+
+    def _started(self) -> Fault:
+        if self._fault is None:
+            raise ScenarioError("the fault has not started: use it in a `with` statement")
+        return self._fault
+
+    async def _begin(self) -> None:
+        if self._is_open:
+            raise ScenarioError("this fault is in force already")
+        self._fault = await begin(self._session, *await self._choose())
+        self._is_open = True
+
+    async def _end(self) -> None:
+        self._is_open = False
+        await self._session.controls.blocks.end(self._started())
+        await self._session.reconnect()
+
+    def __enter__(self) -> Self:
+        __tracebackhide__ = True
+        self._was_entered = True
+        if self._session.is_async:
+            raise ScenarioError("in an async scenario, a fault takes `async with`")
+        self._session.perform("fault", self._begin)
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        __tracebackhide__ = True
+        if not self._session.is_interruption(error):  # else the end of the scenario heals it, in a hurry
+            self._session.perform("fault", self._end)
+
+    async def __aenter__(self) -> Self:
+        __tracebackhide__ = True
+        self._was_entered = True
+        if not self._session.is_async:
+            raise ScenarioError("`async with` is for the faults of a scenario that was entered by it too")
+        await self._session.perform("fault", self._begin)
+        return self
+
+    async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        __tracebackhide__ = True
+        if not self._session.is_interruption(error):
+            await self._session.perform("fault", self._end)
+
+
+async def begin(session: Session, kind: type[Fault], params: dict[str, Any]) -> Fault:
+    """Starts a fault. Raises ScenarioError if the moment does not allow it."""
+    try:
+        return await session.controls.blocks.begin(kind, params)
+    except Refused as refusal:
+        raise ScenarioError(f"{kind.name()} was refused: {refusal}") from refusal
+
+
+async def choose_fault(
+    session: Session,
+    fault: str | type[Fault],
+    members: Sequence[str],
+    given: Mapping[str, Any],
+    random: Random,
+) -> Choice:
+    """Returns the fault that a test has named, and draws the parameters that it has left out."""
+    if isinstance(fault, str):
+        fault = kind_of(fault, given)
+    elif not (isinstance(fault, type) and issubclass(fault, Fault)):
+        raise ScenarioError(f"a fault is a name or a subclass of Fault, not {fault!r}")
+    if given.keys() & {"seconds", "start"}:
+        raise ScenarioError("a fault lasts as long as its block: call `sleep` in it")
+    names = list(session.target.members)
+    kind = for_cluster_of(len(names), fault)
+    _require(session, kind)
+    if members:
+        given = {**given, "members": await session.resolve(*members)}
+    return kind, params_of(kind, given, names, random)
+
+
+async def choose_toxic(
+    session: Session,
+    members: Sequence[str],
+    type: str,
+    attributes: Mapping[str, int],
+    stream: str,
+    toxicity: float,
+) -> Choice:
+    """Returns the fault that puts this toxic on the link to one member, or between two."""
+    if len(members) not in (1, 2):
+        raise ScenarioError(
+            "a toxic takes one member, for the link of its clients, or two for one between them"
+        )
+    kind = ClientToxic if len(members) == 1 else PeerToxic
+    _require(session, kind)
+    names = await session.resolve(*members)
+    if len(set(names)) < len(names):
+        raise ScenarioError(f"there is no link from {names[0]} to itself")
+    try:
+        return kind, {
+            "members": names,
+            "type": type,
+            "attributes": check_attributes(type, attributes),
+            "stream": check_stream(stream),
+            "toxicity": check_toxicity(toxicity),
+        }
+    except InvalidToxic as error:
+        raise ScenarioError(str(error)) from error
+
+
+def _require(session: Session, kind: type[Fault]) -> None:
+    """Raises ScenarioError unless this cluster allows the fault, and was started with what it needs."""
+    target = session.target
+    if refusal := kind.refusal(target.capabilities, list(target.members)):
+        raise ScenarioError(refusal)
+    if lacking := lacks(target, needs_of_fault(kind)):
+        raise ScenarioError(f"{kind.name()} {lacking}; name it among the `faults` of the test's mark")
+    for name in kind.checks:
+        find_check(name)

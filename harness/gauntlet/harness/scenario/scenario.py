@@ -1,0 +1,381 @@
+"""A scenario: the test's own steps and faults, recorded as a run and checked at the end of its block."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import os
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from functools import partial
+from itertools import count
+from pathlib import Path
+from random import Random
+from typing import Any, Final, Protocol, TypeVar, cast, overload
+
+from gauntlet.api.errors import RpcError
+from gauntlet.harness.engine.application import Application
+from gauntlet.harness.engine.prepare import why_no_relay
+from gauntlet.harness.errors import ScenarioError
+from gauntlet.harness.faults.fault import Fault
+from gauntlet.harness.faults.process import Kill
+from gauntlet.harness.faults.resize import AddMember, RemoveMember
+from gauntlet.harness.plan import Plan
+from gauntlet.harness.records.rundir import RunDirectory
+from gauntlet.harness.run import RunResult
+from gauntlet.harness.runner.drivers import Driver
+from gauntlet.harness.scenario import snapshots
+from gauntlet.harness.scenario.client import RecordedClient
+from gauntlet.harness.scenario.fault_block import Choice, FaultBlock, begin, choose_fault, choose_toxic
+from gauntlet.harness.scenario.session import WAIT_SECONDS, Script, Session
+from gauntlet.harness.scenario.verbs import Async, Mode, Sync, Verbs, verb
+from gauntlet.harness.targets import PROCESS, Target
+from gauntlet.harness.tools.tasks import shielded
+from porcupine.search import Verdict
+
+T = TypeVar("T")
+
+_INTERVAL: Final = 0.1  # seconds between two looks at a condition
+
+
+class Host(Protocol):
+    """The running cluster, as one scenario uses it."""
+
+    target: Target
+    plan: Plan
+    folder: Path
+    """Where its snapshots go."""
+
+    def take_loop(self, is_async: bool) -> Driver:
+        """Reserves the cluster until `give_loop_back`."""
+
+    def give_loop_back(self) -> None: ...
+
+    async def record(self, script: Script) -> RunDirectory: ...
+
+    def conclude(self, directory: RunDirectory) -> RunResult: ...
+
+    def expects(self, verdict: Verdict) -> bool:
+        """Returns whether the test has declared this verdict."""
+
+
+class Scenario(Verbs[Mode]):
+    """A cluster that the test breaks and uses step by step, for the time of a `with` or `async with` block.
+
+    Everything is recorded. At the end of the block the history is checked, and `RunFailed` is raised unless
+    it is valid. If the block raises, the history is checked too, and the block's error goes on.
+
+    After `async with`, the methods that wait have to be awaited, and faults take `async with` too. Wherever
+    a member is named, `leader` and `follower` stand for one that is that now. Times are seconds, of simulated
+    time on a simulated cluster. A step that cannot be taken raises `ScenarioError`.
+    """
+
+    def __init__(self, host: Host) -> None:
+        super().__init__(None)
+        self._host = host
+        self._random = Random(f"{host.plan.seed}:faults")
+        self._blocks: list[FaultBlock] = []
+        self.results: list[RunResult] = []
+        """After the block: the checked run, and one more for each restore."""
+
+    # What the cluster is.
+
+    @property
+    def members(self) -> list[str]:
+        """The names of the cluster's members, also of those that a fault has taken down."""
+        return list(self._session.target.members)
+
+    @property
+    def endpoints(self) -> dict[str, str]:
+        """`HOST:PORT` by member, for any client library. Its requests meet the faults, and are recorded."""
+        relay = self._relay()
+        return {member: relay.address_of(member) for member in self.members}
+
+    @property
+    def environment(self) -> dict[str, str]:
+        """The endpoints, certificates and credentials, as etcdctl's environment variables."""
+        return self._relay().environment()
+
+    def _relay(self) -> Application:
+        __tracebackhide__ = True
+        if relay := self._session.controls.relay:
+            return relay
+        raise ScenarioError(f"only `client()` works here, because {why_no_relay(self._host.plan)}")
+
+    @property
+    def prefix(self) -> str:
+        """A prefix for the test's keys, which ends with a slash. On an external cluster, no other key may be
+        used."""
+        return f"{self._session.controls.run.prefix}/test/"
+
+    @property
+    def result(self) -> RunResult:
+        """After the block: the checked run. Of several, the first that is not valid, or else the last."""
+        if not self.results:
+            raise ScenarioError("a scenario has its result after its block")
+        return next((run for run in self.results if run.verdict is not Verdict.VALID), self.results[-1])
+
+    @verb
+    async def leader(self) -> str | None:
+        """Returns the member that leads with a quorum behind it, or None."""
+        return await self._session.leader()
+
+    @verb
+    async def wait_for_leader(self, *, other_than: str | None = None, timeout: float = WAIT_SECONDS) -> str:
+        """Waits until a member leads with a quorum behind it, and returns its name."""
+        if other_than is not None:
+            (other_than,) = await self._session.resolve(other_than)
+        return await self._session.wait_for_leader(timeout, other_than)
+
+    @verb
+    async def followers(self) -> list[str]:
+        """Waits for a leader, and returns the other members. Those that no fault hits come first."""
+        leader = await self._session.wait_for_leader()
+        return [member for member in self._session.by_health() if member != leader]
+
+    def client(
+        self, member: str = "", *, timeout: float | None = None, user: str | None = None, password: str = ""
+    ) -> RecordedClient[Mode]:
+        """Returns a recorded client of one member. Without a name, each call goes to one that no fault hits.
+
+        `timeout` is that of each call, by default the mark's. With authentication on, the client is root,
+        unless it has a `user`; an empty one stays anonymous.
+        """
+        __tracebackhide__ = True
+        if member != "":
+            self._session.check_name(member)
+        return RecordedClient(self._session, member, timeout, user, password)
+
+    # Faults.
+
+    def fault(self, fault: str | type[Fault], /, *members: str, **params: Any) -> FaultBlock:
+        """Returns a block in which a fault of `gauntlet faults`, or one of your own, hits these members.
+
+        The seed draws the members and the parameters that are not given.
+        """
+        return self._block(partial(choose_fault, self._session, fault, members, params, self._random))
+
+    def toxic(
+        self,
+        *members: str,
+        type: str,
+        attributes: Mapping[str, int] | None = None,
+        stream: str = "downstream",
+        toxicity: float = 1.0,
+    ) -> FaultBlock:
+        """Returns a block with a plain toxic, whose arguments are those of toxiproxy-python's `add_toxic`.
+
+        With one member, it acts on the connections of clients to that member. With two, it acts on those that
+        the first opens to the second.
+        """
+        return self._block(
+            partial(choose_toxic, self._session, members, type, attributes or {}, stream, toxicity)
+        )
+
+    def _block(self, choose: Callable[[], Awaitable[Choice]]) -> FaultBlock:
+        self._blocks.append(block := FaultBlock(self._session, choose))
+        return block
+
+    # Administration.
+
+    @verb
+    async def add_member(self) -> str:
+        """Adds a new member as a learner, promotes it, and returns its name."""
+        target = self._session.target
+        if not target.spare_names:
+            raise ScenarioError(f"{target.spec.short} cannot start further members")
+        if not target.spares:
+            raise ScenarioError(f"there is no machine for more than {len(target.members)} members")
+        name = next(iter(target.spares))
+        await self._resize(AddMember, name)
+        return name
+
+    @verb
+    async def remove_member(self, member: str) -> str:
+        """Removes a member from the cluster, stops it, and returns its name. It may be killed or cut off."""
+        session, target = self._session, self._session.target
+        (name,) = await session.resolve(member)
+        if name not in target.members or len(target.members) == 1:
+            raise ScenarioError(f"{name} cannot be removed: the members are {', '.join(target.members)}")
+        if not (target.can(PROCESS) and target.members[name].peer_url):
+            raise ScenarioError(f"members of {target.spec.short} cannot be removed")
+        for fault in session.controls.blocks.in_force:
+            heals_without_it = isinstance(fault, Kill) or (fault.links and not fault.takes_down)
+            if name in fault.members and not heals_without_it:
+                raise ScenarioError(f"{name} cannot be removed before {fault.name()} has ended")
+        await self._resize(RemoveMember, name)
+        return name
+
+    async def _resize(self, kind: type[Fault], member: str) -> None:
+        session, controls = self._session, self._session.controls
+        fault = await begin(session, kind, {"members": [member]})
+        try:
+            await controls.follow_members()
+        finally:
+            await controls.blocks.end(fault)
+        await session.reconnect()
+
+    @verb
+    async def save_snapshot(self, member: str = "") -> Path:
+        """Saves a snapshot of one member, or of any, in the test's folder. Returns its path."""
+        paths = (self._host.folder / f"snapshot-{number}.db" for number in count(1))
+        path = next(path for path in paths if not path.exists())
+        await snapshots.save(self._session, member, path)
+        return path
+
+    @verb
+    async def restore_snapshot(self, snapshot: str | os.PathLike[str]) -> None:
+        """Replaces the cluster by a new one that is restored from this file, at the same addresses.
+
+        That loses later writes on purpose, so the history before it and the one after it are checked apart.
+        Watches end. `RunFailed` is raised if a member does not have the snapshot's keys.
+        """
+        token = f"restored-{self._random.randrange(2**31)}"
+        await snapshots.restore(self._session, Path(snapshot), token)
+
+    # Time.
+
+    @verb
+    async def sleep(self, seconds: float) -> None:
+        """Lets time pass. On a simulated cluster, `time.sleep` does not."""
+        await asyncio.sleep(seconds)
+
+    def now(self) -> float:
+        """Returns the time of the cluster's monotonic clock, in seconds. Only differences mean anything."""
+        return self._session.now()
+
+    @overload
+    def wait_until(self: Scenario[Sync], condition: Callable[[], T], *, timeout: float = ...) -> T: ...
+
+    @overload
+    def wait_until(
+        self: Scenario[Async], condition: Callable[[], Awaitable[T] | T], *, timeout: float = ...
+    ) -> Coroutine[Any, Any, T]: ...
+
+    def wait_until(self, condition: Callable[[], Any], *, timeout: float = WAIT_SECONDS) -> Any:
+        """Calls the function until it returns something true, and returns that. An `RpcError` counts as
+        false. In an async scenario, the function may be async."""
+        __tracebackhide__ = True
+        if not callable(cast(object, condition)):
+            raise ScenarioError("wait_until takes a function, as `lambda: client.get('k') is None`")
+        if self._session.is_async:
+            return self._session.expect_await("wait_until", self._await_condition(condition, timeout))
+        deadline = self.now() + timeout
+        while True:
+            try:
+                if last := condition():
+                    return last
+            except RpcError as error:
+                last = error
+            self._check_deadline(deadline, timeout, last)
+            self._session.perform("wait_until", partial(asyncio.sleep, _INTERVAL))
+
+    async def _await_condition(self, condition: Callable[[], Any], timeout: float) -> Any:
+        __tracebackhide__ = True
+        deadline = self.now() + timeout
+        while True:
+            try:
+                last = condition()
+                if inspect.isawaitable(last):
+                    last = await last
+                if last:
+                    return last
+            except RpcError as error:
+                last = error
+            self._check_deadline(deadline, timeout, last)
+            await self._session.perform("wait_until", partial(asyncio.sleep, _INTERVAL))
+
+    def _check_deadline(self, deadline: float, timeout: float, last: object) -> None:
+        __tracebackhide__ = True
+        if self.now() >= deadline:
+            circumstances = self._session.circumstances()
+            raise ScenarioError(f"the condition still gave {last!r} after {timeout:g} s{circumstances}")
+
+    # The block.
+
+    def __enter__(self) -> Scenario[Sync]:
+        __tracebackhide__ = True
+        session = self._open(is_async=False)
+        try:
+            session.driver.call(session.start())
+        except BaseException:
+            self._abort()
+            raise
+        return cast("Scenario[Sync]", self)
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        __tracebackhide__ = True
+        session = self._session
+        session.is_over = True
+        if session.is_interruption(error):
+            self._abort()
+            return
+        try:
+            session.driver.call(session.finish())
+        finally:
+            self._abort()
+        self._conclude()
+        self._report(error)
+
+    async def __aenter__(self) -> Scenario[Async]:
+        __tracebackhide__ = True
+        session = self._open(is_async=True)
+        try:
+            await session.driver.acall(session.start())
+        except BaseException:
+            await self._abort_async()
+            raise
+        return cast("Scenario[Async]", self)
+
+    async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        __tracebackhide__ = True
+        session = self._session
+        session.is_over = True
+        if session.is_interruption(error) or isinstance(error, asyncio.CancelledError):
+            await self._abort_async()
+            return
+        try:
+            await session.driver.acall(session.finish())
+        finally:
+            await self._abort_async()
+        await shielded(asyncio.to_thread(self._conclude))
+        self._report(error)
+
+    def _open(self, is_async: bool) -> Session:
+        if self._opened is not None:
+            raise ScenarioError("a scenario is for one block: call scenario() again")
+        host = self._host
+        self._opened = Session(host.target, host.take_loop(is_async), is_async, host.record)
+        return self._opened
+
+    def _abort(self) -> None:
+        """Ends the run unless it has finished, and frees the cluster."""
+        try:
+            self._session.driver.call(self._session.abort())
+        finally:
+            self._host.give_loop_back()
+
+    async def _abort_async(self) -> None:
+        try:
+            await shielded(self._session.driver.acall(self._session.abort()))
+        finally:
+            self._host.give_loop_back()
+
+    def _conclude(self) -> None:
+        self.results = [self._host.conclude(directory) for directory in self._session.directories]
+
+    def _report(self, error: BaseException | None) -> None:
+        """Raises what is wrong with the scenario, unless its block has raised already."""
+        __tracebackhide__ = True
+        forgotten = self._session.never_awaited()
+        if error is not None:
+            for result in self.results:
+                if result.verdict is Verdict.INVALID:
+                    error.add_note(f"The history is INVALID too: {result.headline}")
+            return
+        if forgotten:
+            raise ScenarioError(f"{forgotten[0]}() did nothing, because it was never awaited")
+        if not all(block._was_entered for block in self._blocks):
+            raise ScenarioError("a fault did nothing, because it was not used in a `with` statement")
+        for result in self.results:
+            if not self._host.expects(result.verdict):
+                result.check()

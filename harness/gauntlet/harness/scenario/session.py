@@ -1,0 +1,263 @@
+"""The recorded run behind a scenario, and the way from the test's code to it.
+
+A scenario is one run. A restore discards acknowledged writes on purpose, so it ends that run and begins
+another, and each is checked by itself.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from contextlib import asynccontextmanager
+from typing import Any, Final, Generic, NamedTuple, TypeVar, cast
+
+from gauntlet.api.errors import RpcError
+from gauntlet.checkers.registry import is_from_a_signal_handler
+from gauntlet.harness.engine.controls import Controls
+from gauntlet.harness.errors import HarnessError, ScenarioError, unknown
+from gauntlet.harness.records.rundir import RunDirectory
+from gauntlet.harness.runner.drivers import Driver
+from gauntlet.harness.targets import Target
+from gauntlet.harness.tools.tasks import ended
+from gauntlet.workloads.client import Client
+
+T = TypeVar("T")
+Script = Callable[[Controls], Awaitable[None]]
+
+LEADER: Final = "leader"
+FOLLOWER: Final = "follower"
+WAIT_SECONDS: Final = 30.0
+LOOK_AGAIN: Final = 0.05
+# A leader has so long to confirm a read. One that is cut off uses it all up, so the first try is short.
+_CONFIRM_SECONDS: Final = (0.3, 0.6, 1.2, 2.4, 5.0)
+
+
+class _Outcome(NamedTuple, Generic[T]):
+    value: T | None = None
+    error: Exception | None = None
+
+
+class Session:
+    """`perform` and `is_interruption` are for the test's thread. All coroutines are for the run's loop."""
+
+    def __init__(
+        self,
+        target: Target,
+        driver: Driver,
+        is_async: bool,
+        record: Callable[[Script], Coroutine[Any, Any, RunDirectory]],
+    ) -> None:
+        """`record` carries out one scripted run."""
+        self.target, self.driver, self.is_async = target, driver, is_async
+        self.directories: list[RunDirectory] = []  # of the runs that have ended
+        self.is_over = False
+        self._record = record
+        self._run: asyncio.Task[RunDirectory] | None = None
+        self._controls: Controls | None = None
+        self._leave = asyncio.Event()
+        self._idle: dict[tuple[str, str | None, str], list[Client]] = {}  # by member, user and password
+        self._watches: list[asyncio.Task[None]] = []
+        self._unstarted: dict[Coroutine[Any, Any, Any], str] = {}  # what the test has yet to await
+        self._interruption: BaseException | None = None
+
+    # From the test to the run.
+
+    def perform(self, name: str, work: Callable[[], Coroutine[Any, Any, T]]) -> Any:
+        """Returns the result of the work; or in an async scenario, a coroutine that gives it."""
+        __tracebackhide__ = True
+        if self.is_over:
+            raise ScenarioError(f"{name}() comes after the end of its scenario")
+        if self.is_async:
+            return self.expect_await(name, self._perform_later(work))
+        try:
+            outcome = self.driver.call(_outcome_of(work))
+        except BaseException as error:
+            self._interruption = error
+            raise
+        return _unpacked(outcome)
+
+    async def _perform_later(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
+        __tracebackhide__ = True
+        return _unpacked(await self.driver.acall(_outcome_of(work)))
+
+    def expect_await(self, name: str, pending: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
+        """Returns the coroutine of a step, and remembers it for `never_awaited`."""
+        self._unstarted = {known: what for known, what in self._unstarted.items() if _is_new(known)}
+        self._unstarted[pending] = name
+        return pending
+
+    def never_awaited(self) -> list[str]:
+        """Returns the names of the steps that an async test has called and not awaited, and drops them."""
+        forgotten = {pending: name for pending, name in self._unstarted.items() if _is_new(pending)}
+        for pending in forgotten:
+            pending.close()
+        return list(forgotten.values())
+
+    def is_interruption(self, error: BaseException | None) -> bool:
+        """Returns whether the error came from outside the test, as those of Ctrl-C and pytest-timeout do."""
+        if error is None:
+            return False
+        is_known = error is self._interruption or isinstance(error, KeyboardInterrupt)
+        return is_known or is_from_a_signal_handler(error)
+
+    # The life of a run.
+
+    async def start(self) -> None:
+        """Returns when the run takes the test's steps."""
+        loop = asyncio.get_running_loop()
+        self.now, ready, leave = loop.time, loop.create_future(), asyncio.Event()
+
+        async def script(controls: Controls) -> None:
+            self._controls, self._leave = controls, leave
+            ready.set_result(None)
+            try:
+                await leave.wait()
+            finally:
+                self._controls, self._idle = None, {}
+                await ended(*self._watches)
+
+        run = self._run = asyncio.create_task(self._record(script), name="scenario")
+        await asyncio.wait((ready, run), return_when=asyncio.FIRST_COMPLETED)
+        if not ready.done():
+            await self.finish()
+            raise ScenarioError("the run ended before its scenario began")
+
+    async def finish(self) -> None:
+        """Lets the run read everything and end. Raises what has made it fail."""
+        if self._run is not None:
+            self._leave.set()
+            await asyncio.wait([self._run])
+            run, self._run = self._run, None
+            self.directories.append(run.result())
+
+    async def abort(self) -> None:
+        """Heals everything, and ends the run without a verdict."""
+        if self._run is not None:
+            await ended(self._run)
+
+    @property
+    def controls(self) -> Controls:
+        if self._controls is None:
+            raise ScenarioError("the run behind this scenario has ended")
+        return self._controls
+
+    # Members and clients.
+
+    def check_name(self, member: str) -> None:
+        """Raises ScenarioError unless this is a member, a spare, `leader` or `follower`."""
+        known = [*self.target.members, *self.target.spares, LEADER, FOLLOWER]
+        if not isinstance(cast(object, member), str):
+            raise ScenarioError(f"a member is given by its name, such as {known[0]!r}, not as {member!r}")
+        if member not in known:
+            raise ScenarioError(unknown("member", member, known))
+
+    async def resolve(self, *members: str) -> list[str]:
+        """Returns the names with `leader` and each `follower` replaced by a member that is one now."""
+        for member in members:
+            self.check_name(member)
+        if not {LEADER, FOLLOWER} & set(members):
+            return list(members)
+        leader = await self.wait_for_leader()
+        free = [name for name in self.by_health() if name != leader and name not in members]
+        if members.count(FOLLOWER) > len(free):
+            raise ScenarioError(f"the cluster has too few followers for {', '.join(members)}")
+        names = []
+        for member in members:
+            if member == FOLLOWER:
+                names.append(free.pop(0))
+            else:
+                names.append(leader if member == LEADER else member)
+        return names
+
+    def by_health(self) -> list[str]:
+        """Returns the members: first those that no fault hits, and last those that do not run."""
+        members = self.target.members
+        hit = {name for fault in self.controls.blocks.in_force for name in fault.members}
+        return sorted(members, key=lambda name: (not members[name].running, name in hit))
+
+    async def leader(self, seconds: float = _CONFIRM_SECONDS[2]) -> str | None:
+        """Returns the member that leads and confirms a read with a quorum within so many seconds, or None.
+
+        A leader that is cut off goes on claiming to lead for a while, so its claim alone is not enough.
+        """
+        observer = self.controls.leader
+        claimed = await observer.sample()
+        member = self.target.members.get(claimed.member or "")
+        if member is None or not await member.is_healthy(seconds):
+            return None
+        return member.name if await observer.sample() == claimed else None
+
+    async def wait_for_leader(self, timeout: float = WAIT_SECONDS, other_than: str | None = None) -> str:
+        began = self.now()
+        while True:
+            waited = self.now() - began
+            seconds = next((each for each in _CONFIRM_SECONDS if waited < 8 * each), _CONFIRM_SECONDS[-1])
+            leader = await self.leader(seconds)
+            if leader is not None and leader != other_than:
+                return leader
+            if self.now() - began >= timeout:
+                found = f"{leader} still leads" if leader else "no leader with a quorum"
+                raise ScenarioError(f"{found} after {timeout:g} s{self.circumstances()}")
+            await asyncio.sleep(LOOK_AGAIN)
+
+    def circumstances(self) -> str:
+        """Returns the faults in force, as the end of a sentence."""
+        faults = self._controls.blocks.in_force if self._controls else []
+        return f", with {' and '.join(fault.words() for fault in faults)}" if faults else ""
+
+    async def connect(self, member: str, user: str | None, password: str) -> Client:
+        """Returns a new client. An empty `member` means any, and `user` None the run's own."""
+        (name,) = await self.resolve(member) if member else self.by_health()[:1]
+        client = self.controls.connect(name)
+        if user:
+            client.be(user, password)
+        elif user is not None:
+            client.logout()
+        return client
+
+    @asynccontextmanager
+    async def borrowed(self, member: str, user: str | None, password: str) -> AsyncIterator[Client]:
+        """Lends a client that makes no other call meanwhile, as the history requires."""
+        (name,) = await self.resolve(member) if member else self.by_health()[:1]
+        idle = self._idle.setdefault((name, user, password), [])
+        client = idle.pop() if idle else await self.connect(name, user, password)
+        try:
+            yield client
+        finally:
+            idle.append(client)
+
+    async def reconnect(self) -> None:
+        """Closes the idle clients. One whose connection a fault has broken would refuse its next call."""
+        idle, self._idle = self._idle, {}
+        await self.controls.clients.release(client for clients in idle.values() for client in clients)
+
+    def keep_watching(self, watch: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """Runs the watch until it is cancelled, or until the run ends."""
+        self._watches.append(task := asyncio.create_task(watch, name="watch of the test"))
+        return task
+
+
+def _is_new(pending: Coroutine[Any, Any, Any]) -> bool:
+    return inspect.getcoroutinestate(pending) == inspect.CORO_CREATED
+
+
+async def _outcome_of(work: Callable[[], Coroutine[Any, Any, T]]) -> _Outcome[T]:
+    """Returns an error instead of raising it, to tell it from one that interrupts the wait for it."""
+    try:
+        return _Outcome(await work())
+    except Exception as error:
+        return _Outcome(error=error)
+
+
+def _unpacked(outcome: _Outcome[T]) -> T:
+    """The traceback of an expected error ends in the test, because the frames below it explain nothing."""
+    __tracebackhide__ = True
+    error = outcome.error
+    if error is None:
+        return cast(T, outcome.value)
+    if isinstance(error, RpcError):
+        raise error.fresh() from None
+    if isinstance(error, HarnessError):
+        raise ScenarioError(str(error), error.detail) from None
+    raise error

@@ -1,0 +1,95 @@
+"""Saves a snapshot of a scenario's cluster, and restores the cluster from one."""
+
+from __future__ import annotations
+
+from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Final
+
+from gauntlet.api.errors import COMPACTED, RpcError
+from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.checkers.decoding import backups
+from gauntlet.checkers.etcd.calls import KV
+from gauntlet.harness.errors import RunFailed, ScenarioError
+from gauntlet.harness.scenario.session import WAIT_SECONDS, Session
+from gauntlet.harness.settings.terms import DISPOSABLE
+from gauntlet.harness.targets.restoration import Restoration
+from gauntlet.workloads.client import ALL
+
+_SERVES_SECONDS: Final = 60.0
+
+
+async def save(session: Session, member: str, path: Path) -> None:
+    if session.controls.run.plan.confined:
+        raise ScenarioError(f"a snapshot has everybody's keys, so on this cluster it needs {DISPOSABLE}")
+    async with session.borrowed(member, None, "") as client:
+        pieces = await client.collect("Maintenance/Snapshot", pb.SnapshotRequest(), timeout=WAIT_SECONDS)
+    _write(path, b"".join(piece.blob for piece in pieces))
+
+
+def _write(path: Path, content: bytes) -> None:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_bytes(content)
+
+
+async def restore(session: Session, snapshot: Path, token: str) -> None:
+    """Ends the session's run, replaces the cluster, and begins another run on the new one.
+
+    A snapshot that cannot be restored leaves the cluster and the run as they are.
+    """
+    target, controls = session.target, session.controls
+    if controls.blocks.in_force:
+        raise ScenarioError("a restore replaces the whole cluster: call it outside the blocks of faults")
+    if controls.run.absent:
+        raise ScenarioError(f"a restore needs every member, and {controls.run.absent[0]} is down")
+    content = _read(snapshot)
+    target.options.directory.mkdir(parents=True, exist_ok=True)
+    with TemporaryDirectory(dir=target.options.directory) as scratch:
+        restoration = Restoration(target, token, Path(scratch))
+        await restoration.unpack(snapshot)
+        await session.finish()
+        target.check()
+        for member in (*target.members.values(), *target.spares.values()):
+            await member.leave()
+        await restoration.start_members()
+    await target.wait_healthy(_SERVES_SECONDS)
+    await session.start()
+    await _compare(session, content)
+
+
+def _read(snapshot: Path) -> bytes:
+    try:
+        return snapshot.read_bytes()
+    except OSError as error:
+        raise ScenarioError(f"cannot read the snapshot {snapshot}: {error.strerror}") from error
+
+
+async def _compare(session: Session, content: bytes) -> None:
+    """Raises RunFailed if a member does not have the keys that the file has.
+
+    The new run takes whatever it finds for the store's first state, so its checks would not notice.
+    """
+    saved = backups.contents(content)
+    if not saved or saved.get("damaged"):  # it is in a format of another store
+        return
+    for member in session.target.members:
+        async with session.borrowed(member, None, "") as client:
+            read = partial(client.insist, "KV/Range")
+            request = pb.RangeRequest(key=ALL, range_end=ALL, count_only=True)
+            if (reached := (await read(request)).header.revision) < saved["revision"]:
+                raise RunFailed(f"{member} was restored to revision {reached}, not {saved['revision']}")
+            try:
+                response = await read(pb.RangeRequest(key=ALL, range_end=ALL, revision=saved["revision"]))
+            except RpcError as error:
+                if error == COMPACTED:  # by the workload
+                    continue
+                raise
+        kvs = [
+            KV(kv.key, kv.value, kv.create_revision, kv.mod_revision, kv.version, kv.lease)
+            for kv in response.kvs
+        ]
+        if backups.digest(kvs) != saved["digest"]:
+            raise RunFailed(
+                f"the {len(kvs)} keys of the restored {member} are not the snapshot's {saved['keys']}"
+            )
