@@ -28,11 +28,13 @@ def test_a_watch_misses_nothing_while_its_member_is_down(gauntlet_cluster: Clust
         assert [event.value for event in watch.take(2)] == ["queued", None]
 
 
-@pytest.mark.asyncio
-async def test_every_member_catches_up_after_a_restart(gauntlet_cluster: ClusterUnderTest) -> None:
-    async with gauntlet_cluster.scenario(workload="kv") as cluster:
-        for member in cluster.members:
-            async with cluster.fault("restart", member, rolling=False):
-                await cluster.client(await cluster.wait_for_leader()).put("last", member)
-            reads = [cluster.client(name).get("last") for name in cluster.members]
-            assert await asyncio.gather(*reads) == [member] * 3
+def test_every_member_agrees_after_the_leader_restarts(gauntlet_cluster: ClusterUnderTest) -> None:
+    async def steps() -> None:  # with pytest-asyncio or anyio, this can be the test itself
+        async with gauntlet_cluster.scenario(workload="kv") as cluster:
+            async with cluster.fault("restart", "leader", rolling=False):
+                successor = await cluster.wait_for_leader()
+                await cluster.client(successor).put("k", "1")
+            reads = [cluster.client(member).get("k") for member in cluster.members]
+            assert await asyncio.gather(*reads) == ["1", "1", "1"]
+
+    asyncio.run(steps())

@@ -173,6 +173,11 @@ def run_once(settings: Settings, parent: Path) -> RunResult:
     return result
 
 
+def cluster_directory(plan: Plan, parent: Path) -> Path:
+    """Returns a new name for the folder of a running cluster, which has no one workload to be named after."""
+    return default_directory(Plan(workload="cluster", seed=plan.seed), parent)
+
+
 def _directory_for(owner: Owner | None, plan: Plan, parent: Path) -> Path:
     path = default_directory(plan, parent)
     if owner is not None:
@@ -210,7 +215,7 @@ class ClusterUnderTest:
         if settings.plan.coverage:
             raise PlanError("coverage is for a run with a cluster of its own")
         self.settings = settings
-        self.directory = default_directory(settings.plan, parent)
+        self.directory = cluster_directory(settings.plan, parent)
         self.runs = self.directory / "runs"
         self.results: list[RunResult] = []
         self.on_result: Callable[[RunResult], None] = lambda _result: None

@@ -175,3 +175,5 @@ class Relay(logging.Handler):
         for process in self._processes:
             if process.is_current:
                 process.logger.take(record)
+        # pytest adds its handlers to a logger that does not propagate. No handler takes this level.
+        record.levelno = logging.NOTSET - 1

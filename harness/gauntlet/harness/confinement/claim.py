@@ -194,6 +194,12 @@ def claimed(
     """Returns `claim_cluster` for a run."""
     load = f"{plan.clients} clients run {plan.workload} for {plan.duration:g} s"
     load += f", at up to {plan.rate:g} steps a second"
-    if plan.relayed:
+    if plan.scripted:
+        load = "a test's scenario runs"
+        if plan.workloads():
+            load += (
+                f" beside {plan.clients} clients of {plan.workload}, at up to {plan.rate:g} steps a second"
+            )
+    elif plan.relayed:
         load = f"the load is {plan.load}"
     return claim_cluster(target, plan.terms, load, say)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 from collections.abc import Awaitable, Callable, Container, Iterable, Sequence
+from contextlib import suppress
 from functools import partial
 
 from gauntlet.api.errors import RpcError
@@ -148,6 +149,13 @@ class ClientPool:
                 raise TargetError(f"no connection to {where} within {seconds:.0f} s") from error
 
         await asyncio.gather(*(one(client, link) for client, link in self._open if link is not None))
+
+    async def wait_for_connection(self, client: Client, seconds: float) -> None:
+        """Waits until this client's connection stands, for so long at the most."""
+        connection = next(link for known, link in self._open if known is client)
+        assert connection is not None
+        with suppress(TimeoutError):
+            await connection.ready(seconds)
 
     async def turn_auth_on(self, client: Client) -> None:
         """From now on every client is root until it logs in as somebody else. client: none of a workload."""

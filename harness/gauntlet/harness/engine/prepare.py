@@ -48,6 +48,7 @@ from porcupine.subclasses import as_meant
 
 START_SECONDS = 30.0  # until every member serves
 STANDING_SPARES = 2
+SHORT_SIMULATED_LOG = ("--snapshot-count=40", "--snapshot-catchup-entries=5")
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,6 +154,9 @@ def standing_target(plan: Plan, members: Path) -> Target:
         faults = [*parse_faults(plan.faults), *faults_named(plan)]
     needs = needs_of_run(plan, plan.client_workloads(), faults) | Needs(links=ALL_LINKS)
     needs |= Needs(spares=max(STANDING_SPARES, GROWN - plan.nodes))  # a test may add members at any time
+    features = plan.spec.features
+    if needs.short_log and features.virtual_time and not features.controls_goroutines:
+        needs |= Needs(flags=SHORT_SIMULATED_LOG)  # or a fault that needs one would depend on the seed
     return _provide_for(plan, needs, members, Observer())
 
 

@@ -138,6 +138,8 @@ def _wanted(kind: type[Fault], name: str, value: Any, usual: Sequence[Any], memb
     example = usual[0]
     if type(value) is not type(example) and (type(value), type(example)) != (int, float):
         return "a whole number" if (type(value), type(example)) == (float, int) else f"like {example!r}"
+    if isinstance(value, bool):
+        return ""
     if isinstance(value, list):
         return _of_members(kind, value, usual, members)
     if isinstance(value, str):  # one word that is always drawn stands in for any

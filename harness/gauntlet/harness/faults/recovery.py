@@ -113,7 +113,8 @@ class SnapshotRecovery(Fault):
             await member.kill()
         elif self.params["by"] == "pause":
             await self.pause(member.name)
-        else:
+        # A paused member may find all that it has missed in its sockets, and then needs no snapshot.
+        if self.params["by"] == "cut" or (self.params["by"] == "pause" and self.context.scripted):
             around = [link for link in links.all(PEER) if member.name in (link.dialer, link.target)]
             await links.block(self.id, around)
 

@@ -18,7 +18,9 @@ from gauntlet.harness.settings.config import FILE, Config, read_config
 from gauntlet.harness.settings.options import Options
 from gauntlet.harness.settings.project import (
     FAIL_UNSEEN,
+    STRICT_TESTS,
     STORE,
+    SUITE,
     project_layers,
     store_of,
     unread_pytest_targets,
@@ -80,7 +82,7 @@ def init(repository: Path, given: str | None, ci: str | None, source: str | None
     ci = ci or ("gitlab" if (repository / PIPELINE).exists() else "github")
     others = _other_targets(config, repository, target)
     wanted = {STORE: target} if given or not others else {}  # the default must not pass for a choice
-    settings = with_settings(config, repository, wanted | {FAIL_UNSEEN: True})
+    settings = with_settings(config, repository, wanted | {_strictness(config, repository): True})
     for name, content in dict(_files(target, ci, source, _lacks_test_stage(repository))).items():
         path = repository / name
         print(f"wrote  {path}" if _create(path, content) else f"kept   {path} (it exists)")
@@ -102,6 +104,12 @@ def init(repository: Path, given: str | None, ci: str | None, source: str | None
     return 0
 
 
+def _strictness(config: Config, repository: Path) -> str:
+    """Returns the switch to turn on. In a suite of an earlier release, `strict-tests` could fail tests."""
+    has_a_suite = FAIL_UNSEEN in config.values or any((repository / SUITE).glob("*.py"))
+    return FAIL_UNSEEN if has_a_suite and STRICT_TESTS not in config.values else STRICT_TESTS
+
+
 def _other_targets(config: Config, repository: Path, target: str) -> list[str]:
     """Returns a sentence for each narrower setting that names a target, and that the job will not read."""
     others = [setting for setting in unread_pytest_targets(repository) if setting.value != target]
@@ -115,6 +123,10 @@ def _files(target: str, ci: str, source: str | None, other_stages: bool) -> Iter
     tests, spec = (TEMPLATES / "test_faults.py.txt").read_bytes(), TargetSpec.parse(target)
     if spec.own_class or not spec.features.takes_flags:  # which may have no members to isolate
         tests = tests.replace(b"isolate,", b"client-cut,")
+        scenario = (TEMPLATES / "scenario_of_clients.py.txt").read_bytes()
+    else:
+        scenario = (TEMPLATES / "scenario_of_members.py.txt").read_bytes()
+    yield "chaos/test_scenario.py", scenario
     yield "chaos/test_faults.py", tests
     yield "chaos/pytest.ini", _lines("[pytest]", "gauntlet_out = runs")
     yield "chaos/.gitignore", _lines("/runs/", "!*.whl")

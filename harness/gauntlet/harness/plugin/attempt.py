@@ -23,11 +23,11 @@ from gauntlet.harness.plugin.summary import Line, Listed
 from gauntlet.harness.records.schema import members_of
 from gauntlet.harness.records.tests import FAILED, PAGE, PASSED, RecordedTest
 from gauntlet.harness.report.pytest_page import write_test
-from gauntlet.harness.run import LAST_WORDS, RunResult, default_directory
+from gauntlet.harness.run import LAST_WORDS, RunResult
 from gauntlet.harness.settings.pytest_layers import for_test, is_strict, out_folder
 from gauntlet.harness.settings.pytest_options import expected_verdicts
 from gauntlet.harness.settings.resolve import Resolved, Source
-from gauntlet.harness.testing import OF_THE_CLUSTER, ClusterUnderTest, Settings
+from gauntlet.harness.testing import OF_THE_CLUSTER, ClusterUnderTest, Settings, cluster_directory
 from gauntlet.harness.text.redaction import redact
 from porcupine.search import Verdict
 
@@ -105,7 +105,7 @@ class Attempt:
         """Makes the cluster's runs this test's. With a shared cluster, the test gets a folder of its own."""
         assert self._parent is not None
         self.cluster = cluster
-        self._folder = default_directory(self._plan, self._parent) if is_shared else cluster.directory
+        self._folder = cluster_directory(self._plan, self._parent) if is_shared else cluster.directory
         if is_shared:
             self._folder.mkdir(parents=True)
         cluster.runs, cluster.on_result = self._folder / "runs", self.note
@@ -261,7 +261,7 @@ class Attempt:
         if self._folder is None:
             assert self._parent is not None
             begun = (run for run in self._runs if run.exists() or self.results)
-            self._folder = next(begun, None) or default_directory(self._plan, self._parent)
+            self._folder = next(begun, None) or cluster_directory(self._plan, self._parent)
         return self._folder
 
     def _write(self) -> RecordedTest | None:

@@ -41,9 +41,8 @@ class RecordedClient(Verbs[Mode]):
 
     @asynccontextmanager
     async def _client(self) -> AsyncIterator[Client]:
-        plan = self._session.controls.run.plan
         async with self._session.borrowed(*self._identity) as client:
-            client.timeout = self._timeout or plan.timeout
+            client.timeout = self._timeout or client.timeout
             try:
                 yield client
             except Avoided as error:
@@ -128,7 +127,7 @@ class RecordedClient(Verbs[Mode]):
         session = self._session
         client = await session.connect(*self._identity)
         watch: Watch[Mode] = Watch(session, client, _range(key, prefix), start_revision)
-        await watch._created(self._timeout or client.timeout)
+        await watch._created(self._timeout or session.timeout_at(client.member))
         return watch
 
     @verb

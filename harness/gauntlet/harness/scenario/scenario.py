@@ -137,8 +137,9 @@ class Scenario(Verbs[Mode]):
     ) -> RecordedClient[Mode]:
         """Returns a recorded client of one member. Without a name, each call goes to one that no fault hits.
 
-        `timeout` is that of each call, by default the mark's. With authentication on, the client is root,
-        unless it has a `user`; an empty one stays anonymous.
+        `timeout` is that of each call. By default it is the mark's; without one, 1.5 s at a member that a
+        fault hits, and 10 s at any other. With authentication on, the client is root, unless it has a `user`;
+        an empty one stays anonymous.
         """
         __tracebackhide__ = True
         if member != "":
@@ -248,7 +249,12 @@ class Scenario(Verbs[Mode]):
 
     @overload
     def wait_until(
-        self: Scenario[Async], condition: Callable[[], Awaitable[T] | T], *, timeout: float = ...
+        self: Scenario[Async], condition: Callable[[], Awaitable[T]], *, timeout: float = ...
+    ) -> Coroutine[Any, Any, T]: ...
+
+    @overload
+    def wait_until(
+        self: Scenario[Async], condition: Callable[[], T], *, timeout: float = ...
     ) -> Coroutine[Any, Any, T]: ...
 
     def wait_until(self, condition: Callable[[], Any], *, timeout: float = WAIT_SECONDS) -> Any:

@@ -16,6 +16,7 @@ from gauntlet.api.errors import RpcError
 from gauntlet.checkers.registry import is_from_a_signal_handler
 from gauntlet.harness.engine.controls import Controls
 from gauntlet.harness.errors import HarnessError, ScenarioError, unknown
+from gauntlet.harness.plan import DEFAULT
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.runner.drivers import Driver
 from gauntlet.harness.targets import Target
@@ -28,9 +29,11 @@ Script = Callable[[Controls], Awaitable[None]]
 LEADER: Final = "leader"
 FOLLOWER: Final = "follower"
 WAIT_SECONDS: Final = 30.0
-LOOK_AGAIN: Final = 0.05
-# A leader has so long to confirm a read. One that is cut off uses it all up, so the first try is short.
-_CONFIRM_SECONDS: Final = (0.3, 0.6, 1.2, 2.4, 5.0)
+_LOOK_AGAIN: Final = 0.05
+_PATIENT_SECONDS: Final = 10.0
+# Seconds for a leader to confirm a read. One that is cut off uses them up, so a wait begins with few.
+_CONFIRMATION: Final = 3.0
+_FIRST_CONFIRMATION: Final = 0.3
 
 
 class _Outcome(NamedTuple, Generic[T]):
@@ -173,10 +176,25 @@ class Session:
     def by_health(self) -> list[str]:
         """Returns the members: first those that no fault hits, and last those that do not run."""
         members = self.target.members
-        hit = {name for fault in self.controls.blocks.in_force for name in fault.members}
-        return sorted(members, key=lambda name: (not members[name].running, name in hit))
+        return sorted(members, key=lambda name: (not members[name].running, self._is_hit(name)))
 
-    async def leader(self, seconds: float = _CONFIRM_SECONDS[2]) -> str | None:
+    def _is_hit(self, member: str) -> bool:
+        """Returns whether a fault names the member, or names none and so may hit any."""
+        is_gone = member not in self.target.members or not self.target.members[member].running
+        return is_gone or any(
+            member in fault.members or not fault.members for fault in self.controls.blocks.in_force
+        )
+
+    def timeout_at(self, member: str) -> float:
+        """Returns the seconds for a call that names none.
+
+        The run's timeout is short, so that a call which a fault has stopped ends soon. Other calls get more,
+        unless the user has set it, so that a busy machine does not fail the test.
+        """
+        timeout = self.controls.run.plan.timeout
+        return timeout if timeout != DEFAULT.timeout or self._is_hit(member) else _PATIENT_SECONDS
+
+    async def leader(self, seconds: float = _CONFIRMATION) -> str | None:
         """Returns the member that leads and confirms a read with a quorum within so many seconds, or None.
 
         A leader that is cut off goes on claiming to lead for a while, so its claim alone is not enough.
@@ -192,24 +210,29 @@ class Session:
         began = self.now()
         while True:
             waited = self.now() - began
-            seconds = next((each for each in _CONFIRM_SECONDS if waited < 8 * each), _CONFIRM_SECONDS[-1])
+            seconds = _FIRST_CONFIRMATION + waited / 4
             leader = await self.leader(seconds)
             if leader is not None and leader != other_than:
                 return leader
             if self.now() - began >= timeout:
                 found = f"{leader} still leads" if leader else "no leader with a quorum"
                 raise ScenarioError(f"{found} after {timeout:g} s{self.circumstances()}")
-            await asyncio.sleep(LOOK_AGAIN)
+            await asyncio.sleep(_LOOK_AGAIN)
 
     def circumstances(self) -> str:
         """Returns the faults in force, as the end of a sentence."""
         faults = self._controls.blocks.in_force if self._controls else []
         return f", with {' and '.join(fault.words() for fault in faults)}" if faults else ""
 
+    async def _choose(self, member: str) -> str:
+        return (await self.resolve(member) if member else self.by_health())[0]
+
     async def connect(self, member: str, user: str | None, password: str) -> Client:
         """Returns a new client. An empty `member` means any, and `user` None the run's own."""
-        (name,) = await self.resolve(member) if member else self.by_health()[:1]
+        name = await self._choose(member)
         client = self.controls.connect(name)
+        if not self._is_hit(name):  # a slow dial is not to count against the first call
+            await self.controls.clients.wait_for_connection(client, _PATIENT_SECONDS)
         if user:
             client.be(user, password)
         elif user is not None:
@@ -219,9 +242,10 @@ class Session:
     @asynccontextmanager
     async def borrowed(self, member: str, user: str | None, password: str) -> AsyncIterator[Client]:
         """Lends a client that makes no other call meanwhile, as the history requires."""
-        (name,) = await self.resolve(member) if member else self.by_health()[:1]
+        name = await self._choose(member)
         idle = self._idle.setdefault((name, user, password), [])
         client = idle.pop() if idle else await self.connect(name, user, password)
+        client.timeout = self.timeout_at(name)
         try:
             yield client
         finally:
