@@ -8,12 +8,8 @@
         with gauntlet_cluster.scenario() as cluster, cluster.fault("kill", "follower"):
             cluster.client().put("k", "1")
 
-settings/pytest_layers.py has the settings and their order.
-
-Nothing passes silently: a verdict that is not valid, a crash, or an unused value of the test's mark. With
-`strict-tests`, each fails its test unless the mark gauntlet_expect declares it. Tests that were written for
-earlier releases have to keep passing, so without that setting each is a warning that no filter makes an
-error. Only a verdict that the test never read (unseen.py), or that a rerun replaced, is an ordinary warning.
+settings/pytest_layers.py has the settings and their order, and plugin/strictness.py says when a test
+fails although its own code has passed.
 
 pytest loads this file in every session of everybody who has Gauntlet installed, so next to nothing is
 imported before there is a mark or a fixture is used. It also keeps to what pytest 6.2 has: no stash, and
@@ -24,13 +20,14 @@ from __future__ import annotations
 
 import signal
 import threading
-import warnings
 from collections.abc import Generator, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from gauntlet.harness.runner.unseen import Entry, Ledger, watch
+from gauntlet.harness.runner.unseen import Ledger, watch
+from gauntlet.harness.runner.unseen import SilentPassWarning as SilentPassWarning
+from gauntlet.harness.runner.unseen import UnseenVerdictWarning as UnseenVerdictWarning
 from gauntlet.harness.settings.pytest_options import add_options, expected_verdicts, may_name_a_store, setting
 
 if TYPE_CHECKING:
@@ -43,7 +40,6 @@ if TYPE_CHECKING:
 
 _MODULE_FIXTURE = "gauntlet_module_cluster"
 _FIXTURES = {"gauntlet_run", "gauntlet_shared_run", "gauntlet_cluster", "gauntlet_campaign", _MODULE_FIXTURE}
-_DECLARE = '@pytest.mark.gauntlet_expect("{}") declares it as expected'
 
 # Attributes of an item, of a module or of the session.
 _PASSED, _FAILED, _XFAILED = "gauntlet_passed", "gauntlet_failed", "gauntlet_xfailed"
@@ -51,14 +47,6 @@ _LEDGER, _SHARED_LEDGERS, _REPLACED = "gauntlet_ledger", "gauntlet_shared_ledger
 _ATTEMPT, _MODULE, _UNUSED = "gauntlet_attempt", "gauntlet_module", "gauntlet_unused"
 # Attributes that the report of a teardown gets too. pytest-xdist sends them along.
 _IGNORED, _CAMPAIGN, _LISTED = "gauntlet_ignored", "gauntlet_campaign_result", "gauntlet_listed"
-
-
-class UnseenVerdictWarning(UserWarning):
-    """A test has passed although a verdict was not valid."""
-
-
-class SilentPassWarning(UserWarning):
-    """A test has passed that `strict-tests` would fail."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -201,7 +189,8 @@ def gauntlet_campaign(request: pytest.FixtureRequest) -> Findings:
     from gauntlet.harness.hunt.simulate import campaign
     from gauntlet.harness.plan import SIMULATED
     from gauntlet.harness.settings.project import simulated_store
-    from gauntlet.harness.settings.pytest_layers import for_campaign
+    from gauntlet.harness.settings.pytest_layers import OF_THE_RUNS_MARK, for_campaign
+    from gauntlet.harness.settings.resolve import Resolved
     from gauntlet.harness.testing import plan_values
 
     mark = request.node.get_closest_marker("gauntlet_seeds")
@@ -216,6 +205,9 @@ def gauntlet_campaign(request: pytest.FixtureRequest) -> Findings:
         plan = SIMULATED.changed(plan_values(values))
         resolved.note_unused(plan)
         _note_ignored(request.node, resolved.notes())
+        if any(own.name == "gauntlet" for own in request.node.own_markers):
+            unread = [(given, why) for given, why in resolved.passed_over if given.place == OF_THE_RUNS_MARK]
+            vars(request.node).setdefault(_UNUSED, []).extend(Resolved(passed_over=unread).notes())
         return campaign(plan, range(first, first + count), say=print)
 
     found = seeds(*mark.args, **mark.kwargs)
@@ -388,31 +380,11 @@ class _AfterTheTest:
         entries = [entry for ledger in ledgers for entry in ledger.entries]
         unused = _unused(item, attempt)
         crash = attempt.look_for_crash() if attempt else ""
-        expected = expected_verdicts(item)
-        if not (entries or unused or crash or expected):
-            return
-        from gauntlet.harness.errors import RunFailed
-        from gauntlet.harness.settings.pytest_layers import is_strict
+        if entries or unused or crash or expected_verdicts(item):
+            from gauntlet.harness.plugin import strictness
 
-        _note_ignored(item, unused)
-        fails = is_strict(item.config)
-        _declare(item, entries)
-        for entry in entries:
-            if (fails or expected) and not entry.declared:
-                entry.result.check()
-                raise RunFailed(f"{entry.summary}; {_DECLARE.format(entry.verdict)}")
-        if crash and "invalid" not in expected:
-            if fails or expected:
-                raise RunFailed(crash)
-            _warn(item, crash)
-        if expected and "valid" not in expected and not (entries or crash):
-            pytest.fail(
-                f"the test expects {' or '.join(expected).upper()}, and had no such verdict", pytrace=False
-            )
-        if unused and fails:
-            pytest.fail("\n".join(unused), pytrace=False)
-        for sentence in unused:
-            _warn(item, sentence)
+            _note_ignored(item, unused)
+            strictness.after_call(item, entries, crash, unused)
 
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)
     def pytest_runtest_makereport(
@@ -435,61 +407,24 @@ def _unused(item: pytest.Item, attempt: Attempt | None) -> list[str]:
     if _MODULE_FIXTURE in getattr(item, "fixturenames", ()):
         unused += vars(item.getparent(pytest.Module)).get(_UNUSED, ())
     marks = {mark.name: mark for mark in item.own_markers}
-    if "gauntlet" in marks and attempt is None:
+    if "gauntlet" in marks and marks["gauntlet"].kwargs and attempt is None and _CAMPAIGN not in vars(item):
         names = ", ".join(marks["gauntlet"].kwargs)
-        if _CAMPAIGN in vars(item):
-            unused.append(
-                f"passed over {names} of the mark gauntlet: that does not apply to gauntlet_campaign"
-            )
-        elif names:
-            unused.append(f"passed over {names} of the mark gauntlet: the test uses no fixture that reads it")
+        unused.append(f"passed over {names} of the mark gauntlet: the test uses no fixture that reads it")
     if "gauntlet_seeds" in marks and _CAMPAIGN not in vars(item):
         unused.append("passed over the mark gauntlet_seeds: the test does not use gauntlet_campaign")
     return unused
-
-
-def _declare(item: pytest.Item, entries: list[Entry]) -> None:
-    for entry in entries:
-        if entry.verdict in expected_verdicts(item):
-            entry.declared = True
-
-
-def _warn(item: pytest.Item, sentence: str) -> None:
-    """Shows a warning also where a filter would make it an error."""
-    warning = SilentPassWarning(sentence)
-    try:
-        item.warn(warning)
-    except SilentPassWarning:
-        file, line, _ = item.reportinfo()
-        message = warnings.WarningMessage(warning, SilentPassWarning, str(file), (line or 0) + 1)
-        arguments = {"warning_message": message, "when": "runtest", "nodeid": item.nodeid, "location": None}
-        item.ihook.pytest_warning_recorded.call_historic(kwargs=arguments)
 
 
 @pytest.hookimpl(trylast=True)
 def pytest_runtest_teardown(item: pytest.Item) -> None:
     """After the fixtures, which may check the result too. A rerun uses the same item again."""
     entries = [entry for each in (item, item.session) for entry in vars(each).pop(_LEDGER, Ledger()).entries]
-    _declare(item, entries)
-    entries = [entry for entry in entries if not entry.declared]
     replaced = vars(item).setdefault(_REPLACED, [])
-    problems = [f"{entry.summary}: the test never read this verdict" for entry in entries if not entry.seen]
-    problems += [f"{summary}: a rerun replaced this verdict, but it is not flakiness" for summary in replaced]
-    failed, xfailed = vars(item).pop(_FAILED, False), vars(item).pop(_XFAILED, False)
-    replaced += [entry.summary for entry in entries if failed or not entry.seen]
-    undeclared = [f"{entry.summary}; {_DECLARE.format(entry.verdict)}" for entry in entries if entry.seen]
-    if xfailed:
-        undeclared = []
-    if failed or not (problems or undeclared):
-        return
-    from gauntlet.harness.settings.pytest_layers import fails_unseen, is_strict
+    has_failed, is_xfailed = vars(item).pop(_FAILED, False), vars(item).pop(_XFAILED, False)
+    if entries or replaced:
+        from gauntlet.harness.plugin import strictness
 
-    if is_strict(item.config) or (problems and fails_unseen(item.config)):
-        pytest.fail("\n".join([*problems, *undeclared]), pytrace=False)
-    for sentence in undeclared:
-        _warn(item, f"the test passed with {sentence}")
-    for problem in problems:
-        item.warn(UnseenVerdictWarning(problem))
+        strictness.after_teardown(item, entries, replaced, has_failed, is_xfailed)
 
 
 @pytest.hookimpl(hookwrapper=True, trylast=True)

@@ -105,6 +105,8 @@ class _TestObserver(Observer):
 def plan_values(given: Mapping[str, Any]) -> dict[str, Any]:
     """For `Plan.changed`. Tests give workload, faults and checks as a name, a class or a list of both."""
     values = dict(given)
+    if isinstance(given.get("phases"), list | tuple):
+        raise PlanError("phases is the path of a plan file; to write faults in the test, use scenario()")
     if given.get("application") or given.get("standing"):
         values = for_applications(given) | values
     for field_name in values.keys() & {"workload", "faults", "checks"}:
@@ -207,8 +209,8 @@ class ClusterUnderTest:
     endpoints: member -> HOST:PORT through the links that faults break.
     direct_endpoints: the same members past them.
     runs: where the directories of runs go; may be changed between two of them.
-    The members' data goes at the end, unless a run was not valid, the `with` ends in an error, or the plan
-    keeps it.
+    The members' data goes at the end, unless a run was not valid, a member crashed, the `with` ends in an
+    error, or the plan keeps it.
     """
 
     def __init__(self, settings: Settings, parent: Path) -> None:
@@ -254,6 +256,8 @@ class ClusterUnderTest:
     def up(self, **changes: Unpack[RunOptions]) -> Standing:
         """`gauntlet up` for the time of a `with` or `async with` block: faults are injected, and the requests
         of your own clients are recorded and checked. Named values as for `run`."""
+        if self.target.spec.features.virtual_time:
+            raise NotPossible(f"{why_no_relay(self.settings.plan)}, or scenario() with its own client")
         return Standing(self, self._prepare({**changes, "standing": True}))
 
     def scenario(self, **changes: Unpack[ScenarioOptions]) -> Scenario[Sync]:
@@ -314,6 +318,8 @@ class ClusterUnderTest:
 
     def crash(self) -> MemberDied | None:
         """Returns the error that describes a member's crash, if one has ended without being told to."""
+        if self._runner.closed:
+            return None
         self.call(asyncio.sleep(_NOTICE_SECONDS))
         try:
             self.target.check()
@@ -378,8 +384,14 @@ class ClusterUnderTest:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        self._close()
         valid = all(result.verdict is Verdict.VALID for result in self.results)
+        try:
+            # Under the pytest plugin, the test has been told.
+            if valid and error is None and self.settings.owner is None and (crash := self.crash()):
+                logging.getLogger(__name__).warning("%s; its log is in %s", crash, self.directory)
+                valid = False
+        finally:
+            self._close()
         if error is None and valid and not self.settings.plan.keep_data:
             remove_data(self.target.options.directory)
 

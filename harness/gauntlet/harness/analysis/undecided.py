@@ -27,9 +27,10 @@ def why_undecided(
     if cluster.members.not_undone:  # which explains whatever else is unknown
         return Undecided(f"the schedule of faults broke off: {cluster.members.faults_broke_off}")
     if unused:
-        return Undecided(
-            "no application was recorded", ["a client that sends requests to $ETCDCTL_ENDPOINTS"]
-        )
+        advice = ["a client that sends requests to $ETCDCTL_ENDPOINTS"]
+        if plan.standing and plan.workload != NO_WORKLOAD:
+            advice.append("in a test that has no client of its own, scenario() in place of up()")
+        return Undecided("no application was recorded", advice)
     unknown = {check.name: check for check in checks if check.verdict is Verdict.UNKNOWN}
     if (guard := unknown.get("guard")) is not None:
         advice = [

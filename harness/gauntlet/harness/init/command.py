@@ -18,8 +18,8 @@ from gauntlet.harness.settings.config import FILE, Config, read_config
 from gauntlet.harness.settings.options import Options
 from gauntlet.harness.settings.project import (
     FAIL_UNSEEN,
-    STRICT_TESTS,
     STORE,
+    STRICT_TESTS,
     SUITE,
     project_layers,
     store_of,

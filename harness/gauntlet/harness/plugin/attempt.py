@@ -10,10 +10,12 @@ import datetime
 import os
 import re
 from dataclasses import replace
+from itertools import islice
 from pathlib import Path
 from typing import Final
 
 import pytest
+from gauntlet.harness.analysis.member_logs import findings
 from gauntlet.harness.errors import RunFailed
 from gauntlet.harness.plan import Plan, describe_target
 from gauntlet.harness.plugin import repeat
@@ -27,6 +29,7 @@ from gauntlet.harness.run import LAST_WORDS, RunResult
 from gauntlet.harness.settings.pytest_layers import for_test, is_strict, out_folder
 from gauntlet.harness.settings.pytest_options import expected_verdicts
 from gauntlet.harness.settings.resolve import Resolved, Source
+from gauntlet.harness.targets import Target
 from gauntlet.harness.testing import OF_THE_CLUSTER, ClusterUnderTest, Settings, cluster_directory
 from gauntlet.harness.text.redaction import redact
 from porcupine.search import Verdict
@@ -157,7 +160,7 @@ class Attempt:
         self._has_looked_for_crash = True
         is_reported = any(members_of(result.directory).died for result in self.cluster.results)
         if not (is_reported or self._is_crash_reported) and (error := self.cluster.crash()):
-            last_words = error.detail.expandtabs().splitlines()[-LAST_WORDS:]
+            last_words = _panics(self.cluster.target) or error.detail.expandtabs().splitlines()[-LAST_WORDS:]
             self.crash = "\n".join([f"{error}, and the test did not stop it", *last_words])
         return self.crash
 
@@ -283,6 +286,16 @@ class Attempt:
             logs=os.path.relpath(self.cluster.target.options.directory, home) if self.cluster else "",
         )
         return write_test(home, record)
+
+
+def _panics(target: Target) -> list[str]:
+    """Returns the first panic or fatal error of each member's log, in a line."""
+    target.write_logs()
+    found = []
+    for log in sorted(target.options.directory.glob("*.log")):
+        with log.open(encoding="utf-8", errors="replace") as lines:
+            found += [redact(finding.text) for finding in islice(findings(log.stem, lines), 1)]
+    return found
 
 
 def settings_of(resolved: Resolved, seeds: Seeds, keep_data: bool = True) -> Settings:

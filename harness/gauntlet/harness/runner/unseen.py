@@ -23,6 +23,14 @@ _VERDICTS: Final = frozenset(
 )
 
 
+class UnseenVerdictWarning(UserWarning):
+    """A test has passed although a verdict was not valid."""
+
+
+class SilentPassWarning(UserWarning):
+    """A test has passed that `strict-tests` would fail."""
+
+
 @dataclass(eq=False)
 class Entry:
     """`summary`: the verdict, and where to look. `declared`: whether a test has expected this verdict."""

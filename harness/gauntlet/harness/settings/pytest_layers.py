@@ -46,6 +46,7 @@ from gauntlet.harness.settings.resolve import Resolved, Setting, Source, from_co
 
 Node = pytest.Item | pytest.Collector
 
+OF_THE_RUNS_MARK: Final = "of the mark gauntlet"  # as a campaign calls it, which has a mark of its own
 _OF_A_MARK: Final = "of a mark"
 _FOR_CONFORMANCE: Final = (*names_in(Scope.STORE, Scope.LIMIT, Scope.PERMISSION), "toxiproxy", "seed")
 
@@ -73,7 +74,7 @@ def for_campaign(item: pytest.Item, values: Mapping[str, Any]) -> Resolved:
     config = item.config
     for_runs = [*_ini_layer(config, None), *_typed_layer(config, None)]
     for mark in _marks(item):
-        for_runs += from_code(mark, "of the mark gauntlet")
+        for_runs += from_code(mark, OF_THE_RUNS_MARK)
     unread = [replace(given, unread="that does not apply to gauntlet_campaign") for given in for_runs]
     unread += [*target_variable(), *_unread_files(item)]
     resolved = resolve([*project_layers(project_table(config)), unread, from_code(values, _OF_A_MARK)])
