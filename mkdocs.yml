@@ -78,6 +78,7 @@ nav:
 
   - Test:
       - test/test-a-cluster-in-ci.md
+      - test/write-a-scenario.md
       - test/validate-a-running-cluster.md
       - test/test-a-service.md
       - test/test-your-store.md
@@ -115,6 +116,7 @@ nav:
       - Python API:
           - reference/python/index.md
           - reference/python/testing.md
+          - reference/python/scenarios.md
           - reference/python/simulation.md
           - reference/python/workloads.md
           - reference/python/faults.md

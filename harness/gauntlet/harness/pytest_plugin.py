@@ -69,7 +69,10 @@ def pytest_configure(config: pytest.Config) -> None:
         'gauntlet_expect(verdict, ...): the test has to get one of these verdicts, "invalid" or "unknown";'
         ' with "valid" among them, it may get neither',
     )
-    config.pluginmanager.register(_AfterTheTest(config), "gauntlet-after-the-test")
+
+
+def pytest_sessionstart(session: pytest.Session) -> None:
+    session.config.pluginmanager.register(_AfterTheTest(session.config))
 
 
 def pytest_report_header(config: pytest.Config) -> list[str]:

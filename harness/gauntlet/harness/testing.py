@@ -30,7 +30,7 @@ from typing import Any, Self, TypeVar, Unpack
 
 from gauntlet.harness.application.process import ENDPOINTS
 from gauntlet.harness.engine.clients import turn_auth_off, turn_auth_on_unrecorded
-from gauntlet.harness.engine.controls import Controls
+from gauntlet.harness.engine.controls import Script
 from gauntlet.harness.engine.observer import Observer, Stop
 from gauntlet.harness.engine.prepare import PreparedRun, prepare, standing_target, why_no_relay
 from gauntlet.harness.errors import HarnessError, RunFailed
@@ -53,7 +53,6 @@ from gauntlet.harness.runner.owner import Owner
 from gauntlet.harness.runner.soak import NewLogs, Soak
 from gauntlet.harness.runner.unseen import note_seen, watch
 from gauntlet.harness.scenario.scenario import Scenario
-from gauntlet.harness.scenario.session import Script
 from gauntlet.harness.scenario.verbs import Sync
 from gauntlet.harness.settings.option import Scope
 from gauntlet.harness.settings.options import OPTIONS, names_in
@@ -297,11 +296,13 @@ class ClusterUnderTest:
         assert driver is not None
         driver.close()
 
-    def _prepare(self, changes: Mapping[str, Any]) -> PreparedRun:
+    def _prepare(self, changes: Mapping[str, Any], is_scenario: bool = False) -> PreparedRun:
         self._require_idle()
         fixed = OF_THE_CLUSTER & set(changes)
         if fixed:
             raise PlanError(f"{min(fixed)} cannot change while the cluster stands: set it in the test's mark")
+        if "scripted" in changes and not is_scenario:
+            raise PlanError("scripted is no argument: use scenario()")
         self._follow_membership()
         return self._plan_run(changes)
 
@@ -315,21 +316,6 @@ class ClusterUnderTest:
             plan = replace(plan, prefix=f"{plan.prefix}/{self._runs_begun + 1}")
         with without_members_down(self.target):
             return prepare(plan, self.target)
-
-    def crash(self) -> MemberDied | None:
-        """Returns the error that describes a member's crash, if one has ended without being told to."""
-        if self._runner.closed:
-            return None
-        self.call(asyncio.sleep(_NOTICE_SECONDS))
-        try:
-            self.target.check()
-        except MemberDied:
-            self._follow_membership()  # a member that the test has removed ends by itself
-            try:
-                self.target.check()
-            except MemberDied as error:
-                return error
-        return None
 
     def _conclude(self, directory: RunDirectory) -> RunResult:
         result = _conclude_for(self.settings.owner, directory)
@@ -348,7 +334,9 @@ class ClusterUnderTest:
             return await self._driver.acall(work)
         return await self._runner.awaiting(lambda: self.call(work))
 
-    async def _record(self, prepared: PreparedRun, observer: Observer, stop: Stop) -> RunDirectory:
+    async def _record(
+        self, prepared: PreparedRun, observer: Observer, stop: Stop, script: Script | None = None
+    ) -> RunDirectory:
         if self._auth_is_on:
             await turn_auth_off(self.target)
         self._auth_is_on = prepared.plan.auth or any(kind.needs_auth for kind in prepared.workloads)
@@ -356,7 +344,7 @@ class ClusterUnderTest:
         path = _directory_for(self.settings.owner, prepared.plan, self.runs)
         with without_members_down(self.target) as down, recording(prepared, path) as directory:
             prepared = replace(prepared, absent=down)
-            await Soak(prepared, directory, observer, stop, self._logs).run()
+            await Soak(prepared, directory, observer, stop, self._logs, script=script).run()
         return directory
 
     def assert_valid(self) -> None:
@@ -387,7 +375,7 @@ class ClusterUnderTest:
         valid = all(result.verdict is Verdict.VALID for result in self.results)
         try:
             # Under the pytest plugin, the test has been told.
-            if valid and error is None and self.settings.owner is None and (crash := self.crash()):
+            if valid and error is None and self.settings.owner is None and (crash := crash_of(self)):
                 logging.getLogger(__name__).warning("%s; its log is in %s", crash, self.directory)
                 valid = False
         finally:
@@ -413,6 +401,24 @@ class ClusterUnderTest:
         finally:
             self._runner.close()
             redact_logs(self.target.options.directory.glob("*.log"))
+
+
+def crash_of(cluster: ClusterUnderTest) -> MemberDied | None:
+    """Returns the error that describes a member's crash, if one has ended without being told to."""
+    if cluster._runner.closed:
+        return None
+    cluster.call(asyncio.sleep(_NOTICE_SECONDS))
+    if _death_in(cluster.target):
+        cluster._follow_membership()  # a member that the test has removed ends by itself
+    return _death_in(cluster.target)
+
+
+def _death_in(target: Target) -> MemberDied | None:
+    try:
+        target.check()
+    except MemberDied as error:
+        return error
+    return None
 
 
 class _Announcement(_TestObserver):
@@ -496,27 +502,19 @@ class Standing:
         await shielded(asyncio.to_thread(self.__exit__, *why))
 
 
-class _ScriptFollower(_TestObserver):
-    def __init__(self, script: Script) -> None:
-        self._script = script
-
-    async def follow_script(self, controls: Controls) -> None:
-        await self._script(controls)
-
-
 class _ScenarioHost:
     """What one scenario needs of its cluster."""
 
     def __init__(self, cluster: ClusterUnderTest, changes: Mapping[str, Any]) -> None:
         self._cluster = cluster
-        self._first: PreparedRun | None = cluster._prepare(changes)
+        self._first: PreparedRun | None = cluster._prepare(changes, is_scenario=True)
         self.target, self.plan, self.folder = cluster.target, self._first.plan, cluster.runs.parent
         self._changes = {**changes, "seed": self.plan.seed}  # for the runs after a restore
         self.take_loop, self.give_loop_back = cluster._take_loop, cluster._give_loop_back
 
     async def record(self, script: Script) -> RunDirectory:
         prepared, self._first = self._first or self._cluster._plan_run(self._changes), None
-        return await self._cluster._record(prepared, _ScriptFollower(script), Stop())
+        return await self._cluster._record(prepared, _TestObserver(), Stop(), script)
 
     def conclude(self, directory: RunDirectory) -> RunResult:
         return self._cluster._conclude(directory)
@@ -565,7 +563,7 @@ class SharedCluster:
             cluster = self._cluster(plan)
             cluster.runs, cluster.settings = parent, replace(cluster.settings, owner=settings.owner)
             own = {name: value for name, value in plan.to_json().items() if name not in OF_THE_CLUSTER}
-            del own["prefix"]
+            del own["prefix"], own["scripted"]
             result = cluster.run(**own)
         except BaseException:
             self.close()

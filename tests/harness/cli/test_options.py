@@ -20,7 +20,8 @@ def parsed(line):
 
 def test_defaults_are_those_of_the_plan():
     names = {field.name for field in fields(Plan)} - {"seed"}
-    assert Plan(**{name: parsed("run")[name] for name in names - {"standing", "default_duration"}}) == DEFAULT
+    without_a_flag = {"standing", "default_duration", "scripted"}
+    assert Plan(**{name: parsed("run")[name] for name in names - without_a_flag}) == DEFAULT
     simulated = {name: value for name, value in parsed("simulate").items() if name in names}
     assert Plan(**simulated) == SIMULATED
     assert not any(parsed("hunt").values())

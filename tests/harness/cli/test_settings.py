@@ -90,7 +90,7 @@ def test_faults_replace_a_plan_in_python_too():
     [
         *("nodes = true", "nodes = 3.7", "rate = true", "duration = true", "seed = [1]", "tls = 2"),
         *('env = {A = "b"}', "flag = [1]", "target = 3.7", "store = true", "prefix = 2026-01-01"),
-        *('prefix = ["a", "b"]', "fail-unseen = 3"),
+        *('prefix = ["a", "b"]', "fail-unseen = 3", "strict-tests = 3"),
     ],
 )
 def test_a_value_of_the_wrong_type_is_an_error_that_names_its_key(line, capsys):
@@ -173,7 +173,7 @@ def test_an_empty_store_is_not_the_default_one(command, capsys):
 
 def test_the_keys_are_the_options_of_a_run():
     options = {param.opts[-1][2:] for param in run_command.run.params if param.expose_value}
-    assert {*KEYS} == {*options, "store", "fail-unseen"}
+    assert {*KEYS} == {*options, "store", "fail-unseen", "strict-tests"}
 
 
 def test_a_folder_with_defaults_of_its_own_keeps_the_store(planned, monkeypatch):
@@ -249,7 +249,7 @@ def test_init_adds_the_store_and_keeps_the_rest_of_the_file(before):
     assert [line for line in after.splitlines() if line in before.splitlines() and line] == [
         line for line in before.splitlines() if line
     ]
-    assert tomllib.loads(after)["tool"]["gauntlet"].items() >= {"store": target, "fail-unseen": True}.items()
+    assert tomllib.loads(after)["tool"]["gauntlet"].items() >= {"store": target, "strict-tests": True}.items()
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from gauntlet.harness.cli import call
 from gauntlet.harness.engine.needs import needs_of_fault, needs_of_workload
 from gauntlet.harness.engine.prepare import prepare, standing_target
 from gauntlet.harness.faults import known_faults
-from gauntlet.harness.plan import NotPossible, Plan
+from gauntlet.harness.plan import Plan
 from gauntlet.harness.provision.cluster import lacks, provide
 from gauntlet.harness.provision.needs import Needs
 from gauntlet.harness.settings.options import Options
@@ -66,18 +66,9 @@ def test_a_needed_flag_does_not_collide_with_the_users_variable():
 
 
 @pytest.mark.parametrize("changes", [{"faults": "grow,kill"}, {"workload": "membership"}])
-def test_a_running_cluster_without_spares_refuses_before_the_load(changes):
+def test_a_running_cluster_always_has_spares(changes):
     plan = Plan("simulated", workload="register", faults="none", duration=30)
-    with pytest.raises(NotPossible, match="needs 2 spare members: the cluster was started without"):
-        prepare(plan.changed(changes), standing_target(plan, Path()))
-    assert not prepare(plan.changed(changes), standing_target(plan.changed(changes), Path())).unmet
-
-
-@pytest.mark.parametrize("changes", [{"faults": "admin"}, {"faults": "grow", "allow_missing_faults": True}])
-def test_a_fault_that_may_be_missing_is_only_named(changes):
-    plan = Plan("simulated", workload="register", faults="none", duration=100)
-    unmet = prepare(plan.changed(changes), standing_target(plan, Path())).unmet
-    assert any(need.sentence.startswith("the fault grow needs 2 spare members") for need in unmet)
+    assert not prepare(plan.changed(changes), standing_target(plan, Path())).unmet
 
 
 def test_a_users_flags_on_a_running_cluster_give_a_warning(tmp_path):
@@ -126,7 +117,7 @@ def test_the_users_config_file_wins_over_a_needed_flag(tmp_path):
 
 
 class NeedsSpares(Register):
-    spares = 1
+    spares = 3
     needs = ("Cluster/MemberAdd",)
 
 
@@ -134,7 +125,7 @@ def test_an_inconclusive_run_points_to_what_the_cluster_lacked(tmp_path):
     with ClusterUnderTest(Settings.of(SMALL), tmp_path) as cluster, pytest.warns(UserWarning, match="spare"):
         result = cluster.run(workload=NeedsSpares)
     assert result.verdict == "unknown"
-    assert "needs 1 spare member" in result.record.undecided.advice[0]
+    assert "needs 3 spare members" in result.record.undecided.advice[0]
 
 
 @pytest.mark.integration

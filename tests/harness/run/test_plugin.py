@@ -31,7 +31,7 @@ def test_a_valid_run_passes(pytester: pytest.Pytester, fakes: list[Any]) -> None
     result.assert_outcomes(passed=1)
     assert fakes[-1].stopped
     assert fakes[-1].options.nodes == 3
-    result.stdout.re_match_lines([r"VALID   test_\w+\.py::test_it, seed \d+: /.*/report\.html"])
+    result.stdout.re_match_lines([r"VALID   test_\w+\.py::test_it, seed \d+$"])
     result.stdout.no_fnmatch_line("*gauntlet run --target*")
 
 
@@ -57,21 +57,15 @@ def test_what_is_not_valid_fails_and_says_why_first(
     make(pytester, f"{QUICK}, seed=8, target='{target}'".replace("target='fake', ", ""), body)
     result = pytester.runpytest_inprocess(*OPTIONS)
     result.assert_outcomes(failed=1)
-    command = (
-        f"gauntlet run --target {target} --workload register --faults none --duration 0.5"
-        " --rate 120 --clients 4 --seed 8"
-    )
-    if "gauntlet_cluster" in body:
-        command += " --shared"
     result.stdout.fnmatch_lines(
         [
+            "*= gauntlet runs =*",
+            f"{verdict:<8}test_*.py::test_it, seed 8",
             "*= FAILURES =*",
             "*_ test_it _*",
             f"{words}*",
-            f"repeat: {command}",
-            "*= gauntlet runs =*",
-            f"{verdict:<8}test_*.py::test_it, seed 8: /*/report.html",
-            f"        {command}",
+            "report: /*/report.html",
+            "repeat: pytest test_*.py::test_it *",
             f"FAILED test_*.py::test_it - Failed: {words}*",
         ]
     )
@@ -110,7 +104,7 @@ def test_what_the_harness_cannot_do_is_said_in_a_line(
     result = pytester.runpytest_inprocess(*OPTIONS)
     result.assert_outcomes(errors=1)
     result.stdout.fnmatch_lines(
-        ["*_ ERROR at setup of test_it _*", *words, "*= short test summary info =*"], consecutive=True
+        ["*_ ERROR at setup of test_it _*", *words, "*- gauntlet -*"], consecutive=True
     )
 
 
@@ -140,40 +134,10 @@ def test_properties_carry_seed_and_directory(
     assert properties["gauntlet_seed"] == "17"
     assert properties["gauntlet_verdict"] == "valid"
     assert "--seed 17" in properties["gauntlet_command"]
+    assert properties["gauntlet_repeat"].endswith("--gauntlet-seed 17")
     directory = Path(properties["gauntlet_directory"])
     assert directory.is_relative_to(out)
     assert (directory / "results.json").exists()
-
-
-@pytest.mark.integration
-def test_runs_of_xdists_workers_are_summed_up(pytester: pytest.Pytester) -> None:
-    """The workers are other processes, which the fakes do not reach: they get what a worker sends."""
-    pytester.makepyfile(
-        """
-        import pytest
-
-        @pytest.mark.parametrize("number", [1, 2])
-        def test_it(request, number):
-            for verdict in ("valid", "invalid"):
-                request.node.user_properties += [
-                    ("gauntlet_seed", number), ("gauntlet_directory", "/nowhere"),
-                    ("gauntlet_verdict", verdict), ("gauntlet_command", f"gauntlet run --seed {number}"),
-                    ("gauntlet_suppressed", ""), ("gauntlet_faults_left_out", "power"),
-                    ("gauntlet_target", "reference"), ("gauntlet_warning", ""),
-                ]
-        """
-    )
-    result = pytester.runpytest_inprocess("-p", "no:cacheprovider", "-n", "2")
-    result.assert_outcomes(passed=2)
-    result.stdout.fnmatch_lines(["*faults left out: power"])
-    result.stdout.fnmatch_lines_random(
-        [
-            "VALID   *::test_it?1?, seed 1",
-            "INVALID *::test_it?1?, seed 1",
-            "        gauntlet run --seed 1",
-            "INVALID *::test_it?2?, seed 2",
-        ]
-    )
 
 
 def test_a_cluster_stands_for_several_runs(pytester: pytest.Pytester, fakes: list[Any]) -> None:

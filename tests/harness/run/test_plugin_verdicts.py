@@ -101,7 +101,9 @@ def plain(result):
 
 def test_reading_one_verdict_is_not_reading_another(pytester, fakes):
     body = "gauntlet_cluster.run(); assert gauntlet_cluster.run().verdict == 'invalid'"
-    run(pytester, "gauntlet_cluster", body).assert_outcomes(passed=1, warnings=1)
+    result = run(pytester, "gauntlet_cluster", body)
+    result.assert_outcomes(passed=1)
+    assert result.stdout.str().count("UnseenVerdictWarning") == 1
 
 
 @pytest.mark.parametrize(
@@ -143,7 +145,7 @@ def test_init_makes_it_a_failure(pytester, fakes):
     assert call(["init", "--install-from", "."]) == 0
     result = run(pytester, "gauntlet_run", "gauntlet_run.check", "--ignore", "chaos")
     assert result.ret == pytest.ExitCode.TESTS_FAILED
-    result.stdout.fnmatch_lines(["INVALID on fake:stale*: the test never read this verdict"])
+    result.stdout.fnmatch_lines(["stale answer: *", '*add @pytest.mark.gauntlet_expect("invalid")*'])
 
 
 @pytest.mark.parametrize("fails", [False, True])
@@ -158,7 +160,8 @@ def test_a_rerun_does_not_hide_a_violation(pytester, fakes, fails):
 def test_the_summary_lists_each_attempt_once_with_its_target(pytester, fakes):
     result = run(pytester, "gauntlet_run", "gauntlet_run.check()", "--reruns", "1")
     summary = result.stdout.str().partition("gauntlet runs")[2]
-    assert summary.count("\nINVALID ") == summary.count("        target: fake:stale") == 2
+    assert summary.count("\nINVALID ") == 2
+    assert "\ntarget: fake:stale" in summary
 
 
 @pytest.mark.integration

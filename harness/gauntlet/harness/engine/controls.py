@@ -61,6 +61,10 @@ class Controls:
                 await client.insist("KV/Txn", request)
 
 
+Script = Callable[[Controls], Awaitable[None]]
+"""Takes the place of the schedule in a scripted run. The load lasts until it returns."""
+
+
 async def _wait_until(condition: Callable[[], bool], seconds: float) -> None:
     now = asyncio.get_running_loop().time
     deadline = now() + seconds

@@ -5,14 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from gauntlet.harness.engine.fault_choice import named_faults
 from gauntlet.harness.engine.stimuli import faults_named
 from gauntlet.harness.faults import parse_faults
 from gauntlet.harness.faults.disaster import Disaster
 from gauntlet.harness.faults.fault import Fault
 from gauntlet.harness.faults.machine import Crowd, TornFile
 from gauntlet.harness.faults.recovery import SnapshotRecovery
-from gauntlet.harness.plan import DEFAULT, FaultUnavailable, NotPossible, Plan
+from gauntlet.harness.plan import DEFAULT, Plan
 from gauntlet.harness.provision.cluster import lacks
 from gauntlet.harness.provision.needs import ALL_LINKS, Needs
 from gauntlet.harness.targets.base import NETWORK, PACKETS, PEER_NETWORK, PEER_PACKETS, Target
@@ -22,7 +21,6 @@ from gauntlet.workloads.registry import BUILT_IN
 from gauntlet.workloads.workload import Swarm, Workload
 
 GROWN: Final = 5  # members, where a workload or a fault adds some
-_REMEDY: Final = "name it in the test's mark, or in the settings that start the cluster"
 
 
 class UnmetNeed(NamedTuple):
@@ -80,32 +78,15 @@ def _needs_of_any_seed(plan: Plan) -> Needs:
 def unmet_needs(
     plan: Plan, target: Target, workloads: Sequence[type[Workload]], faults: Sequence[type[Fault]]
 ) -> Iterator[UnmetNeed]:
-    """Yields what the run has to do without.
-
-    Raises NotPossible where a running cluster has no spare members for a built-in workload or a named
-    built-in fault, because those would do nothing.
-    """
+    """Yields what the run has to do without."""
     for workload in dict.fromkeys(workloads):
-        needs = needs_of_workload(workload, plan.seed)
-        if lacking := lacks(target, needs):
+        if lacking := lacks(target, needs_of_workload(workload, plan.seed)):
             sentence = redact(f"the workload {workload.name()} {lacking}")
-            if workload in BUILT_IN and _started_without_spares(target, needs):
-                raise NotPossible(f"{sentence}; {_REMEDY}")
             declared = workload.spares or not workload.flags.__module__.startswith("gauntlet.workloads.")
             yield UnmetNeed(sentence, bool(declared) and workload not in BUILT_IN)
     for fault in dict.fromkeys(faults):
-        needs = needs_of_fault(fault)
-        if lacking := lacks(target, needs):
-            sentence = redact(f"the fault {fault.name()} {lacking}")
-            is_named = plan.phases or plan.episodes or fault.name() in named_faults(plan)
-            is_required = is_named and _is_built_in(fault) and not plan.allow_missing_faults
-            if is_required and _started_without_spares(target, needs):
-                raise FaultUnavailable(f"{sentence}; {_REMEDY}")
-            yield UnmetNeed(sentence, not _is_built_in(fault))
-
-
-def _started_without_spares(target: Target, needs: Needs) -> bool:
-    return target.spec.features.managed and target.options.spares < needs.spares
+        if lacking := lacks(target, needs_of_fault(fault)):
+            yield UnmetNeed(redact(f"the fault {fault.name()} {lacking}"), not _is_built_in(fault))
 
 
 def _is_built_in(fault: type[Fault]) -> bool:

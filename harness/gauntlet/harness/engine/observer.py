@@ -14,7 +14,6 @@ from gauntlet.harness.plan import Plan
 from gauntlet.harness.tools.tasks import ended
 
 if TYPE_CHECKING:
-    from gauntlet.harness.engine.controls import Controls
     from gauntlet.harness.transport.tls import Tls
 
 T = TypeVar("T")
@@ -78,9 +77,6 @@ class Observer:
 
     def standing(self, variables: Mapping[str, str]) -> None:
         """A standing cluster takes clients now, with these settings of etcdctl."""
-
-    async def follow_script(self, controls: Controls) -> None:
-        """Takes the place of the schedule in a scripted run. The load lasts until this returns."""
 
     def say(self, message: str) -> None:
         """Something happened that people want to know: a build, a member that ended by itself."""

@@ -39,7 +39,7 @@ from gauntlet.harness.engine.borders import BACKLOG, Borders, Stage
 from gauntlet.harness.engine.carry import Carry
 from gauntlet.harness.engine.clients import CONNECT_SECONDS, ClientPool
 from gauntlet.harness.engine.compaction_probe import CompactionProbe
-from gauntlet.harness.engine.controls import Controls
+from gauntlet.harness.engine.controls import Controls, Script
 from gauntlet.harness.engine.durable_state import DurableState
 from gauntlet.harness.engine.episode_player import EpisodePlayer, Scene
 from gauntlet.harness.engine.epoch import Epochs, Notes
@@ -89,7 +89,8 @@ _LOOK_AGAIN = 0.2
 
 
 class Play:
-    """Use once. `members` is what goes into members.json. enough: ends the load of a long run early."""
+    """Use once. `members` is what goes into members.json. enough: ends the load of a long run early.
+    script: directs a scripted run."""
 
     def __init__(
         self,
@@ -99,13 +100,14 @@ class Play:
         observer: Observer,
         stop: Stop,
         enough: asyncio.Event,
+        script: Script | None = None,
     ) -> None:
         self.prepared, self.plan, self.target = prepared, prepared.plan, prepared.target
         self.view, self.observer, self.stop = view, observer, stop
         self.members = Members(absent=list(prepared.absent))
         self.load_seconds = 0.0
         self.after_load: Callable[[], None] | None = None  # of a run without epochs, at a checkpoint
-        self._epochs = epochs
+        self._epochs, self._script = epochs, script
         self._features = self.plan.spec.features
         self._stack = AsyncExitStack()
         self._loading = True
@@ -453,8 +455,8 @@ class Play:
             schedule.around_phase = self._application.recovery.around
         self.view.active = lambda: schedule.active
         try:
-            if self.plan.scripted:
-                await self._follow_script(schedule, context)
+            if self._script is not None:
+                await self._follow(self._script, schedule, context)
                 return
             if self.plan.episodes:
                 await self._play_episodes(schedule, context)
@@ -480,7 +482,7 @@ class Play:
             self._patience = SECOND_CHANCE
         self.observer.say(f"the schedule of faults broke off: {error}")
 
-    async def _follow_script(self, schedule: Schedule, context: FaultContext) -> None:
+    async def _follow(self, script: Script, schedule: Schedule, context: FaultContext) -> None:
         assert self._over is not None
         try:
             async with Blocks(schedule, context, self.clock, self._note_broken_schedule) as blocks:
@@ -494,7 +496,7 @@ class Play:
                     self._follow_members,
                 )
                 await controls.wait_for_load()
-                await self.observer.follow_script(controls)
+                await script(controls)
             if not (self._note_deaths() or self.members.faults_broke_off):
                 await controls.complete_evidence(OVERTIME)
         finally:

@@ -67,12 +67,12 @@ class LinkFault(Fault):
         self._effects = list(self.effects())
         self.links = sorted({f"{link.dialer}>{link.target}" for link, _ in self._effects})
         if self.context.scripted:
-            await self._put_open_links_first()
+            await self.__put_open_links_first()
         self._before = await self._probe(BASELINE)
         await self.apply()
         self._felt = await self._look()
 
-    async def _put_open_links_first(self) -> None:
+    async def __put_open_links_first(self) -> None:
         """Only the first links are probed, and one that another fault has broken can show nothing."""
         for place, (link, _) in enumerate(self._effects):
             if (await self.target.links.probe(link, PATIENCE))["result"] == "answered":

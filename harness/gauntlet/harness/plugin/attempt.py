@@ -30,7 +30,7 @@ from gauntlet.harness.settings.pytest_layers import for_test, is_strict, out_fol
 from gauntlet.harness.settings.pytest_options import expected_verdicts
 from gauntlet.harness.settings.resolve import Resolved, Source
 from gauntlet.harness.targets import Target
-from gauntlet.harness.testing import OF_THE_CLUSTER, ClusterUnderTest, Settings, cluster_directory
+from gauntlet.harness.testing import OF_THE_CLUSTER, ClusterUnderTest, Settings, cluster_directory, crash_of
 from gauntlet.harness.text.redaction import redact
 from porcupine.search import Verdict
 
@@ -159,7 +159,7 @@ class Attempt:
             return self.crash
         self._has_looked_for_crash = True
         is_reported = any(members_of(result.directory).died for result in self.cluster.results)
-        if not (is_reported or self._is_crash_reported) and (error := self.cluster.crash()):
+        if not (is_reported or self._is_crash_reported) and (error := crash_of(self.cluster)):
             last_words = _panics(self.cluster.target) or error.detail.expandtabs().splitlines()[-LAST_WORDS:]
             self.crash = "\n".join([f"{error}, and the test did not stop it", *last_words])
         return self.crash

@@ -75,6 +75,8 @@ def write_runs(
     """Lists every run in a line, by target. `campaigns` has the test, the verdict and the seeds of each."""
     by_target: dict[str, list[tuple[str, Listed, Line]]] = {}
     for test, listed in attempts:
+        if [line["verdict"] for line in listed["lines"]] == ["failed"] and _shows_failures(terminal):
+            continue  # it had no run
         for line in listed["lines"]:
             by_target.setdefault(line["target"], []).append((test, listed, line))
     if not (by_target or campaigns):
@@ -105,13 +107,18 @@ def _write_run(terminal: pytest.TerminalReporter, test: str, listed: Listed, lin
     if is_valid and not is_verbose and len(test) > room > 3:
         test = "..." + test[3 - room :]
     _write_line(terminal, line["verdict"], f"{test}{seed}")
-    failure_says_it = listed["has_failed"] and config.getoption("tbstyle") not in ("no", "line")
+    failure_says_it = listed["has_failed"] and _shows_failures(terminal)
     if failure_says_it or (is_valid and not is_verbose):
         return
     if listed["page"]:
         terminal.line(f"{_MARGIN}report: {listed['page']}")
     if not is_valid:
         terminal.line(f"{_MARGIN}repeat: {listed['command']}")
+
+
+def _shows_failures(terminal: pytest.TerminalReporter) -> bool:
+    """Returns whether pytest prints a failure with its sections, which name its report and its command."""
+    return terminal.config.getoption("tbstyle") not in ("no", "line")
 
 
 def _write_line(terminal: pytest.TerminalReporter, verdict: str, text: str) -> None:

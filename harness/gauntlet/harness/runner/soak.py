@@ -13,6 +13,7 @@ from functools import partial
 
 from gauntlet.api.memory import return_free_memory
 from gauntlet.harness.analysis.pipeline import judge
+from gauntlet.harness.engine.controls import Script
 from gauntlet.harness.engine.epoch import Epoch, Epochs
 from gauntlet.harness.engine.epoch import NewLogs as NewLogs
 from gauntlet.harness.engine.epochs import needs_new_clusters
@@ -34,7 +35,7 @@ CHECKED_EARLY = 10.0  # seconds of load, from which on a second check is worth i
 
 class Soak:
     """`target` is the cluster that stands now. logs: of one that stands for more than this run. new_target:
-    makes another, where that is allowed."""
+    makes another, where that is allowed. script: directs a scripted run."""
 
     def __init__(
         self,
@@ -44,6 +45,7 @@ class Soak:
         stop: Stop,
         logs: NewLogs | None = None,
         new_target: Callable[[], Target] | None = None,
+        script: Script | None = None,
     ) -> None:
         self.target = prepared.target
         self.view = View(prepared.plan, directory.path, waiting=lambda: sorted(self.target.waiting))
@@ -51,6 +53,7 @@ class Soak:
         self._new_target = None if prepared.plan.relayed else new_target
         self._epochs = Epochs(prepared, directory, logs)
         self._enough = asyncio.Event()  # ends the load on this cluster
+        self._script = script
         self._first = 1  # the number of its first epoch
         self._spoiled_by = ""  # known bugs
         self._violated = False
@@ -75,7 +78,7 @@ class Soak:
         """On one cluster. Does the run go on with another?"""
         epochs, view = self._epochs, self.view
         prepared = self._prepared.on_cluster(self.target, self._first, view.earlier)
-        play = Play(prepared, epochs, view, self._observer, self._stop, self._enough)
+        play = Play(prepared, epochs, view, self._observer, self._stop, self._enough, self._script)
         early: list[asyncio.Task[None]] = []
         if (
             self._observer.impatient

@@ -14,6 +14,7 @@ from typing import Any, Final, Protocol, TypeVar, cast, overload
 
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.engine.application import Application
+from gauntlet.harness.engine.controls import Script
 from gauntlet.harness.engine.prepare import why_no_relay
 from gauntlet.harness.errors import ScenarioError
 from gauntlet.harness.faults.fault import Fault
@@ -26,7 +27,7 @@ from gauntlet.harness.runner.drivers import Driver
 from gauntlet.harness.scenario import snapshots
 from gauntlet.harness.scenario.client import RecordedClient
 from gauntlet.harness.scenario.fault_block import Choice, FaultBlock, begin, choose_fault, choose_toxic
-from gauntlet.harness.scenario.session import WAIT_SECONDS, Script, Session
+from gauntlet.harness.scenario.session import WAIT_SECONDS, Session
 from gauntlet.harness.scenario.verbs import Async, Mode, Sync, Verbs, verb
 from gauntlet.harness.targets import PROCESS, Target
 from gauntlet.harness.tools.tasks import shielded

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager
 from typing import Any, Final, Generic, NamedTuple, TypeVar, cast
 
 from gauntlet.api.errors import RpcError
 from gauntlet.checkers.registry import is_from_a_signal_handler
-from gauntlet.harness.engine.controls import Controls
+from gauntlet.harness.engine.controls import Controls, Script
 from gauntlet.harness.errors import HarnessError, ScenarioError, unknown
 from gauntlet.harness.plan import DEFAULT
 from gauntlet.harness.records.rundir import RunDirectory
@@ -24,7 +24,6 @@ from gauntlet.harness.tools.tasks import ended
 from gauntlet.workloads.client import Client
 
 T = TypeVar("T")
-Script = Callable[[Controls], Awaitable[None]]
 
 LEADER: Final = "leader"
 FOLLOWER: Final = "follower"
