@@ -1,6 +1,6 @@
 """Each folder of examples/, copied out of the repository and run as its README says.
 
-ci/ and go-service/ have test files of their own.
+ci/, go-service/ and scenarios/ have test files of their own.
 """
 
 from __future__ import annotations
@@ -36,6 +36,7 @@ def test_every_example_is_listed_and_tested() -> None:
         "go-service",
         "local-etcd",
         "lost-events",
+        "scenarios",
         "simulated",
         "sqlite-bank",
         "toxiproxy-hang",

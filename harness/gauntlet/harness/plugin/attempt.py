@@ -61,6 +61,10 @@ class Attempt:
         self._unmet_needs: list[str] = []
         self._outcome, self._failure, self._is_for_verdict = PASSED, "", False
 
+    def __reduce__(self) -> tuple[type[None], tuple[()]]:
+        """A test may copy or pickle its cluster's settings. The copy has no owner."""
+        return type(None), ()
+
     # What its runs ask.
 
     @property

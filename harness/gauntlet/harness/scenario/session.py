@@ -201,9 +201,23 @@ class Session:
         observer = self.controls.leader
         claimed = await observer.sample()
         member = self.target.members.get(claimed.member or "")
-        if member is None or not await member.is_healthy(seconds):
+        if member is None or await self._is_cut_off(member.name) or not await member.is_healthy(seconds):
             return None
         return member.name if await observer.sample() == claimed else None
+
+    async def _is_cut_off(self, member: str) -> bool:
+        """Returns whether faults have closed the member's links to a majority. A store that serves stale
+        reads would confirm one even then."""
+        members = self.target.members
+        touched = {link for fault in self.controls.blocks.in_force for link in fault.links}
+        closed = 0
+        for other in members:
+            if {f"{member}>{other}", f"{other}>{member}"} <= touched:
+                links = self.target.links
+                states = [await links.state(links.peer(*ends)) for ends in ((member, other), (other, member))]
+                if not any(state.enabled for state in states):
+                    closed += 1
+        return 2 * (len(members) - closed) <= len(members)
 
     async def wait_for_leader(self, timeout: float = WAIT_SECONDS, other_than: str | None = None) -> str:
         began = self.now()
