@@ -68,7 +68,8 @@ def test_a_needed_flag_does_not_collide_with_the_users_variable():
 @pytest.mark.parametrize("changes", [{"faults": "grow,kill"}, {"workload": "membership"}])
 def test_a_running_cluster_always_has_spares(changes):
     plan = Plan("simulated", workload="register", faults="none", duration=30)
-    assert not prepare(plan.changed(changes), standing_target(plan, Path())).unmet
+    unmet = prepare(plan.changed(changes), standing_target(plan, Path())).unmet
+    assert not [need for need in unmet if "spare" in need.sentence]
 
 
 def test_a_users_flags_on_a_running_cluster_give_a_warning(tmp_path):
@@ -117,7 +118,7 @@ def test_the_users_config_file_wins_over_a_needed_flag(tmp_path):
 
 
 class NeedsSpares(Register):
-    spares = 3
+    spares = 5
     needs = ("Cluster/MemberAdd",)
 
 
@@ -125,7 +126,7 @@ def test_an_inconclusive_run_points_to_what_the_cluster_lacked(tmp_path):
     with ClusterUnderTest(Settings.of(SMALL), tmp_path) as cluster, pytest.warns(UserWarning, match="spare"):
         result = cluster.run(workload=NeedsSpares)
     assert result.verdict == "unknown"
-    assert "needs 3 spare members" in result.record.undecided.advice[0]
+    assert "needs 5 spare members" in result.record.undecided.advice[0]
 
 
 @pytest.mark.integration

@@ -177,7 +177,7 @@ def test_a_campaign_that_is_never_read_gives_a_warning(pytester):
     )
     result = pytester.runpytest_subprocess(*OPTIONS)
     result.stdout.fnmatch_lines(
-        ["*UnseenVerdictWarning: UNKNOWN in 1 seed*", "UNKNOWN *1 seed on simulated*"]
+        ["UNKNOWN *1 seed on simulated*", "*UnseenVerdictWarning: UNKNOWN in 1 seed*"]
     )
 
 

@@ -26,7 +26,7 @@ async def awaiting(running: ClusterUnderTest) -> None:
         cluster.sleep(1)  # unused-coroutine
         watch = await cluster.client().watch("k")
         (await watch.take())[0].val  # attr-defined
-        (await cluster.wait_until(cluster.wait_for_leader)).val  # attr-defined
+        await cluster.wait_until(cluster.leader)
 """
 
 
