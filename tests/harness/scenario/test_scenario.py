@@ -54,13 +54,16 @@ def test_the_tests_own_calls_are_checked(start):
     """The test asserts nothing about the stale value, and there is no workload."""
 
     def steps(cluster):
-        cluster.client().put("k", "1")
-        with cluster.fault("isolate", "follower") as cut:
-            cluster.client().put("k", "2")
-            cluster.client(cut.members[0]).get("k")
+        isolated = cluster.client(cluster.followers()[0])
+        isolated.put("k", "1")  # so that it need not connect, and its read follows the next write at once
+        with cluster.fault("isolate", "follower"):
+            cluster.client("leader").put("k", "2")
+            isolated.get("k")
 
     with pytest.raises(RunFailed, match="stale answer"), start(mutant="stale-reads").scenario() as cluster:
         steps(cluster)
+    *_, write, read = (line for line in history(cluster) if line.get("request", {}).get("key") == "k")
+    assert write["return_ns"] < read["call_ns"]
 
 
 def test_blocks_nest_and_heal_when_the_body_raises(start):

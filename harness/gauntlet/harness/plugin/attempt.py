@@ -26,7 +26,7 @@ from gauntlet.harness.records.schema import members_of
 from gauntlet.harness.records.tests import FAILED, PAGE, PASSED, RecordedTest
 from gauntlet.harness.report.pytest_page import write_test
 from gauntlet.harness.run import LAST_WORDS, RunResult
-from gauntlet.harness.settings.pytest_layers import for_test, is_strict, out_folder
+from gauntlet.harness.settings.pytest_layers import file_of, for_test, is_strict, out_folder
 from gauntlet.harness.settings.pytest_options import expected_verdicts
 from gauntlet.harness.settings.resolve import Resolved, Source
 from gauntlet.harness.targets import Target
@@ -60,6 +60,7 @@ class Attempt:
         self._lines: list[Line] = []
         self._unmet_needs: list[str] = []
         self._outcome, self._failure, self._is_for_verdict = PASSED, "", False
+        self._failed_at = ""
 
     def __reduce__(self) -> tuple[type[None], tuple[()]]:
         """A test may copy or pickle its cluster's settings. The copy has no owner."""
@@ -201,6 +202,8 @@ class Attempt:
         self._outcome = FAILED
         self._failure = redact(crash.message.removeprefix("Failed: ") if crash else report.longreprtext)
         self._is_for_verdict = isinstance(error, RunFailed)
+        if crash and Path(crash.path) == file_of(self.item):
+            self._failed_at = f"at {Path(crash.path).name}:{crash.lineno}"
         if report.when == "call":
             self.look_for_crash()
         lines = self._where_to_go_on(self._write())
@@ -280,6 +283,7 @@ class Attempt:
             test=self.name,
             outcome=self._outcome,
             failure=self._failure,
+            failed_at=self._failed_at,
             failed_for_verdict=self._is_for_verdict,
             crash=self.crash,
             command=self.command,

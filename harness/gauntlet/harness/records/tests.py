@@ -28,6 +28,7 @@ class RecordedTest(msgspec.Struct):
     test: str
     outcome: str  # passed, failed, skipped, xfailed or interrupted
     failure: str = ""  # the message of what it raised
+    failed_at: str = ""  # as `at test_x.py:12`
     failed_for_verdict: bool = False
     crash: str = ""  # of a member, which no run has reported
     command: str = ""

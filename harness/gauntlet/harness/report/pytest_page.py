@@ -50,6 +50,7 @@ def _banner(folder: Path, record: RecordedTest, runs: Sequence[RunSummary]) -> s
     outcome = _OUTCOMES.get(record.outcome, f"The test was {record.outcome}.")
     headline = record.headline(runs)
     logs = sorted((folder / record.logs).glob("*.log")) if record.logs else []
+    logs = [log for log in logs if log.stat().st_size]  # a spare's is empty
     links = " ".join(f'<a href="{link(folder, log)}">{text(log.name)}</a>' for log in logs)
     return (
         f'<section class="banner {colour_of(state)}" id="verdict"><p class="verdict">'
@@ -62,9 +63,9 @@ def _banner(folder: Path, record: RecordedTest, runs: Sequence[RunSummary]) -> s
 
 
 def _failure(record: RecordedTest) -> str:
-    parts = {"The crash": record.crash, "The failure": record.failure}
+    parts = {"The crash": record.crash, f"The failure {record.failed_at}".strip(): record.failure}
     return "".join(
-        f"<section><h2>{title}</h2><pre>{text(words)}</pre></section>"
+        f"<section><h2>{text(title)}</h2><pre>{text(words)}</pre></section>"
         for title, words in parts.items()
         if words
     )

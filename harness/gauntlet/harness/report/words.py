@@ -73,7 +73,8 @@ def _of_the_verdict(run: RunFiles) -> Lead:
         said = explanation.get("headline") or explanation.get("text") or explanation.get("label")
         return Lead(verdict, meaning, sentence(str(said)), [])
     if verdict == "valid":
-        names = ", ".join(check.name for check in results.checks if check.name not in NOT_PROOFS)
+        proofs = (check for check in results.checks if check.exercised and check.name not in NOT_PROOFS)
+        names = ", ".join(check.name for check in proofs)
         meaning = meaning if run.source else sentence(all_valid(results.checks))
         meaning = sentence(f"no new violation; {results.suppressed}") if results.suppressed else meaning
         return Lead(verdict, "", meaning, [f"Checks: {names}."] if names else [])

@@ -88,12 +88,14 @@ class Scenario(Verbs[Mode]):
     @property
     def endpoints(self) -> dict[str, str]:
         """`HOST:PORT` by member, for any client library. Its requests meet the faults, and are recorded."""
+        __tracebackhide__ = True
         relay = self._relay()
         return {member: relay.address_of(member) for member in self.members}
 
     @property
     def environment(self) -> dict[str, str]:
         """The endpoints, certificates and credentials, as etcdctl's environment variables."""
+        __tracebackhide__ = True
         return self._relay().environment()
 
     def _relay(self) -> Application:
@@ -138,9 +140,9 @@ class Scenario(Verbs[Mode]):
     ) -> RecordedClient[Mode]:
         """Returns a recorded client of one member. Without a name, each call goes to one that no fault hits.
 
-        `timeout` is that of each call. By default it is the mark's; without one, 1.5 s at a member that a
-        fault hits, and 10 s at any other. With authentication on, the client is root, unless it has a `user`;
-        an empty one stays anonymous.
+        `timeout` is that of each call. By default it is the mark's; without one, 1.5 s while faults hit
+        the member or a majority, and else 10 s. With authentication on, the client is root, unless it has a
+        `user`; an empty one stays anonymous.
         """
         __tracebackhide__ = True
         if member != "":

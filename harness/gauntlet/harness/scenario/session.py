@@ -29,6 +29,7 @@ LEADER: Final = "leader"
 FOLLOWER: Final = "follower"
 WAIT_SECONDS: Final = 30.0
 _LOOK_AGAIN: Final = 0.05
+_MOMENT: Final = 1e-6
 _PATIENT_SECONDS: Final = 10.0
 # Seconds for a leader to confirm a read. One that is cut off uses them up, so a wait begins with few.
 _CONFIRMATION: Final = 3.0
@@ -191,7 +192,11 @@ class Session:
         unless the user has set it, so that a busy machine does not fail the test.
         """
         timeout = self.controls.run.plan.timeout
-        return timeout if timeout != DEFAULT.timeout or self._is_hit(member) else _PATIENT_SECONDS
+        members = self.target.members
+        may_lack_quorum = 2 * sum(map(self._is_hit, members)) >= len(members)
+        if timeout != DEFAULT.timeout or self._is_hit(member) or may_lack_quorum:
+            return timeout
+        return _PATIENT_SECONDS
 
     async def leader(self, seconds: float = _CONFIRMATION) -> str | None:
         """Returns the member that leads and confirms a read with a quorum within so many seconds, or None.
@@ -238,6 +243,13 @@ class Session:
         return f", with {' and '.join(fault.words() for fault in faults)}" if faults else ""
 
     async def _choose(self, member: str) -> str:
+        """Returns the member for a call, after a moment.
+
+        No simulated time passes between two steps. The checks would take a call that begins just when another
+        has returned for a concurrent one, and so accept a stale response.
+        """
+        if self.target.spec.features.virtual_time:
+            await asyncio.sleep(_MOMENT)
         return (await self.resolve(member) if member else self.by_health())[0]
 
     async def connect(self, member: str, user: str | None, password: str) -> Client:
