@@ -220,12 +220,15 @@ def _plan(run: RunFiles) -> str:
     rate, duration = plan.get("rate"), plan.get("duration")
     if plan.get("workload") == NO_WORKLOAD:
         clients = rate = limit = None
+    faults = plan.get("faults")
+    if plan.get("scripted"):
+        faults, duration = "those of the scenario", None
     planned = [
         ("target", plan.get("target")),
         ("members", nodes),
         ("command", shlex.join(plan.get("application") or ())),
         ("workload", plan.get("workload")),
-        ("faults", plan.get("faults")),
+        ("faults", faults),
         ("seed", plan.get("seed")),
         (
             "load",

@@ -217,6 +217,8 @@ def title(plan: Plan) -> str:
     cluster = plan.target if plan.why_unused("nodes") else f"{plan.target}, {members}"
     if plan.mutant:
         cluster += f", mutant {plan.mutant}"
+    if plan.scripted:
+        return f"a scenario on {cluster}; seed {plan.seed}"
     return f"{plan.load} on {cluster}; faults {plan.phases or plan.faults}; seed {plan.seed}"
 
 
