@@ -54,12 +54,13 @@ from gauntlet.harness.runner.soak import NewLogs, Soak
 from gauntlet.harness.runner.unseen import note_seen, watch
 from gauntlet.harness.scenario.scenario import Scenario
 from gauntlet.harness.scenario.verbs import Sync
+from gauntlet.harness.settings.applicability import OF_A_WORKLOAD
 from gauntlet.harness.settings.option import Scope
 from gauntlet.harness.settings.options import OPTIONS, names_in
 from gauntlet.harness.settings.resolve import from_code, resolve
 from gauntlet.harness.targets import MemberDied, Target
 from gauntlet.harness.targets.data import remove_data
-from gauntlet.harness.targets.roster import follow_membership, without_members_down
+from gauntlet.harness.targets.roster import death_in, follow_membership, without_members_down
 from gauntlet.harness.text.redaction import redact_logs
 from gauntlet.harness.tools.runner import Runner
 from gauntlet.harness.tools.tasks import ended, run_until_interrupted, shielded
@@ -222,6 +223,7 @@ class ClusterUnderTest:
         self.on_result: Callable[[RunResult], None] = lambda _result: None
         self._runner = Runner(not settings.plan.spec.features.virtual_time)
         self._driver: Driver | None = None  # during `up` and `scenario`
+        self._unentered: set[_ScenarioHost] = set()
         self._runs_begun = 0
         self.target: Target = standing_target(settings.plan, self.directory / "members")
         self._logs = NewLogs(self.target)
@@ -278,7 +280,12 @@ class ClusterUnderTest:
         permitted = replace(plan, disposable=changes.get("disposable", plan.disposable))
         fixed["standing"] = not why_no_relay(permitted)
         workload = changes.get("workload", defaults.get("workload", plan.workload))
-        return Scenario(_ScenarioHost(self, {**defaults, "workload": workload, **changes, **fixed}))
+        if workload == NO_WORKLOAD and "workload" not in changes:
+            for name in changes.keys() & OF_A_WORKLOAD:
+                raise PlanError(f"scenario() takes {name} only with a workload")
+        host = _ScenarioHost(self, {**defaults, "workload": workload, **changes, **fixed})
+        self._unentered.add(host)
+        return Scenario(host)
 
     def _require_idle(self) -> None:
         if self._driver is not None:
@@ -404,21 +411,22 @@ class ClusterUnderTest:
 
 
 def crash_of(cluster: ClusterUnderTest) -> MemberDied | None:
-    """Returns the error that describes a member's crash, if one has ended without being told to."""
-    if cluster._runner.closed:
+    """Returns the error that describes a member's crash, if one has ended without being told to.
+
+    A scenario that is still open, as one of a fixture may be, will report that itself.
+    """
+    if cluster._runner.closed or cluster._driver is not None:
         return None
     cluster.call(asyncio.sleep(_NOTICE_SECONDS))
-    if _death_in(cluster.target):
+    if death_in(cluster.target):
         cluster._follow_membership()  # a member that the test has removed ends by itself
-    return _death_in(cluster.target)
+    return death_in(cluster.target)
 
 
-def _death_in(target: Target) -> MemberDied | None:
-    try:
-        target.check()
-    except MemberDied as error:
-        return error
-    return None
+def has_forgotten_scenario(cluster: ClusterUnderTest) -> bool:
+    """Returns whether a scenario was made and never entered, since this was last asked."""
+    unentered, cluster._unentered = cluster._unentered, set()
+    return bool(unentered)
 
 
 class _Announcement(_TestObserver):
@@ -510,7 +518,11 @@ class _ScenarioHost:
         self._first: PreparedRun | None = cluster._prepare(changes, is_scenario=True)
         self.target, self.plan, self.folder = cluster.target, self._first.plan, cluster.runs.parent
         self._changes = {**changes, "seed": self.plan.seed}  # for the runs after a restore
-        self.take_loop, self.give_loop_back = cluster._take_loop, cluster._give_loop_back
+        self.give_loop_back = cluster._give_loop_back
+
+    def take_loop(self, is_async: bool) -> Driver:
+        self._cluster._unentered.discard(self)
+        return self._cluster._take_loop(is_async)
 
     async def record(self, script: Script) -> RunDirectory:
         prepared, self._first = self._first or self._cluster._plan_run(self._changes), None

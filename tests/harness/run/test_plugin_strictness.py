@@ -44,6 +44,10 @@ SILENT = {
         " with gauntlet_cluster.scenario() as cluster, cluster.fault('pause'): pass",
         "passed over faults of a mark: a scenario has only the faults of its blocks",
     ),
+    "a scenario without its block": (
+        "def test_it(gauntlet_cluster): gauntlet_cluster.scenario()",
+        "passed over a scenario",
+    ),
     "no fixture": ("@pytest.mark.gauntlet(faults='kill')\ndef test_it(): pass", "uses no fixture"),
     "seeds without a campaign": ("@pytest.mark.gauntlet_seeds(3)\ndef test_it(): pass", "gauntlet_campaign"),
     "an indirect parameter": (

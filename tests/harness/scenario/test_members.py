@@ -63,6 +63,28 @@ def test_a_run_leaves_out_a_member_that_is_down_and_says_so(start):
         running.run(**LOAD)
 
 
+@pytest.mark.parametrize("target", ["simulated", pytest.param("etcd:3.7.4", marks=pytest.mark.nightly)])
+@pytest.mark.parametrize("seconds", [0, 2])
+def test_a_member_that_a_client_removes_has_not_crashed(start, target, seconds):
+    with start(target=target).scenario() as cluster:
+        gone = cluster.followers()[0]
+        number = cluster.client(gone).call("Maintenance/Status").header.member_id
+        cluster.sleep(6)  # etcd removes no member before the others have been connected for five seconds
+        cluster.client("leader").call("Cluster/MemberRemove", ID=number)
+        cluster.sleep(seconds)
+        cluster.client("leader").call("KV/Put", key="k", value="1")
+    assert set(cluster.members) == {"m1", "m2", "m3"} - {gone}
+
+
+def test_a_fault_is_proven_between_the_members_that_are_left(start):
+    with start().scenario() as cluster:
+        cluster.remove_member("m1")
+        with cluster.fault("latency", "m2") as slow:
+            pass
+    assert len(slow.proof) == 2
+    assert not [line for line in slow.proof if "m1" in line or "refused" in line]
+
+
 @pytest.mark.parametrize("target", ["simulated", pytest.param("reference", marks=pytest.mark.nightly)])
 def test_a_member_that_the_test_removed_by_itself_has_not_crashed(start, target):
     running = start(target=target)

@@ -231,6 +231,7 @@ def test_what_did_nothing_is_no_pass(start):
     [
         ({"faults": "kill"}, PlanError, "only the faults of its blocks"),
         ({"duration": 5}, PlanError, "as long as its block"),
+        ({"rate": 5}, PlanError, "only with a workload"),
         ({"nodes": 5}, PlanError, "set it in the test's mark"),
         ({"workloads": "kv"}, PlanError, "did you mean workload"),
         ({"workload": "auth"}, NotPossible, "needs the whole cluster"),

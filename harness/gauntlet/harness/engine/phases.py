@@ -55,12 +55,14 @@ from gauntlet.harness.engine.services import Services
 from gauntlet.harness.engine.store_watch import StoreWatch
 from gauntlet.harness.faults import FaultContext, LeaderObserver, Schedule
 from gauntlet.harness.faults.blocks import Blocks
+from gauntlet.harness.faults.fault import ROOT
 from gauntlet.harness.records.rundir import COMPLETE, INTERRUPTED
 from gauntlet.harness.records.schema import Border, Incident, Machine, Members
 from gauntlet.harness.records.versions import versions
 from gauntlet.harness.settings.terms import probe_key
 from gauntlet.harness.targets import PROCESS, MemberDied, TargetError
 from gauntlet.harness.targets.base import NotServing, StatusClient
+from gauntlet.harness.targets.roster import death_in, follow_membership
 from gauntlet.harness.text.redaction import redact_json
 from gauntlet.harness.tools.machine import machine
 from gauntlet.harness.tools.tasks import ended, raise_errors
@@ -372,6 +374,13 @@ class Play:
         self._leader.follow(self._witnesses())
         await self._load.follow_members()
 
+    async def _follow_changes_by_clients(self) -> None:
+        """A scenario may change the members with a client. One that it removes ends, which is no crash."""
+        before = list(self.target.members)
+        await follow_membership(self.target, (ROOT, ROOT) if self.plan.auth else None)
+        if list(self.target.members) != before:
+            await self._follow_members()
+
     async def _drive(self, context: FaultContext, watch: asyncio.Task[None]) -> None:
         self.view.clock = self._load_clock = RunClock(asyncio.get_running_loop().time)
         self.phase(LOAD)
@@ -497,6 +506,7 @@ class Play:
                 )
                 await controls.wait_for_load()
                 await script(controls)
+            await self._follow_changes_by_clients()
             if not (self._note_deaths() or self.members.faults_broke_off):
                 await controls.complete_evidence(OVERTIME)
         finally:
@@ -558,6 +568,8 @@ class Play:
                 if overtime > OVERTIME or not self._waits_for_evidence():
                     return
             await asyncio.sleep(min(_LOOK_AGAIN, left or _LOOK_AGAIN))
+            if self.plan.scripted and not self.members.died and death_in(self.target):
+                await self._follow_changes_by_clients()
 
     def _waits_for_evidence(self) -> bool:
         """Drawn faults may have left the workload no time for what it needs."""

@@ -108,6 +108,8 @@ class Blocks:
             other = block.kind
             if as_meant(kind).alone or as_meant(other).alone:
                 raise Refused(f"it cannot overlap {other.name()}")
+            if kind.changes and kind.changes == other.changes:
+                raise Refused(f"{other.name()} is changing the {kind.changes}")
             if other.kind in kind.heals_after:
                 raise Refused(f"it cannot heal under {other.name()}, so make it the outer block")
 

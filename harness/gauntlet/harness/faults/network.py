@@ -66,6 +66,8 @@ class LinkFault(Fault):
     async def begin(self) -> None:
         self._effects = list(self.effects())
         self.links = sorted({f"{link.dialer}>{link.target}" for link, _ in self._effects})
+        gone = set(self.target.member_names) - set(self.target.members)  # a test has removed or stopped them
+        self._effects.sort(key=lambda effect: effect[0].dialer in gone or effect[0].target in gone)
         if self.context.scripted:
             await self.__put_open_links_first()
         self._before = await self._probe(BASELINE)

@@ -30,7 +30,14 @@ from gauntlet.harness.settings.pytest_layers import file_of, for_test, is_strict
 from gauntlet.harness.settings.pytest_options import expected_verdicts
 from gauntlet.harness.settings.resolve import Resolved, Source
 from gauntlet.harness.targets import Target
-from gauntlet.harness.testing import OF_THE_CLUSTER, ClusterUnderTest, Settings, cluster_directory, crash_of
+from gauntlet.harness.testing import (
+    OF_THE_CLUSTER,
+    ClusterUnderTest,
+    Settings,
+    cluster_directory,
+    crash_of,
+    has_forgotten_scenario,
+)
 from gauntlet.harness.text.redaction import redact
 from porcupine.search import Verdict
 
@@ -171,7 +178,7 @@ class Attempt:
 
     def note_unapplied(self) -> list[str]:
         """Notes the settings that a test with a running cluster has left unused. Returns the sentences about
-        those that it was written for: the values of its own mark, and authentication."""
+        those that it was written for: the values of its own mark, authentication, and its scenarios."""
         if self.cluster is None:
             return []
         own = {name for mark in self.item.own_markers if mark.name == "gauntlet" for name in mark.kwargs}
@@ -184,7 +191,10 @@ class Attempt:
             if given.name in (*own, "auth") and not self._plan.why_unused(given.name)
             if given.source is Source.CODE or given is self.resolved.settings.get("auth")
         ]
-        return Resolved(passed_over=missed).notes()
+        sentences = Resolved(passed_over=missed).notes()
+        if has_forgotten_scenario(self.cluster):
+            sentences.append("passed over a scenario: it was not used in a `with` statement")
+        return sentences
 
     @property
     def notes(self) -> list[str]:

@@ -136,7 +136,7 @@ class RecordedClient(Verbs[Mode]):
         unary = [name for name, path in PATHS.items() if services[path].unary]
         if rpc not in unary:
             raise ScenarioError(unknown("unary call", rpc, unary))
-        request: Any = services[PATHS[rpc]].request(**fields)
+        request = _request(services[PATHS[rpc]].request, fields)
         async with self._client() as client:
             if rpc == "KV/Compact":  # which has to wait until the run has seen what it discards
                 return await client.compact(request.revision, physical=request.physical)
@@ -222,6 +222,14 @@ def _not_sent(session: Session, error: Avoided) -> ScenarioError:
         "the request was not sent: the store's profile lacks it, or it meets a known bug that would end the"
         " cluster; strict=True sends those"
     )
+
+
+def _request(kind: Any, fields: dict[str, Any]) -> Any:
+    """Returns a message with these fields. Those that hold bytes may be given as text."""
+    for field in kind.DESCRIPTOR.fields:
+        if field.type == field.TYPE_BYTES and field.name in fields:
+            fields[field.name] = data(fields[field.name])
+    return kind(**fields)
 
 
 def _range(key: Data, is_prefix: bool) -> tuple[bytes, bytes]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from random import Random
 from typing import Any, Self
@@ -54,11 +55,19 @@ class FaultBlock:
     async def _begin(self) -> None:
         if self._is_open:
             raise ScenarioError("this fault is in force already")
-        self._fault = await begin(self._session, *await self._choose())
+        await self._session.see_through(self._start(*await self._choose()))
+
+    async def _start(self, kind: type[Fault], params: dict[str, Any]) -> None:
+        self._fault = await begin(self._session, kind, params)
         self._is_open = True
 
     async def _end(self) -> None:
+        if not self._is_open:  # it was cancelled before it started
+            return
         self._is_open = False
+        await self._session.see_through(self._heal())
+
+    async def _heal(self) -> None:
         await self._session.controls.blocks.end(self._started())
         await self._session.reconnect()
 
@@ -80,7 +89,11 @@ class FaultBlock:
         self._was_entered = True
         if not self._session.is_async:
             raise ScenarioError("`async with` is for the faults of a scenario that was entered by it too")
-        await self._session.perform("fault", self._begin)
+        try:
+            await self._session.perform("fault", self._begin)
+        except asyncio.CancelledError as error:
+            await self.__aexit__(type(error), error, None)
+            raise
         return self
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:

@@ -190,7 +190,7 @@ class Scenario(Verbs[Mode]):
         if not target.spares:
             raise ScenarioError(f"there is no machine for more than {len(target.members)} members")
         name = next(iter(target.spares))
-        await self._resize(AddMember, name)
+        await self._session.see_through(self._resize(AddMember, name))
         return name
 
     @verb
@@ -206,7 +206,7 @@ class Scenario(Verbs[Mode]):
             heals_without_it = isinstance(fault, Kill) or (fault.links and not fault.takes_down)
             if name in fault.members and not heals_without_it:
                 raise ScenarioError(f"{name} cannot be removed before {fault.name()} has ended")
-        await self._resize(RemoveMember, name)
+        await session.see_through(self._resize(RemoveMember, name))
         return name
 
     async def _resize(self, kind: type[Fault], member: str) -> None:
@@ -234,7 +234,7 @@ class Scenario(Verbs[Mode]):
         Watches end. `RunFailed` is raised if a member does not have the snapshot's keys.
         """
         token = f"restored-{self._random.randrange(2**31)}"
-        await snapshots.restore(self._session, Path(snapshot), token)
+        await self._session.see_through(snapshots.restore(self._session, Path(snapshot), token))
 
     # Time.
 
@@ -319,7 +319,7 @@ class Scenario(Verbs[Mode]):
             self._abort()
             return
         try:
-            session.driver.call(session.finish())
+            session.driver.call(session.close())
         finally:
             self._abort()
         self._conclude()
@@ -343,7 +343,7 @@ class Scenario(Verbs[Mode]):
             await self._abort_async()
             return
         try:
-            await session.driver.acall(session.finish())
+            await session.driver.acall(session.close())
         finally:
             await self._abort_async()
         await shielded(asyncio.to_thread(self._conclude))

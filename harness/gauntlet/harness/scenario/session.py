@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager
 from typing import Any, Final, Generic, NamedTuple, TypeVar, cast
 
-from gauntlet.api.errors import RpcError
+from gauntlet.api.errors import Code, RpcError
 from gauntlet.checkers.registry import is_from_a_signal_handler
 from gauntlet.harness.engine.controls import Controls, Script
 from gauntlet.harness.errors import HarnessError, ScenarioError, unknown
@@ -20,7 +20,7 @@ from gauntlet.harness.plan import DEFAULT
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.runner.drivers import Driver
 from gauntlet.harness.targets import Target
-from gauntlet.harness.tools.tasks import ended
+from gauntlet.harness.tools.tasks import ended, raise_errors
 from gauntlet.workloads.client import Client
 
 T = TypeVar("T")
@@ -63,6 +63,9 @@ class Session:
         self._watches: list[asyncio.Task[None]] = []
         self._unstarted: dict[Coroutine[Any, Any, Any], str] = {}  # what the test has yet to await
         self._interruption: BaseException | None = None
+        self._changes: set[asyncio.Task[Any]] = set()  # of the cluster, while they are under way
+        self._abandoned: list[asyncio.Task[Any]] = []  # changes whose caller was cancelled
+        self.restoring = asyncio.Lock()
 
     # From the test to the run.
 
@@ -74,7 +77,7 @@ class Session:
         if self.is_async:
             return self.expect_await(name, self._perform_later(work))
         try:
-            outcome = self.driver.call(_outcome_of(work))
+            outcome = self.driver.call(self._outcome_of(work))
         except BaseException as error:
             self._interruption = error
             raise
@@ -82,7 +85,36 @@ class Session:
 
     async def _perform_later(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         __tracebackhide__ = True
-        return _unpacked(await self.driver.acall(_outcome_of(work)))
+        return _unpacked(await self.driver.acall(self._outcome_of(work)))
+
+    async def _outcome_of(self, work: Callable[[], Coroutine[Any, Any, T]]) -> _Outcome[T]:
+        """Returns an error instead of raising it, to tell it from one that interrupts the wait for it."""
+        try:
+            await self._wait_for_changes()
+            return _Outcome(await work())
+        except Exception as error:
+            return _Outcome(error=error)
+
+    async def see_through(self, change: Coroutine[Any, Any, T]) -> T:
+        """Returns the result of a change of the cluster, which must not be left half done. If the caller is
+        cancelled, the change goes on, and the next step waits for it."""
+        task = asyncio.create_task(change, name="change of the cluster")
+        self._changes.add(task)
+        task.add_done_callback(self._changes.discard)
+        try:
+            return await asyncio.shield(task)
+        except asyncio.CancelledError:
+            self._abandoned.append(task)
+            raise
+
+    async def _wait_for_changes(self) -> None:
+        """Waits for a restore, and for the abandoned changes. Raises what has made one of those fail."""
+        async with self.restoring:
+            pass
+        if self._abandoned:
+            await asyncio.wait(self._abandoned)
+            abandoned, self._abandoned = self._abandoned, []
+            raise_errors(abandoned)
 
     def expect_await(self, name: str, pending: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
         """Returns the coroutine of a step, and remembers it for `never_awaited`."""
@@ -134,13 +166,21 @@ class Session:
             run, self._run = self._run, None
             self.directories.append(run.result())
 
+    async def close(self) -> None:
+        """Finishes the last run, once no change of the cluster is under way."""
+        if self._changes:
+            await asyncio.wait(self._changes)
+        await self.finish()
+        raise_errors(self._abandoned)
+
     async def abort(self) -> None:
         """Heals everything, and ends the run without a verdict."""
-        if self._run is not None:
-            await ended(self._run)
+        await ended(*self._changes, *filter(None, [self._run]))
 
     @property
     def controls(self) -> Controls:
+        if self._controls is None and self.restoring.locked():
+            raise RpcError(Code.UNAVAILABLE, "the cluster is being restored")
         if self._controls is None:
             raise ScenarioError("the run behind this scenario has ended")
         return self._controls
@@ -149,10 +189,10 @@ class Session:
 
     def check_name(self, member: str) -> None:
         """Raises ScenarioError unless this is a member, a spare, `leader` or `follower`."""
-        known = [*self.target.members, *self.target.spares, LEADER, FOLLOWER]
+        known = [*self.target.members, LEADER, FOLLOWER]
         if not isinstance(cast(object, member), str):
             raise ScenarioError(f"a member is given by its name, such as {known[0]!r}, not as {member!r}")
-        if member not in known:
+        if member not in known and member not in self.target.spares:
             raise ScenarioError(unknown("member", member, known))
 
     async def resolve(self, *members: str) -> list[str]:
@@ -289,14 +329,6 @@ class Session:
 
 def _is_new(pending: Coroutine[Any, Any, Any]) -> bool:
     return inspect.getcoroutinestate(pending) == inspect.CORO_CREATED
-
-
-async def _outcome_of(work: Callable[[], Coroutine[Any, Any, T]]) -> _Outcome[T]:
-    """Returns an error instead of raising it, to tell it from one that interrupts the wait for it."""
-    try:
-        return _Outcome(await work())
-    except Exception as error:
-        return _Outcome(error=error)
 
 
 def _unpacked(outcome: _Outcome[T]) -> T:

@@ -36,8 +36,13 @@ def _write(path: Path, content: bytes) -> None:
 async def restore(session: Session, snapshot: Path, token: str) -> None:
     """Ends the session's run, replaces the cluster, and begins another run on the new one.
 
-    A snapshot that cannot be restored leaves the cluster and the run as they are.
+    A snapshot that cannot be restored leaves the cluster and the run as they are. Other steps wait meanwhile.
     """
+    async with session.restoring:
+        await _restore(session, snapshot, token)
+
+
+async def _restore(session: Session, snapshot: Path, token: str) -> None:
     target, controls = session.target, session.controls
     if controls.blocks.in_force:
         raise ScenarioError("a restore replaces the whole cluster: call it outside the blocks of faults")

@@ -10,7 +10,7 @@ from gauntlet.harness.settings.spec import Kind, TargetSpec
 ONLY_EXTERNAL = "it is for --target endpoints:..."
 _OF_A_SCHEDULE = ("faults", "phases", "episodes", "only", "left_out", "allow_missing_faults", "fault_scale")
 _OF_A_LENGTH = ("duration", "until", "epoch")
-_OF_A_WORKLOAD = ("rate", "clients", "keys", "calls")
+OF_A_WORKLOAD = ("rate", "clients", "keys", "calls")
 
 
 def conflict(options: Options) -> str | None:
@@ -47,7 +47,7 @@ def why_unused(options: Options, name: str) -> str:
             return "a scenario lasts as long as its block"
         if name in names_in(Scope.COMMAND) or name in ("application", "standing", "default_duration"):
             return "a scenario takes no command"
-        if name in _OF_A_WORKLOAD and options.workload == "none":
+        if name in OF_A_WORKLOAD and options.workload == "none":
             return "the scenario has no workload"
     if options.episodes:
         has_built_in_faults = options.faults != "none" and ":" not in options.faults

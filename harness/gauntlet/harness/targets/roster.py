@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from typing import Any, Final
 
 from gauntlet.api.errors import RpcError
-from gauntlet.harness.targets.base import PROCESS, Member, Target, TargetError
+from gauntlet.harness.targets.base import PROCESS, Member, MemberDied, Target, TargetError
 
 _ASK_SECONDS: Final = 2.0
 
@@ -33,6 +33,15 @@ def dismiss(target: Target, name: str) -> None:
     """Counts a member that leaves the cluster as a spare."""
     target.spares[name] = target.members.pop(name)
     target.versions.pop(name, None)
+
+
+def death_in(target: Target) -> MemberDied | None:
+    """Returns the error that describes a member which has ended without being told to."""
+    try:
+        target.check()
+    except MemberDied as error:
+        return error
+    return None
 
 
 async def follow_membership(target: Target, login: tuple[str, str] | None = None) -> None:
