@@ -44,12 +44,13 @@ def test_it_is_recorded_proven_and_healed(start, name, target, seed, workload):
             assert cluster.client().get("k") == "before"
     except RunFailed:
         # Without a load, some faults have nothing to slow down or to break, and the verdict has to say so.
-        assert workload == "none"
+        # The same goes for a file that a young member has not written yet.
+        assert workload == "none" or "has no such file" in scenario.result.headline
         assert scenario.result.headline.startswith(f"the fault {name} took no effect")
     (record,) = scenario.result.directory.faults()
     assert record["name"] == name
     assert record["start_ns"] + 2e9 <= record["end_ns"] <= record["served_ns"]
-    assert record["effects"] is not None
+    assert record["effects"] is not None or fault.causes is None  # a disaster may cause anything
     assert record["evidence"]["took_effect"] == (scenario.result.verdict == "valid")
     assert record["words"].replace("'", "&#x27;") in scenario.result.report.read_text()
 
