@@ -6,6 +6,8 @@ from gauntlet.harness.faults import known_faults
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.provision.cluster import provide
 from gauntlet.harness.scenario import ScenarioError
+from support.docker_daemon import docker_daemon
+from support.needs import need
 
 TARGETS = [
     pytest.param("simulated", 1, "kv", marks=pytest.mark.integration),
@@ -13,12 +15,21 @@ TARGETS = [
     pytest.param("simulated", 4, "none", marks=pytest.mark.nightly),
     pytest.param("simulated:etcd:3.7.4", 1, "kv", marks=[pytest.mark.nightly, pytest.mark.needs("go")]),
     pytest.param("etcd:3.7.4", 1, "kv", marks=[pytest.mark.nightly, pytest.mark.needs("etcd")]),
+    pytest.param("docker", 1, "kv", marks=[pytest.mark.nightly, pytest.mark.needs("etcd", "toxiproxy")]),
 ]
+
+
+@pytest.fixture(scope="module")
+def containers():
+    with docker_daemon():
+        yield f"docker:{need('etcd')}"
 
 
 def cases():
     for case in TARGETS:
-        target = provide(Plan(case.values[0], nodes=5))
+        spec = case.values[0]
+        plan = Plan("docker:image", toxiproxy="image") if spec == "docker" else Plan(spec)
+        target = provide(plan.changed({"nodes": 5}))
         for name, fault in known_faults().items():
             if fault.refusal(target.capabilities, target.member_names) is None:
                 yield pytest.param(name, *case.values, marks=case.marks)
@@ -32,7 +43,10 @@ def test_the_simulator_has_most_faults():
 
 @pytest.mark.gauntlet_expect("valid", "unknown")
 @pytest.mark.parametrize(("name", "target", "seed", "workload"), list(cases()))
-def test_it_is_recorded_proven_and_healed(start, name, target, seed, workload):
+def test_it_is_recorded_proven_and_healed(request, start, name, target, seed, workload):
+    is_uncounted = (name, target) == ("bandwidth", "docker")  # nothing counts the bytes between containers
+    if target == "docker":
+        target = request.getfixturevalue("containers")
     fault = known_faults()[name]
     mark = {"faults": name, "nodes": 5 if fault.least_members > 3 else 3}
     scenario = start(target=target, seed=seed, **mark).scenario(workload=workload, rate=30)
@@ -45,7 +59,7 @@ def test_it_is_recorded_proven_and_healed(start, name, target, seed, workload):
     except RunFailed:
         # Without a load, some faults have nothing to slow down or to break, and the verdict has to say so.
         # The same goes for a file that a young member has not written yet.
-        assert workload == "none" or "has no such file" in scenario.result.headline
+        assert workload == "none" or is_uncounted or "has no such file" in scenario.result.headline
         assert scenario.result.headline.startswith(f"the fault {name} took no effect")
     (record,) = scenario.result.directory.faults()
     assert record["name"] == name

@@ -403,6 +403,9 @@ class Links:
         except OSError:
             result = await self._says_anything(link, timeout)
         result["ms"] = round((now() - begin) * 1000, 1)
+        # Docker accepts a connection to a container's port by itself, and closes it if that is refused.
+        if result["result"] == "closed" and not (await self.state(link)).enabled:
+            result["result"] = "refused"
         return result
 
     async def _says_anything(self, link: Link, timeout: float) -> dict[str, Any]:
