@@ -44,7 +44,8 @@ def test_only_tests_that_need_a_cluster_fail(tmp_path):
     output = python_on(WINDOWS, tmp_path, "-m", "pytest", *options, status=1)
     assert re.search("4 passed, .*5 errors", output), output
     errors = [error.text for error in ElementTree.parse(tmp_path / "junit.xml").iter("error")]
-    assert errors == [REFUSAL] * 5
+    before_the_plugins_section = [re.split("\n-+ gauntlet -+\n", error)[0] for error in errors]
+    assert before_the_plugins_section == [REFUSAL] * 5
 
 
 def test_the_command_refuses_in_one_line(tmp_path):
