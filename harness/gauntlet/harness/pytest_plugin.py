@@ -330,7 +330,8 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 
 def _ledger(owner: object) -> Ledger:
-    """Of an item's attempt; or of the session, for the fixtures of wider scope that have just ended."""
+    """Returns the ledger of verdicts that are not valid. An item's ledger has those of its current attempt.
+    The session's has those of the fixtures of wider scope that have just ended."""
     ledger: Ledger = vars(owner).setdefault(_LEDGER, Ledger())
     return ledger
 

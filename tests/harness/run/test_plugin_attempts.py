@@ -12,9 +12,10 @@ from math import ceil
 import pytest
 import support
 from gauntlet.harness.cli import call
-from gauntlet.harness.plugin import attempt, module_cluster, strictness  # noqa: F401  # pytester would unload
-from gauntlet.simulation import target  # noqa: F401
+from gauntlet.harness.plugin import attempt, module_cluster, strictness  # noqa: F401  # see below
+from gauntlet.simulation import target  # noqa: F401  # see below
 
+# The unused imports load those modules now: pytester unloads any that a session within it imports first.
 pytest_plugins = ["pytester"]
 
 OPTIONS = ["-p", "no:hypothesispytest", "-p", "no:xdist", "-W", "default"]
@@ -292,7 +293,7 @@ def test_second({fixture}):
     assert {state for state, _, _ in rows(pytester.path / "out" / "index.html")} == {"valid", "interrupted"}
 
 
-@pytest.mark.parametrize("wait", ["cluster.sleep(1e6)", "time.sleep(1e3)"])
+@pytest.mark.parametrize("wait", ["cluster.sleep(1e6)", "time.sleep(1e3)"])  # a signal ends the wait
 def test_pytest_timeout_ends_a_scenario_without_a_verdict(pytester, wait):
     pytester.makepyfile(
         f"""

@@ -1,13 +1,14 @@
 """Nothing passes silently: with `strict-tests` it fails, and without that it passes with a warning."""
 
 import pytest
-from gauntlet.harness.plugin import attempt, module_cluster, strictness  # noqa: F401  # pytester would unload
+from gauntlet.harness.plugin import attempt, module_cluster, strictness  # noqa: F401  # see below
 from gauntlet.harness.plugin.marks import why_unapplied
 from gauntlet.harness.runner.keywords import RunOptions, ScenarioOptions
 from gauntlet.harness.settings.options import OPTIONS
 from gauntlet.harness.testing import ClusterUnderTest, Plan, Settings
-from gauntlet.simulation import target  # noqa: F401
+from gauntlet.simulation import target  # noqa: F401  # see below
 
+# The unused imports load those modules now: pytester unloads any that a session within it imports first.
 pytest_plugins = ["pytester"]
 
 OPTIONS_OF_PYTEST = ["-p", "no:cacheprovider", "-p", "no:hypothesispytest", "-p", "no:xdist", "-W", "error"]

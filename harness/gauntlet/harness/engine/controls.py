@@ -68,5 +68,5 @@ Script = Callable[[Controls], Awaitable[None]]
 async def _wait_until(condition: Callable[[], bool], seconds: float) -> None:
     now = asyncio.get_running_loop().time
     deadline = now() + seconds
-    while not condition() and now() < deadline:  # noqa: ASYNC110 - nothing announces it
+    while not condition() and now() < deadline:  # noqa: ASYNC110 - the load has no event to wait for
         await asyncio.sleep(_LOOK_AGAIN)

@@ -92,7 +92,7 @@ class Session:
         try:
             await self._wait_for_changes()
             return _Outcome(await work())
-        except Exception as error:
+        except Exception as error:  # `_unpacked` raises it again on the test's side
             return _Outcome(error=error)
 
     async def see_through(self, change: Coroutine[Any, Any, T]) -> T:

@@ -43,7 +43,8 @@ class Verbs(Generic[Mode]):
 class verb(Generic[P, R]):
     def __init__(self, method: Callable[Concatenate[Any, P], Coroutine[Any, Any, R]]) -> None:
         self._method = method
-        update_wrapper(self, method)  # type: ignore[arg-type]  # it need not be callable for that
+        # The stubs ask for a callable wrapper, but only attributes such as the docstring are copied to it.
+        update_wrapper(self, method)  # type: ignore[arg-type]
 
     @overload
     def __get__(self, instance: None, owner: type) -> Self: ...
