@@ -42,6 +42,11 @@ def _on_path(*names: str) -> str | None:
     return next(filter(None, map(shutil.which, names)), None)
 
 
+def _system(package: str, name: str) -> tuple[Callable[[], object], str]:
+    """A program of /usr/sbin, which not every PATH has."""
+    return partial(_on_path, name, f"/usr/sbin/{name}"), f"apt-get install {package}"
+
+
 def _debian(package: str, *names: str) -> tuple[Callable[[], object], str]:
     return partial(_on_path, *names or [package]), f"apt-get install {package}"
 
@@ -67,6 +72,12 @@ PROGRAMS: dict[str, tuple[Callable[[], object], str]] = {
     "postgresql": _debian("postgresql libpq-dev", "pg_config"),
     "node": _debian("nodejs npm", "node"),
     **{name: _debian(name) for name in ("curl", "fish", "git", "npm", "zsh")},
+    "root": (lambda: os.geteuid() == 0, "run the tests as root"),
+    "ip": _system("iproute2", "ip"),
+    "nft": _system("nftables", "nft"),
+    "sshd": _system("openssh-server", "sshd"),
+    **{name: _debian("openssh-client", name) for name in ("ssh", "ssh-keygen")},
+    **{name: _debian("runit", name) for name in ("runsv", "sv")},
     "mvn": _debian("maven", "mvn"),
     "go": (partial(_on_path, "go"), "install Go 1.26 or later"),
     "pwsh": (partial(_on_path, "pwsh"), "install PowerShell"),
